@@ -95,6 +95,7 @@ class PartitionTally:
     """The partitions of one queue in one window. An update looks only at its own partition.
 
     Attributes:
+        window: the dates and times.
         ranges: the key ranges of the records.
         revision: the revision up to which the tally is complete.
         by_state: for each state, its partitions with the revision of their last change.
@@ -103,6 +104,7 @@ class PartitionTally:
     def __init__(self, keys: PartitionKeys, window: Window) -> None:
         self._keys = keys
         self._records: dict[str, dict[bytes, KeyValue]] = {}
+        self.window = window
         self.ranges = window.ranges(keys)
         self.revision = 0
         self.by_state: dict[PartitionState, dict[str, int]] = {

@@ -7,6 +7,7 @@ successes                     the recent successes of each function
 declared_waits                finds the parked jobs whose wait is intended
 missed_runs, unrunnable       scheduled runs that did not happen, and jobs that no worker can run
 outdated_runs                 the runs whose input has changed since they used it
+incomplete_runs               the runs that lacked some of their sources
 superseded_jobs               dead jobs whose retry would overwrite newer data
 failing_schedules             schedules whose runs start but never succeed
 causes                        groups effects under their cause

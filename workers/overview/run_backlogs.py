@@ -17,6 +17,7 @@ from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.lifecycle.events import LifecycleEvent
 from coord.workers.jobs.site import Site
 from coord.workers.overview.backlog import FIX, HOUR_MS, PATIENCE_MS, SEE, Backlog, waiting_text
+from coord.workers.overview.incomplete_runs import awaited_sources_text
 from coord.workers.overview.run_health import RunHealth
 from coord.workers.pipelines.keys import group_of
 from coord.workers.pipelines.plan import at_their_gates, next_check_unix_ms
@@ -141,10 +142,12 @@ async def read_stage_backlogs(
         advice = f"{SEE}pipeline show {pipeline}"
         if run.schedule:
             advice += f"; after a release, coord pipeline retry {pipeline} updates its stages"
+        missing = await awaited_sources_text(site, spec, run)
         return Backlog(
             f"pipeline {pipeline}", "stalled", f"no stage of {run.title} has started or finished",
             advanced_unix_ms(run), DAY_MS, advice=advice, extent=(advanced_unix_ms(run),),
             is_held=True, awaits=(*sorted(queues), *sorted(failed), "steward"),
+            why=missing, safe_why=missing and "sources are missing",
         )  # fmt: skip
 
     idle = [each for each in runs.living if now - advanced_unix_ms(each[1]) >= DAY_MS]

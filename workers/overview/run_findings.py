@@ -2,6 +2,8 @@
 
 from collections.abc import Iterator
 
+from attrs import evolve
+
 from coord.diagnostics.finding import Finding, error, note, warning
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.run_info import due_text, local_time
@@ -21,6 +23,7 @@ def run_findings(health: RunHealth, now_unix_ms: int) -> Iterator[Finding]:
         yield from _schedule(each, now_unix_ms)
     yield from map(_lost, health.lost)
     yield from map(_outdated, health.outdated)
+    yield from (runs.finding() for runs in health.incomplete)
     for name, stage, unix_ms in health.carried:
         if now_unix_ms - unix_ms < RECENT_MS:
             yield warning(
@@ -37,10 +40,14 @@ def run_findings(health: RunHealth, now_unix_ms: int) -> Iterator[Finding]:
         yield warning(f"{change.kind} {change.name}", text).named("conflict")
     for pipeline, run in health.failed:
         where = f" in stage {', '.join(run.causes)}" if run.causes else ""
-        text = f"{run.title} has failed{where}{FIX}pipeline retry {pipeline}"
+        summary = f"{run.title} has failed{where}"
+        advice = f"{FIX}pipeline retry {pipeline}"
+        finding = warning(f"pipeline {pipeline}", summary + advice)
+        if missing := health.missing.get(pipeline):
+            finding = evolve(finding, text=f"{summary}; {missing}{advice}", safe_text=finding.text)
         failures = (run.stages[name].since_unix_ms for name in run.causes if name in run.stages)
         extent = run.retries, max(failures, default=0)
-        yield warning(f"pipeline {pipeline}", text).named("failed", *extent)
+        yield finding.named("failed", *extent)
 
 
 def _outdated(runs: OutdatedRuns) -> Finding:

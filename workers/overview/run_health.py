@@ -1,10 +1,10 @@
 """Reads what has gone wrong with schedules and pipelines, for doctor, console and metrics."""
 
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import filterfalse, islice
 
-from attrs import frozen
+from attrs import field, frozen
 
 from coord.client import ops
 from coord.recipes.mirror import read_all
@@ -23,6 +23,11 @@ from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.store import JobStore
 from coord.workers.manifest.store import ManifestStore
+from coord.workers.overview.incomplete_runs import (
+    IncompleteRuns,
+    read_incomplete,
+    read_missing_of_failed,
+)
 from coord.workers.overview.missed_runs import LostDue, read_lost_dues
 from coord.workers.overview.outdated_runs import OutdatedRuns, read_outdated
 from coord.workers.overview.superseded_jobs import superseded_among
@@ -91,6 +96,8 @@ class RunHealth:
         carried: the schedules and stages without a `gate_timeout` that have counted jobs which may
             be those of another run, each with the last time of that.
         outdated: the schedules with runs whose input has changed since.
+        incomplete: the schedules with runs that have continued without some of their sources.
+        missing: by pipeline, the sources that were missing when its gate timed out.
     """
 
     schedules: tuple[ScheduleHealth, ...] = ()
@@ -105,6 +112,8 @@ class RunHealth:
     lost: tuple[LostDue, ...] = ()
     carried: tuple[tuple[str, str, int], ...] = ()
     outdated: tuple[OutdatedRuns, ...] = ()
+    incomplete: tuple[IncompleteRuns, ...] = ()
+    missing: Mapping[str, str] = field(factory=dict)
 
 
 async def read_run_health(
@@ -117,9 +126,10 @@ async def read_run_health(
         schedules = await ScheduleStore(site.client, site.places, site.timer).list()
     living = tuple([each async for each in _living(pipelines)])
     opened, shut = await _gates(site)
+    failed = await _failed(site)
     return RunHealth(
         await _schedules(site, schedules),
-        await _failed(site),
+        failed,
         (),
         await ManifestStore(jobs, Catalog()).conflicts(),
         tuple((each.gate.name, why) for each in shut for why in _why_stuck(each)),
@@ -130,6 +140,8 @@ async def read_run_health(
         await read_lost_dues(site, schedules),
         await _carried(site, schedules),
         await _outdated(site, schedules, all_runs=all_runs),
+        await read_incomplete(site, schedules),
+        await read_missing_of_failed(site, failed),
     )
 
 

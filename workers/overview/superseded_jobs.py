@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from coord.workers.gates.partition_reads import partitioned_queues
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.queries.lookup import JobStatus
-from coord.workers.jobs.queries.newer_jobs import read_position, superseded_text
+from coord.workers.jobs.queries.newer_jobs import read_position
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
@@ -36,9 +36,8 @@ async def replay_risk(store: JobStore, queue: str) -> str:
             return ""
         page = await store.list(queue, State.DEAD, CHECKED_MAX)
         unprotected = [status for status in page.jobs if status.job and not status.job.latest_wins]
-        for status in await superseded_among(store.site, unprotected):
-            assert status.job is not None
-            return f"{status.id} is {superseded_text(status.job)}"
+        if superseded := await superseded_among(store.site, unprotected):
+            return f"{superseded[0].id} is superseded by a newer job of its partition"
         if page.after and unprotected:
             return "some may be superseded by newer jobs of their partitions"
     return ""

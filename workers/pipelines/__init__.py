@@ -15,6 +15,7 @@ retry_plan, corrections  what a retry runs, also with a corrected definition (no
 data_flow                which stages use the data of which others (no I/O)
 renames, dependents      the stages that a release has renamed; the schedules that a repair outdates
 job_repair               retries or gives up one job; `missing_inputs` checks who needs its result
+earlier_failures         keeps the errors and logs of a stage that a repair restarts
 results, explanation     what stages returned, and what they wait for
 """
 

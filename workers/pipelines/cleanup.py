@@ -30,6 +30,7 @@ from coord.workers.jobs.queries.lookup import range_replies
 from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.run_info import RunInfo
 from coord.workers.jobs.site import Site
+from coord.workers.pipelines.earlier_failures import keep_failures
 from coord.workers.pipelines.journals import awaiting_retry, forget_stopped
 from coord.workers.pipelines.keys import KEYED_PAGES, PipelinePlaces, group_of
 from coord.workers.pipelines.run import Run, RunState, decode_run, encode_run
@@ -214,6 +215,8 @@ async def clear_stage(
                 return False
             if not await forget_stopped(client, space, [kv.key for kv in kvs], guards):
                 return False
+            if prefix == ended:
+                await keep_failures(site, pipeline, stage.name, jobs, guards)
             purges = await _purges(client, space, jobs if prefix == ended else [])
             gone = ops.delete(prefix, range_end=ops.key_after(kvs[-1].key))
             # If a dead job has changed meanwhile, the next call finds the same slice.

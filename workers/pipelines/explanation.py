@@ -31,7 +31,9 @@ from coord.workers.jobs.job import JobId, decode_ending, decode_job, own_args, p
 from coord.workers.jobs.queries.lookup import range_replies
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
+from coord.workers.pipelines.earlier_failures import read_earlier_failures
 from coord.workers.pipelines.gating.approvals import unfinished_stages
+from coord.workers.pipelines.gating.missing_sources import read_missing_at
 from coord.workers.pipelines.gating.run_gates import RunGates, needs_reading
 from coord.workers.pipelines.gating.stage_partitions import PartitionReport, partition_reports
 from coord.workers.pipelines.keys import PipelinePlaces, group_of
@@ -138,6 +140,8 @@ class StageExplanation(msgspec.Struct, frozen=True, omit_defaults=True):
         errors: the first of them with function, arguments and error.
         partitions: for each partitioned queue in its gate, the partitions of this run.
         is_at_gate: whether it is waiting although the stages before it have ended.
+        missing: the input without which the run has continued; "" if it was complete.
+        earlier_failures: by job ID, the last errors from before a repair restarted the stage.
     """
 
     name: str
@@ -152,6 +156,8 @@ class StageExplanation(msgspec.Struct, frozen=True, omit_defaults=True):
     errors: tuple[Failure, ...] = ()
     partitions: tuple[PartitionReport, ...] = ()
     is_at_gate: bool = False
+    missing: str = ""
+    earlier_failures: dict[str, str] = {}
 
     def lines(self) -> Iterator[str]:
         """Yield the explanation as text."""
@@ -175,6 +181,10 @@ class StageExplanation(msgspec.Struct, frozen=True, omit_defaults=True):
             if job in errors:
                 yield f"    call  {_call_text(errors[job])}"
                 yield f"    error {errors[job].cause}"
+        for job, error in self.earlier_failures.items():
+            yield f"  job {job} had failed before the repair: {error}"
+        if self.missing:
+            yield f"  its input was incomplete; {self.missing}"
         for text in self.unrun:
             yield f"  {text}"
         for report in self.partitions:
@@ -266,8 +276,22 @@ async def explain(
         failed = list(counts[stage.name].failed)
         errors = await _errors(site, pipeline, stage.name, failed) if failed else ()
         partitions = await partition_reports(site, run, stage)
-        stages.append(_stage(spec, stage, run, facts, unrun, errors, partitions))
+        explained = _stage(spec, stage, run, facts, unrun, errors, partitions)
+        stages.append(await _with_history(site, pipeline, run, explained))
     return PipelineExplanation(pipeline, run, tuple(stages))
+
+
+async def _with_history(
+    site: Site, pipeline: str, run: Run, stage: StageExplanation
+) -> StageExplanation:
+    """Add what the stage lacked when it opened, and what had failed before a repair."""
+    if stage.partitions and run.info and stage.run.opened_unix_ms:
+        records = await read_missing_at(site, run.schedule, run.info.due_unix_ms)
+        stage = msgspec.structs.replace(stage, missing=str(records.get(stage.name, "")))
+    if stage.run.has_run_before:
+        failures = await read_earlier_failures(site, pipeline, stage.name)
+        stage = msgspec.structs.replace(stage, earlier_failures=failures)
+    return stage
 
 
 async def _errors(

@@ -7,6 +7,7 @@
     pipeline/jobs/ID/STAGE/kHASH.TEMPLATE   the digest of its values; see `fillings`
     pipeline/jobs/ID/STAGE/kHASH.DIGEST     a job with that key and other values  value: Calls
     pipeline/jobs/ID/STAGE/rJOB/TOKEN/NNNN   a page of a job's result; see `result_pages`
+    pipeline/jobs/ID/:failed/STAGE/JOB   the error of a job from before a repair
     pipeline/live/ID               its progress, until it has ended               value: Run
     pipeline/live/ID/cancel        a request to cancel all its stages, with the reason
     pipeline/live/ID/soft-cancel   the same, except for stages with when="always"
@@ -135,6 +136,10 @@ class PipelinePlaces:
     def results(self, pipeline: str, stage: str) -> bytes:
         """Return the prefix of the paged results of a stage's jobs."""
         return self.pages(pipeline, stage) + b"r"
+
+    def earlier_failures(self, pipeline: str, stage: str) -> bytes:
+        """Return the prefix of the jobs that had failed before a repair restarted their stage."""
+        return self.jobs(pipeline) + b":failed/" + stage.encode() + b"/"
 
     def groups(self, pipeline: str) -> bytes:
         """Return the prefix of the groups of its stages."""

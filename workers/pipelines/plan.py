@@ -47,6 +47,7 @@ from coord.workers.gates.conditions import (
 from coord.workers.jobs.states import State
 from coord.workers.pipelines import cause_codes
 from coord.workers.pipelines.gating.run_gates import needs_reading
+from coord.workers.pipelines.gating.stage_observation import StageObservation
 from coord.workers.pipelines.run import (
     RUN_ENDED,
     STAGE_ENDED,
@@ -548,7 +549,11 @@ def _timed_out(
         return None
     waited = exact_text(timeout_ms(stage.gate_timeout))
     state = StageState.FAILED if stage.on_timeout == "fail" else StageState.SKIPPED
-    return state, f"its gate timed out after {waited}, waiting until {found.missing_text()}"
+    observed = facts.observed.get(stage.name)
+    missing = observed.missing_text if isinstance(observed, StageObservation) else ""
+    # The names come before the conditions, because the history of a schedule shortens errors.
+    names = f" ({missing})" if missing else ""
+    return state, f"its gate timed out after {waited}{names}, waiting until {found.missing_text()}"
 
 
 def _run_stage(stage: Stage, at: StageRun, run: Run, facts: Facts) -> StageRun:

@@ -22,6 +22,7 @@ from coord.workers.jobs.run_info import record_outcome
 from coord.workers.jobs.site import Site
 from coord.workers.pipelines.cache import PipelineCache
 from coord.workers.pipelines.cleanup import clear_stage
+from coord.workers.pipelines.gating.missing_sources import check_sources
 from coord.workers.pipelines.gating.run_gates import trimming
 from coord.workers.pipelines.gating.stage_observation import StageObservation
 from coord.workers.pipelines.keys import PipelinePlaces
@@ -72,6 +73,7 @@ class _At:
     """A pipeline as known to the view: its id, key, run, and the keys of absent cancels.
 
     `observed` has what the gates of its stages wait for outside of it, once that is read.
+    `source_records` are the operations that record what the stages that stop waiting lack.
     """
 
     id: str
@@ -79,6 +81,7 @@ class _At:
     run: Run
     absent_cancels: tuple[bytes, ...]
     observed: Mapping[str, StageObservation] = field(factory=dict, kw_only=True)
+    source_records: tuple[TxnOp, ...] = field(default=(), kw_only=True)
 
 
 class Stepper:
@@ -143,6 +146,9 @@ class Stepper:
         if len(moved := _done_waiting(at, after)) > GATES_A_STEP:  # the others are in the next step
             at = evolve(at, observed={name: observed[name] for name in moved[:GATES_A_STEP]})
             after = advance(spec, at.run, facts := evolve(facts, observed=at.observed))
+        at = await self._with_missing_sources(at, spec, after)
+        if any(observation.missing_text for observation in at.observed.values()):
+            after = advance(spec, at.run, facts := evolve(facts, observed=at.observed))
         if after != at.run and _is_new(at):
             after = msgspec.structs.replace(after, declared=await self._view.declared(spec))
         if not stopped_stages(at.run, facts):
@@ -150,6 +156,9 @@ class Stepper:
         self._check_at(at.id, next_check_unix_ms(spec, after, now_unix_ms))
         for each in observed.values():
             self._check_at(at.id, each.wake_unix_ms)
+        await self._carry_out(at, spec, after, facts)
+
+    async def _carry_out(self, at: _At, spec: Pipeline, after: Run, facts: Facts) -> None:
         match next_work(after, facts):
             case Release():
                 await self._release(at, spec, after, stopped_stages(after, facts))
@@ -165,6 +174,15 @@ class Stepper:
                 await self._clear(at, spec, facts, stage)
             case None:
                 pass
+
+    async def _with_missing_sources(self, at: _At, spec: Pipeline, after: Run) -> _At:
+        """Check the stages that stop waiting. For each upload, this would be too expensive."""
+        for name in _done_waiting(at, after):
+            if at.observed[name].tallies:
+                check = await check_sources(self._site, after, spec.stage(name), at.observed[name])
+                observed = {**at.observed, name: evolve(at.observed[name], missing_text=check.text)}
+                at = evolve(at, observed=observed, source_records=at.source_records + check.steps)
+        return at
 
     def _check_at(self, pipeline: str, unix_ms: int | None) -> None:
         if unix_ms is not None:
@@ -330,6 +348,8 @@ class Stepper:
             for name in changed_stages(at.run, after)
         ):
             more.append(ops.put(space.stage_ends(after.schedule)))
+        if at.source_records:  # nested, so that they count as one operation
+            more.append(ops.txn((), at.source_records))
         return compare, [*steps, *more]
 
     async def _announcing(self, pipeline: str, run: Run) -> tuple[Run, list[TxnOp]]:

@@ -108,11 +108,16 @@ def signal_prefixes(places: Places, run: RunInfo) -> tuple[bytes, bytes]:
 
 def trimming(places: Places, run: RunInfo) -> TxnOp:
     """Return the operation that deletes a schedule's openings from before its history."""
+    end = opening_key(places, run.schedule, oldest_kept_unix_ms(run))
+    return ops.delete(opening_key(places, run.schedule, 0), range_end=end)
+
+
+def oldest_kept_unix_ms(run: RunInfo) -> int:
+    """Return the earliest scheduled time that the history of a run's schedule may still have."""
     kept_ms = min(KEPT_MS, KEPT_RUNS_MAX * (run.due_unix_ms - run.previous_unix_ms))
     # A run on request may have a short interval, or be for a time after which many have opened.
     oldest = run.due_unix_ms - (kept_ms if run.cause in ("due", "buffered") else KEPT_MS)
-    first, end = (opening_key(places, run.schedule, each) for each in (0, max(oldest, 1)))
-    return ops.delete(first, range_end=end)
+    return max(oldest, 1)
 
 
 async def noting_repair(
@@ -273,7 +278,12 @@ class RunGates:
             if await has_expired(self._client, keys, window):
                 states = dict.fromkeys(states, _EXPIRED)
                 found = evolve(found, impossible=found.impossible.union(states))
-            found = evolve(found, states={**found.states, **states})
+            found = evolve(
+                found,
+                states={**found.states, **states},
+                tallies={**found.tallies, queue: tally},
+                was_accepted=accepted is not None,
+            )
         return found
 
 

@@ -1,9 +1,12 @@
 """What the gate of one stage is waiting for, and what to store when its wait ends."""
 
+from collections.abc import Mapping
+
 from attrs import field, frozen
 
 from coord.workers.gates.condition_reads import Observation
 from coord.workers.gates.conditions import Leaf
+from coord.workers.gates.partitions import PartitionTally
 from coord.workers.jobs.lifecycle.transitions import NO_MOVE, Move
 from coord.workers.pipelines.run import StageRun
 
@@ -18,6 +21,9 @@ class StageObservation(Observation):
         closing: the step to store when its wait ends in any other way.
         counted: the conditions that count since the last opening; see `legacy_counts`.
         partitioned: the conditions that were evaluated on the run's partitions.
+        tallies: those partitions, by queue.
+        was_accepted: whether the stage has opened for the same scheduled time before.
+        missing_text: the sources to name if the gate times out; see `missing_sources`.
     """
 
     opening: Move = NO_MOVE
@@ -25,6 +31,9 @@ class StageObservation(Observation):
     closing: Move = NO_MOVE
     counted: frozenset[Leaf] = field(factory=frozenset)
     partitioned: frozenset[Leaf] = field(factory=frozenset)
+    tallies: Mapping[str, PartitionTally] = field(factory=dict)
+    was_accepted: bool = False
+    missing_text: str = ""
 
     def step_to(self, after: StageRun) -> Move:
         """Return the step for the way in which the stage has stopped waiting."""

@@ -1,6 +1,6 @@
 """Reports the partitions that a stage waits for, and finds those that arrived after it opened."""
 
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 
 import msgspec
 
@@ -10,34 +10,14 @@ from coord.workers.gates.partition_reads import (
     read_tally,
     succeeded_after,
 )
-from coord.workers.gates.partitions import PartitionTally, Window, partition_leaves
-from coord.workers.gates.run_reads import RuleVersions, read_schedule_as
+from coord.workers.gates.partitions import Window, partition_leaves
+from coord.workers.gates.run_reads import read_schedule_as
 from coord.workers.gates.windows import read_opening
 from coord.workers.jobs.lifecycle.partition_records import PartitionKeys, PartitionState
-from coord.workers.jobs.run_info import RunInfo
 from coord.workers.jobs.site import Site
+from coord.workers.pipelines.gating.missing_sources import Names, all_sources, expected_sources
 from coord.workers.pipelines.run import Run
 from coord.workers.pipelines.spec import Pipeline, Stage
-from coord.workers.timetable.times import interval_start, unpaused
-
-NAMES_LISTED = 100
-NAMES_PRINTED = 10
-
-
-class Names(msgspec.Struct, frozen=True):
-    """How many names there are, and the first 100 of them in alphabetical order."""
-
-    count: int
-    names: tuple[str, ...]
-
-    @classmethod
-    def of(cls, names: Collection[str]) -> "Names":
-        """Count and sort some names."""
-        return cls(len(names), tuple(sorted(names)[:NAMES_LISTED]))
-
-    def __str__(self) -> str:
-        more = f" and {self.count - NAMES_PRINTED} more" if self.count > NAMES_PRINTED else ""
-        return ", ".join(self.names[:NAMES_PRINTED]) + more
 
 
 class PartitionReport(msgspec.Struct, frozen=True):
@@ -46,10 +26,10 @@ class PartitionReport(msgspec.Struct, frozen=True):
     Attributes:
         queue: the name of the queue.
         succeeded, failed, running: the partitions in each state.
-        not_arrived: the sources that the previous run had and this one lacks. A source is the name
-            of a partition without its date or time.
+        not_arrived: the sources that earlier runs had and this one lacks; see `missing_sources`.
         late: one partition that succeeded after the stage opened; "" if there is none.
         has_expired: whether old records were deleted, so that the lists may be incomplete.
+        was_missing_before: whether the previous run also lacked one of `not_arrived`.
     """
 
     queue: str
@@ -59,15 +39,17 @@ class PartitionReport(msgspec.Struct, frozen=True):
     not_arrived: Names
     late: str
     has_expired: bool
+    was_missing_before: bool = False
 
     def lines(self) -> Iterator[str]:
         """Yield the report as text."""
         yield f"partitions of queue {self.queue}"
         yield f"  succeeded: {self.succeeded if self.succeeded.count else 'none'}"
+        earlier = "earlier runs" if self.was_missing_before else "the previous run"
         others = {
             "failed": self.failed,
             "running": self.running,
-            "not arrived (the previous run had them)": self.not_arrived,
+            f"not arrived ({earlier} had them)": self.not_arrived,
         }
         yield from (f"  {label}: {names}" for label, names in others.items() if names.count)
         if self.late:
@@ -86,15 +68,17 @@ async def partition_reports(site: Site, run: Run, stage: Stage) -> tuple[Partiti
         days_ago = await _days_ago(site, run, stage, queue)
         window = Window.of(run.info, days_ago)
         tally = await read_tally(site.client, keys, window)
-        expected = await _previous_sources(site, run.info, days_ago, keys)
+        expected = await expected_sources(site, run, stage, queue, window)
+        not_arrived = expected.counts.keys() - all_sources(tally)
         report = PartitionReport(
             queue,
             succeeded=Names.of(tally.by_state[PartitionState.SUCCEEDED]),
             failed=Names.of(tally.by_state[PartitionState.FAILED]),
             running=Names.of(tally.by_state[PartitionState.RUNNING]),
-            not_arrived=Names.of(expected - _sources(tally)),
+            not_arrived=Names.of(not_arrived),
             late=await _late_partition(site, run, stage, queue),
             has_expired=await has_expired(site.client, keys, window),
+            was_missing_before=not expected.previous.issuperset(not_arrived),
         )
         reports.append(report)
     return tuple(reports)
@@ -163,19 +147,3 @@ async def _late_partition(site: Site, run: Run, stage: Stage, queue: str) -> str
     window = Window.of(run.info, await _days_ago(site, run, stage, queue))
     keys = PartitionKeys.of(site.places, queue)
     return await succeeded_after(site.client, keys, window, opening.opened_revision)
-
-
-async def _previous_sources(
-    site: Site, run: RunInfo, days_ago: int, keys: PartitionKeys
-) -> set[str]:
-    versions = await RuleVersions(site.client, site.places).of(run.schedule)
-    if not versions:
-        return set()
-    start_unix_ms = interval_start(unpaused(versions[-1].rule), run.previous_unix_ms)
-    previous = RunInfo(run.previous_unix_ms, start_unix_ms, run.zone)
-    window = Window.of(previous, days_ago)
-    return _sources(await read_tally(site.client, keys, window))
-
-
-def _sources(tally: PartitionTally) -> set[str]:
-    return {name.partition("/")[2] for names in tally.by_state.values() for name in names} - {""}

@@ -1,0 +1,65 @@
+"""Keeps the errors and logs of the dead jobs of a stage that a repair restarts.
+
+Such a job must not stay dead, because its retry would join the new jobs of the stage. It becomes a
+cancelled job instead, and its pipeline lists it under `PipelinePlaces.earlier_failures`.
+"""
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from coord.client import ops
+from coord.protocol.limits import VALUE_BYTES_MAX
+from coord.protocol.requests import Compare, SortOrder, TxnOp
+from coord.recipes.parts.paging import ask, read_keys
+from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.fields import cause_codes
+from coord.workers.jobs.fields.tracebacks import short_headline
+from coord.workers.jobs.job import JobId, encode_record
+from coord.workers.jobs.lifecycle.transitions import purge_dead
+from coord.workers.jobs.queries.lookup import find
+from coord.workers.jobs.role_fallback import send
+from coord.workers.jobs.run_info import ERROR_CHARS_MAX
+from coord.workers.jobs.site import Site
+from coord.workers.jobs.states import State
+from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.pipelines.spec import KEEP_MS_DEFAULT
+
+LISTED_MAX = 10
+
+
+async def keep_failures(
+    site: Site, pipeline: str, stage: str, jobs: Sequence[JobId], guards: Sequence[Compare]
+) -> None:
+    """Cancel those of some jobs that are dead. A job stays dead if one of `guards` fails."""
+    places = site.places
+    prefix = PipelinePlaces(places).earlier_failures(pipeline, stage)
+
+    async def keep(job_id: JobId) -> None:
+        dead = await find(site, job_id)
+        if not (dead and dead.state is State.DEAD and dead.job and dead.ending):
+            return
+        ending = replace(dead.ending, state=State.CANCELLED, cause_code=cause_codes.REPLACED)
+        record = encode_record(ending, dead.job)
+        if len(record) > VALUE_BYTES_MAX:
+            return
+        key = places.queue(job_id.queue).done + job_id.item.encode()
+        lease = await site.leases.lease_for(KEEP_MS_DEFAULT)
+        purge = purge_dead(places, job_id, dead.kv, dead.job)
+        error = short_headline(ending.cause, ERROR_CHARS_MAX)
+        steps: list[TxnOp] = [step for step in purge.ops if step != ops.delete(key)]
+        steps.append(ops.put(key, record, lease=lease))
+        steps.append(ops.put(prefix + job_id.encode(), error, lease=lease))
+        await send(site.client, places, [*guards, *purge.compare], steps)
+
+    keys = [places.queue(job.queue).dead + job.item.encode() for job in jobs]
+    kvs = await read_keys(site.client, keys)
+    await with_each([job for job, kv in zip(jobs, kvs, strict=True) if kv], keep)
+
+
+async def read_earlier_failures(site: Site, pipeline: str, stage: str) -> dict[str, str]:
+    """Return the errors of the last few jobs that `keep_failures` has kept, by job ID."""
+    prefix = PipelinePlaces(site.places).earlier_failures(pipeline, stage)
+    read = replace(ops.get(prefix, prefix=True, limit=LISTED_MAX), sort_order=SortOrder.DESCEND)
+    reply = await ask(site.client, read)
+    return {kv.key.removeprefix(prefix).decode(): kv.value.decode() for kv in reply.kvs}

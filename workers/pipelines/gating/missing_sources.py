@@ -1,0 +1,281 @@
+"""Finds and records the sources that a run lacks when a stage stops waiting for its partitions.
+
+    group/@opening/SCHEDULE/missing/MS/STAGE                          value: MissingInput
+
+A source is the name of a partition without its date or time. A run expects the sources of the run
+before it, and those that were recorded as missing there. So a source is named on every night until
+it returns, or until a run reaches its count without it. Complete runs have no record.
+"""
+
+import sys
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping
+from datetime import timedelta
+from typing import ClassVar
+
+import msgspec
+from attrs import frozen
+
+from coord.client import ops
+from coord.protocol.requests import TxnOp
+from coord.recipes.parts.paging import Pages, read_each
+from coord.workers.gates.conditions import QueueSize
+from coord.workers.gates.partition_reads import read_tally
+from coord.workers.gates.partitions import PartitionTally, Window, partition_leaves
+from coord.workers.gates.windows import read_openings
+from coord.workers.jobs.fields.partition_names import time_name
+from coord.workers.jobs.fields.unknown_fields import decode_as
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.partition_records import PartitionKeys, PartitionState
+from coord.workers.jobs.site import Site
+from coord.workers.pipelines.gating.run_gates import oldest_kept_unix_ms
+from coord.workers.pipelines.gating.stage_observation import StageObservation
+from coord.workers.pipelines.run import Run
+from coord.workers.pipelines.spec import Stage
+
+NAMES_LISTED = 100
+NAMES_PRINTED = 10
+WINDOWS_SEARCHED = 35  # if the previous run has left no record, for example after a pause
+PAGE_RECORDS = 200
+
+
+class Names(msgspec.Struct, frozen=True):
+    """How many names there are, and the first 100 of them in alphabetical order."""
+
+    count: int
+    names: tuple[str, ...]
+
+    @classmethod
+    def of(cls, names: Collection[str]) -> "Names":
+        """Count and sort some names."""
+        return cls(len(names), tuple(sorted(names)[:NAMES_LISTED]))
+
+    def __str__(self) -> str:
+        more = f" and {self.count - NAMES_PRINTED} more" if self.count > NAMES_PRINTED else ""
+        return ", ".join(self.names[:NAMES_PRINTED]) + more
+
+
+class Shortfall(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A queue in which fewer partitions have succeeded than a gate asks for.
+
+    Attributes:
+        queue: the name of the queue.
+        succeeded, required: the numbers of partitions.
+        sources: those that were absent, failed or unfinished, as far as they are known.
+        is_before_first: whether all partitions of the queue are later than the run's dates.
+    """
+
+    queue: str
+    succeeded: int
+    required: int
+    sources: Names
+    is_before_first: bool = False
+
+    def __str__(self) -> str:
+        if self.is_before_first:
+            return f"this run is older than the first partition of queue {self.queue}"
+        count = f"{self.required - self.succeeded} of {self.required} partitions"
+        return f"missing from queue {self.queue}: {self.sources if self.sources.count else count}"
+
+
+class MissingInput(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What one stage lacked when it last stopped waiting for a scheduled time.
+
+    Attributes:
+        shortfalls: one for each queue.
+        has_continued: whether the run continued without that input, and is thus incomplete.
+        was_opened_by_hand: whether an operator decided that.
+    """
+
+    since: ClassVar[int] = 5
+
+    shortfalls: tuple[Shortfall, ...]
+    has_continued: bool = False
+    was_opened_by_hand: bool = False
+
+    def __str__(self) -> str:
+        return "; ".join(map(str, self.shortfalls))
+
+
+def missing_key(places: Places, schedule: str, due_unix_ms: int, stage: str = "") -> bytes:
+    """Return the key of a `MissingInput`; without a stage, the prefix for a scheduled time."""
+    return places.openings(schedule) + b"missing/%016x/" % max(due_unix_ms, 0) + stage.encode()
+
+
+async def read_missing(
+    site: Site, schedule: str, first_unix_ms: int, last_unix_ms: int
+) -> dict[int, dict[str, MissingInput]]:
+    """Return the records of a period, including both ends, by scheduled time and stage."""
+    low = missing_key(site.places, schedule, first_unix_ms)
+    high = missing_key(site.places, schedule, max(last_unix_ms, 0) + 1)
+    records: dict[int, dict[str, MissingInput]] = {}
+    async for page in Pages(site.client, low, high, limit=PAGE_RECORDS):
+        for kv in page.kvs:
+            _, due, stage = kv.key.rsplit(b"/", 2)
+            if record := decode_as(kv.value, MissingInput):
+                records.setdefault(int(due, 16), {})[stage.decode()] = record
+    return records
+
+
+async def read_missing_at(site: Site, schedule: str, due_unix_ms: int) -> dict[str, MissingInput]:
+    """Return the records of one scheduled time, by stage."""
+    if not schedule:
+        return {}
+    return (await read_missing(site, schedule, due_unix_ms, due_unix_ms)).get(due_unix_ms, {})
+
+
+@frozen
+class SourceCheck:
+    """The text to add to the error of a gate timeout, and the operations to store with the step."""
+
+    text: str
+    steps: tuple[TxnOp, ...]
+
+
+async def check_sources(
+    site: Site, run: Run, stage: Stage, observed: StageObservation
+) -> SourceCheck:
+    """Find out what a stage lacks. `run` is the state in which it has just stopped waiting."""
+    info = run.info
+    assert info is not None, "only such runs have partitions"
+    records = await read_missing_at(site, run.schedule, info.due_unix_ms)
+    earlier = _of_stage(records, run, stage)
+    shortfalls = []
+    for queue, tally in observed.tallies.items():
+        required = _required_count(stage, queue)
+        if observed.was_accepted:  # a count that was raised later does not apply to this run
+            recorded = (shortfall.required for shortfall in _of_queue(earlier, queue))
+            required = min(required, max([sum(map(len, tally.by_state.values())), *recorded]))
+        if len(tally.by_state[PartitionState.SUCCEEDED]) < required:
+            shortfalls.append(await _shortfall(site, run, stage, queue, tally, required))
+    progress = run.stages[stage.name]
+    record = MissingInput(
+        tuple(shortfall for shortfall in shortfalls if not shortfall.is_before_first),
+        has_continued=bool(progress.opened_unix_ms) or progress.is_skipped_at_timeout,
+        was_opened_by_hand=bool(progress.gate_override),
+    )
+    prefix = missing_key(site.places, run.schedule, info.due_unix_ms)
+    steps: dict[str, TxnOp] = {name: ops.delete(prefix + name.encode()) for name in earlier}
+    trimming = []
+    if record.shortfalls and run.schedule and await site.levels.is_reached(MissingInput.since):
+        steps[stage.name] = ops.put(prefix + stage.name.encode(), msgspec.json.encode(record))
+        oldest = missing_key(site.places, run.schedule, oldest_kept_unix_ms(info))
+        if oldest <= prefix:
+            trimming.append(ops.delete(missing_key(site.places, run.schedule, 0), range_end=oldest))
+    # The error already has the numbers.
+    told = (lack for lack in shortfalls if lack.sources.count or lack.is_before_first)
+    return SourceCheck("; ".join(map(str, told)), (*steps.values(), *trimming))
+
+
+async def _shortfall(
+    site: Site, run: Run, stage: Stage, queue: str, tally: PartitionTally, required: int
+) -> Shortfall:
+    # Copied before the first read, because the steward's watch keeps updating the tally.
+    succeeded = count_sources(tally.by_state[PartitionState.SUCCEEDED])
+    arrived = all_sources(tally)
+    expected = await expected_sources(site, run, stage, queue, tally.window)
+    # The earlier runs may have had more dates than this one.
+    most = max(arrived.values(), default=1)
+    absent = {
+        source for source, count in expected.counts.items() if arrived[source] < min(count, most)
+    }
+    sources = Names.of(absent.union(arrived - succeeded) - {""})
+    keys = PartitionKeys.of(site.places, queue)
+    is_before_first = not arrived and await _is_before_first(site, keys, tally.window)
+    return Shortfall(queue, succeeded.total(), required, sources, is_before_first)
+
+
+@frozen
+class ExpectedSources:
+    """How many partitions of each source a run expects, and the sources of the previous run."""
+
+    counts: Counter[str]
+    previous: frozenset[str]
+
+
+async def expected_sources(
+    site: Site, run: Run, stage: Stage, queue: str, window: Window
+) -> ExpectedSources:
+    """Return the sources of the last complete run before this one, and of the runs in between."""
+    if run.info is None or not run.schedule:
+        return ExpectedSources(Counter(), frozenset())
+    previous_unix_ms = run.info.previous_unix_ms
+    records = _of_stage(await read_missing_at(site, run.schedule, previous_unix_ms), run, stage)
+    recorded = [shortfall.sources for shortfall in _of_queue(records, queue)]
+    counts = Counter({source: sys.maxsize for sources in recorded for source in sources.names})
+    if recorded:
+        is_previous_known = all(sources.count <= NAMES_LISTED for sources in recorded)
+    else:  # it was complete if it has opened, even if the count has changed since
+        previous_run = msgspec.structs.replace(run.info, due_unix_ms=previous_unix_ms)
+        is_previous_known = stage.name in await read_openings(
+            site.client, site.places, previous_run
+        )
+    keys = PartitionKeys.of(site.places, queue)
+    previous: frozenset[str] = frozenset()
+    for distance in range(WINDOWS_SEARCHED):
+        window = _preceding(window)
+        sources = all_sources(await read_tally(site.client, keys, window))
+        counts |= sources
+        if distance == 0:
+            previous = frozenset(sources)
+        if sources.total() >= _required_count(stage, queue) or (is_previous_known and counts):
+            break
+        if not sources and not await _has_earlier(site, keys, window):
+            break
+    del counts[""]
+    return ExpectedSources(counts, previous)
+
+
+def count_sources(partitions: Iterable[str]) -> Counter[str]:
+    """Count partitions by their source; those without one count under ""."""
+    return Counter(name.partition("/")[2] for name in partitions)
+
+
+def all_sources(tally: PartitionTally) -> Counter[str]:
+    """Count the partitions of all states by their source."""
+    return count_sources(name for names in tally.by_state.values() for name in names)
+
+
+def _required_count(stage: Stage, queue: str) -> int:
+    counts = (
+        leaf.at_least
+        for leaf in partition_leaves(stage.gate)
+        if isinstance(leaf, QueueSize) and (leaf.queue, leaf.place) == (queue, "done")
+    )
+    return max(counts, default=0)
+
+
+def _of_stage(
+    records: Mapping[str, MissingInput], run: Run, stage: Stage
+) -> dict[str, MissingInput]:
+    """Select the record of a stage, and those of removed stages, which may be its former names."""
+    return {
+        name: record
+        for name, record in records.items()
+        if name == stage.name or not (name in run.stages or run.is_partial)
+    }
+
+
+def _of_queue(records: Mapping[str, MissingInput], queue: str) -> list[Shortfall]:
+    shortfalls = (shortfall for record in records.values() for shortfall in record.shortfalls)
+    return [shortfall for shortfall in shortfalls if shortfall.queue == queue]
+
+
+def _preceding(window: Window) -> Window:
+    """Return the window of the same length that ends where this one starts."""
+    days = window.last_day - window.first_day + timedelta(days=1)
+    start = window.start - (window.end - window.start)
+    return Window(window.first_day - days, window.last_day - days, start, window.start)
+
+
+async def _has_earlier(site: Site, keys: PartitionKeys, window: Window) -> bool:
+    starts = {keys.dates: str(window.first_day), keys.times: time_name(window.start)}
+    reads = [ops.get(low, range_end=low + start.encode(), limit=1) for low, start in starts.items()]
+    return any(reply.kvs for reply in await read_each(site.client, reads))
+
+
+async def _is_before_first(site: Site, keys: PartitionKeys, window: Window) -> bool:
+    if await _has_earlier(site, keys, window):
+        return False
+    reads = [ops.get(prefix, prefix=True, limit=1) for prefix in (keys.dates, keys.times)]
+    return any(reply.kvs for reply in await read_each(site.client, reads))
