@@ -34,6 +34,7 @@ WAITS_MS = 60_000  # for a new member to start, to get its vote, or to be admitt
 CALLED_MS = 60_000  # ignore attempts to join that are older
 CLOCK_MS = 2_000.0
 _DISK_WARNING_BYTES = 256 * 2**20  # before the alarm; twice what a snapshot of a full log needs
+_DISK_WARNING_SHARE = 0.7
 FULL_SOON_S = 4 * 3_600
 
 
@@ -385,21 +386,36 @@ def _disks(ours: Sequence[StatusReply]) -> Iterator[Finding]:
                     about, f"has raised the alarm {alarm}: writes that add data are rejected"
                 )
         is_full = "no_space" in dict(status.machine.troubles)
-        room = status.disk_free_bytes - status.disk_reserve_bytes
-        left_s = room / status.disk_shrinks_bytes_s if status.disk_shrinks_bytes_s > 0 else None
-        if status.disk_free_bytes < 0 or status.node in short or is_full:
-            pass
-        elif room < max(status.disk_reserve_bytes, _DISK_WARNING_BYTES):
-            free, reserve = _mib(status.disk_free_bytes), _mib(status.disk_reserve_bytes)
-            text = f"has {free} of disk space left; below {reserve} it refuses new data"
+        if status.node not in short and not is_full and (text := _disk_warning(status)):
             yield warning(about, text)
-        elif left_s is not None and left_s < FULL_SOON_S:
-            free, left = _mib(status.disk_free_bytes), span_text(int(1000 * left_s))
-            yield warning(
-                about, f"has {free} of disk space left: enough for {left} at the current rate"
-            )
         for text in member_warnings(status):
             yield (error if text.startswith(MEMORY_ALARM) else warning)(about, text)
+
+
+def is_disk_filling(status: StatusReply) -> bool:
+    """Tell whether a member is short of disk space, or has a warning that it will be."""
+    return bool(status.short_of_space or _disk_warning(status))
+
+
+def _disk_warning(status: StatusReply) -> str:
+    """Return why a member may run out of disk space; "" if there is no sign of that."""
+    if status.disk_free_bytes < 0:
+        return ""
+    room_bytes = status.disk_free_bytes - status.disk_reserve_bytes
+    text = f"has {_mib(status.disk_free_bytes)} of disk space left"
+    if room_bytes < max(status.disk_reserve_bytes, _DISK_WARNING_BYTES):
+        return f"{text}; below {_mib(status.disk_reserve_bytes)} it refuses new data"
+    rate_bytes_s = status.disk_shrinks_bytes_s
+    if rate_bytes_s > 0:
+        text += (
+            f": enough for {span_text(int(1000 * room_bytes / rate_bytes_s))} at the current rate"
+        )
+    # The rate of ten minutes varies too much to predict days, so slow growth is found by its level.
+    used_share = status.disk_used_bytes / (status.disk_used_bytes + room_bytes)
+    if used_share >= _DISK_WARNING_SHARE:
+        advice = "enlarge the disk, or store less"
+        return f"{text}; its data takes {used_share:.0%} of the space available to it; {advice}"
+    return text if room_bytes < rate_bytes_s * FULL_SOON_S else ""
 
 
 def _mib(size_bytes: int) -> str:

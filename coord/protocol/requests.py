@@ -701,6 +701,8 @@ class StatusReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=22
     """The continuous backups, including those that are declared but have not run."""
     certificates: tuple[tuple[str, int], ...] = ()
     """Its certificate files, each with the earliest expiry in Unix ms, or 0 if unreadable."""
+    disk_used_bytes: int = 0
+    """Estimated size of its keys and history on disk."""
 
 
 class HashReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=23):

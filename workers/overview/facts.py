@@ -32,6 +32,7 @@ from coord.workers.overview.acknowledgements import Acknowledgement, read_acknow
 from coord.workers.overview.backlog import Backlog
 from coord.workers.overview.builds import Builds, read_builds
 from coord.workers.overview.celery_backlogs import read_celery_backlogs
+from coord.workers.overview.disk_usage import find_disk_usage
 from coord.workers.overview.failing_schedules import read_failing_schedules
 from coord.workers.overview.flow_findings import find_flow_findings
 from coord.workers.overview.protection_findings import find_protection_findings
@@ -116,6 +117,7 @@ class Facts:
         expiries: the jobs that have expired, by queue.
         settings: the settings that programs reject.
         limiting_workers: the workers that keep the space below the newest format level.
+        disk_usage: the job functions that use the most space, if a disk is filling.
     """
 
     unix_ms: int
@@ -143,6 +145,7 @@ class Facts:
     expiries: Mapping[str, Expired] = field(factory=dict)
     settings: tuple[Finding, ...] = ()
     limiting_workers: tuple[str, ...] = ()
+    disk_usage: tuple[Finding, ...] = ()
 
 
 async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
@@ -171,6 +174,7 @@ async def _store_facts(store: JobStore) -> Facts:
         find_flow_findings(store, [each.name for each in overview.queues if each.suspended]),
         find_protection_findings(store, facts.builds, has_outbox=bool(facts.relays)),
     )
+    facts = evolve(facts, disk_usage=await find_disk_usage(store.site, overview.members))
     return evolve(facts, read_ms=read_ms, counts=counts, flows=flows, protections=protections)
 
 

@@ -77,6 +77,7 @@ def findings(facts: Facts) -> list[Finding]:
         found += facts.flows
         found += facts.settings
         found += facts.protections
+        found += facts.disk_usage
         found += relay_findings(facts.relays, facts.unix_ms)
         found += build_findings(facts.builds, facts.unix_ms)
     found = [as_acknowledged(each, facts.acknowledgements, facts.unix_ms) for each in found]

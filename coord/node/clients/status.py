@@ -55,6 +55,7 @@ def describe(
         installs_snapshot=applying.is_loading,
         disk_free_bytes=vitals.free_bytes,
         disk_reserve_bytes=reserve_bytes + vitals.next_snapshot_bytes,
+        disk_used_bytes=store.footprint.disk_bytes,
         disk_shrinks_bytes_s=round(vitals.shrinks_bytes_s(now_ms), 3),
         sync_ms=vitals.sync_ms(),
         short_of_space=short,
