@@ -8,6 +8,7 @@ inheritance             what those forks must not share: files, random numbers
 stacks                  where a job stands, before it is killed
 channel                 the pipes to the worker
 capture, log_lines      what jobs print and log
+paged_log               sends long logs to the worker in pages
 process, programs       the state of the process, and the programs that jobs start
 work_tracking           records the threads, tasks, pool calls and programs of each attempt
 started_work            waits for that work when an attempt does not succeed

@@ -36,10 +36,12 @@ from coord.workers.child.exception_text import (
     message_of,
     traceback_of,
 )
+from coord.workers.child.paged_log import PagedTail, PageTarget
 from coord.workers.child.process import end_copy, rss_bytes
 from coord.workers.child.programs import last_term
 from coord.workers.child_protocol import (
     LOG_BYTES_MAX,
+    SNOOZE_LOG_CHARS_MAX,
     TERM_SPREAD_S,
     Cancel,
     Checkpoint,
@@ -50,6 +52,7 @@ from coord.workers.child_protocol import (
     Loaded,
     LogChunk,
     Outcome,
+    PageChunk,
     ProgressReport,
     RequestLog,
     RunJob,
@@ -96,7 +99,9 @@ _PLAIN = (type(None), bool, int, str)
 _json = msgspec.json.Encoder()
 _msgpack = msgspec.msgpack.Encoder()
 
-Send = Callable[[Started | Waiting | ProgressReport | Checkpoint | FromFlow | Outcome], None]
+Send = Callable[
+    [Started | Waiting | ProgressReport | Checkpoint | FromFlow | PageChunk | Outcome], None
+]
 
 
 class CancelFlag(threading.Event):
@@ -553,7 +558,7 @@ class Execution:
     job: Job
     function: JobFunction
     context: JobContext
-    tail: Tail = field(factory=Tail)
+    tail: PagedTail = field(factory=PagedTail)
     tell_rss: bool = False
     started_s: float = field(factory=time.perf_counter)
     soft_limited: bool = False
@@ -674,6 +679,8 @@ class Execution:
         return self.failed(cause, again=again)
 
     def _log(self) -> str:
+        """Return the log for the outcome. The pages of a long log are sent ahead of that."""
+        self.tail.finish()
         text = self.tail.text()
         return text and self._covered(text)
 
@@ -715,8 +722,16 @@ class Execution:
 
     def put_off(self, after_ms: int) -> Snoozed:
         """Return the outcome of a job that asked to be run later."""
+        self.tail.finish(SNOOZE_LOG_CHARS_MAX)
         log, progress = self._log(), self.context.last_report
         return Snoozed(self.run.run, self._took_us(), after_ms, log, self._rss_bytes(), progress)
+
+    def send_pages(self, send: Send, head_bytes: int) -> None:
+        """Send a log that is too long for the outcome in pages: its beginning and its end."""
+        codecs = getattr(self.function, "codecs", None)
+        self.tail.target = PageTarget(
+            self.run.run, send, head_bytes, self.job.name, codecs, forks.pid
+        )
 
     def request_log(self, asked: RequestLog, send: Callable[[LogChunk], None]) -> None:
         """Send the output of the job once there is any beyond `asked.beyond`; see `RequestLog`."""
@@ -762,7 +777,7 @@ def begin(
         known = ", ".join(functions.names) or "none"
         why = f"no job function named {job.name!r}; known functions: {known}"
         raise NotRunnable(why, is_misfit=True)
-    context, tail = JobContext(run, job, send, stopping), Tail(log_bytes)
+    context, tail = JobContext(run, job, send, stopping), PagedTail(log_bytes)
     context.no_retry_for, tail.fields = function.no_retry_for, context.get_log_fields
     return Execution(run, job, function, context, tail, tell_rss)
 

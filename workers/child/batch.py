@@ -27,6 +27,7 @@ from coord.workers.child.attempt import (
     begin,
     is_coroutine,
 )
+from coord.workers.child.paged_log import PagedTail
 from coord.workers.child_protocol import (
     LOG_BYTES_MAX,
     Cancel,
@@ -42,7 +43,7 @@ from coord.workers.child_protocol import (
 from coord.workers.errors import SoftLimitExceeded, WorkerStopping
 
 
-class SharedTail(Tail):
+class SharedTail(PagedTail):
     """The output of a call, which can be followed for each of its jobs."""
 
     def __init__(self, bytes_max: int) -> None:
@@ -345,6 +346,7 @@ def begin_any(
     tell_rss: bool,
     stopping: CancelFlag,
     log_bytes: int = LOG_BYTES_MAX,
+    log_head_bytes: int = 0,
 ) -> Execution:
     """Return the attempt or the call that the worker requested.
 
@@ -356,7 +358,10 @@ def begin_any(
     batch = batch_of(attempt.function)
     if (batch is None) is bool(run.members):
         raise NotRunnable("the job's function has changed", is_outdated=True)
-    if batch is None:
-        return attempt
-    jobs = [begin(functions, each, send, stopping=stopping) for each in run.members]
-    return BatchExecution(attempt, batch, jobs, send, log_bytes)
+    if batch is not None:
+        jobs = [begin(functions, each, send, stopping=stopping) for each in run.members]
+        attempt = BatchExecution(attempt, batch, jobs, send, log_bytes)
+        log_head_bytes //= len(jobs)  # each job stores a copy
+    if log_head_bytes:
+        attempt.send_pages(send, log_head_bytes)
+    return attempt

@@ -130,6 +130,7 @@ class ConcurrentRunner:
         self._last = 0
         self._reports_rss = wanted.tell_rss
         self._log_bytes = wanted.log_bytes
+        self._log_head_bytes = wanted.log_head_bytes
         self._threads = ThreadPoolExecutor(wanted.threads, thread_name_prefix="job")
         self._running: dict[int, tuple[Execution, asyncio.Task[None]]] = {}
         self._telling: set[asyncio.Task[None]] = set()
@@ -219,6 +220,7 @@ class ConcurrentRunner:
                 self._channel.send,
                 tell_rss=self._reports_rss,
                 log_bytes=self._log_bytes,
+                log_head_bytes=self._log_head_bytes,
                 stopping=self._stopping,
             )
         except NotRunnable as error:

@@ -74,6 +74,7 @@ class SequentialRunner:
         self._loop = loop or ReusedLoop()
         self._reports_rss = wanted.tell_rss
         self._log_bytes = wanted.log_bytes
+        self._log_head_bytes = wanted.log_head_bytes
         self._waiting: deque[tuple[RunJob, float]] = deque()
         """Each job with the time by which it must have started."""
         self._losses: deque[Lost] = deque()
@@ -245,6 +246,7 @@ class SequentialRunner:
                 self._channel.send,
                 tell_rss=self._reports_rss,
                 log_bytes=self._log_bytes,
+                log_head_bytes=self._log_head_bytes,
                 stopping=self._stopping,
             )
         except NotRunnable as error:

@@ -70,6 +70,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     outbox/ahead/HASH/TIME/ID  a row with this unique key was enqueued ahead of the relay
                                (TIME is followed by "-DIGEST" if it has one; see `fillings`)
     outbox/relay/NAME          the last report of the relays of a table   value: RelayReport
+    log/piece/, index/, budget, paused   the output of jobs; see `logs` and `log_pages`
     log/activity/SEQ           a change by a person, under a lease for its time   value: Activity
     log/restored/ID            when a job was brought back, in Unix ms, under a lease of a week
     log/event/SEQ              an event that has yet to reach its handlers  value: LifecycleEvent

@@ -1,5 +1,6 @@
 """Joins the stored pages of a log, and the end that the job's record has, into one text. No I/O."""
 
+import codecs
 from collections.abc import Iterable, Sequence
 
 from coord.workers.jobs.log_pages import LogPage
@@ -31,11 +32,13 @@ def contiguous_parts(pages: Iterable[LogPage], start: int) -> list[tuple[int, by
 def join_pages(pages: Sequence[LogPage]) -> str:
     """Return the text of one run's decoded pages, with a line for each gap."""
     end = max(page.origin for page in pages)
+    decoder = codecs.getincrementaldecoder("utf-8")("backslashreplace")
     texts = []
     for start, data in contiguous_parts(pages, end):
         if start > end:
-            texts.append(gap_text(start - end))
-        texts.append(data.decode(errors="backslashreplace"))
+            texts.append(decoder.decode(b"", final=True) + gap_text(start - end))
+        # An incomplete log may end in the middle of a character.
+        texts.append(decoder.decode(data, final=pages[-1].is_last))
         end = start + len(data)
     return "".join(texts)
 

@@ -16,13 +16,15 @@ export const logText = (text) => h("div", { class: "tail", tabindex: 0 }, h("pre
 
 const SHOWN_CHARS_MAX = 600_000; // more would make the page slow; search and download use all
 const CUT_BYTES_MIN = 500; // workers never cut a log to less
+const SNOOZE_LOG_CHARS = 4_000; // the log of a snoozed job is cut to this length, without an ellipsis
 const SHOWN_MATCHES_MAX = 2_000;
 const searches = new Map(); // what is typed, by the name of the log
 let whole = null; // {key, text, problem}: the one whole log that is loaded; `text` is null until it arrives
 
 /** Where the whole log of an attempt is; null if `end` is all of it. Without `index`, the attempt is running. */
 export function logSource(job, end, index) {
-  if (end && new Blob([end]).size < CUT_BYTES_MIN) return null;
+  const isCut = !end || end.startsWith("…") || [...end].length === SNOOZE_LOG_CHARS;
+  if (index === undefined ? new Blob([end]).size < CUT_BYTES_MIN : !isCut) return null;
   const path = `/api/v1/jobs/${encodeURIComponent(job.id)}/log/full`;
   if (index === undefined) return { path, key: `${path} ${job.attempt}` };
   return { path: `${path}?index=${index}`, key: `${path} ${index} ${job.attempts[index].ended_unix_ms}` };

@@ -721,7 +721,12 @@ class ChildPool:
         settings = self._settings
         tell_rss = bool(settings.child_memory_bytes_max)
         return Configure(
-            concurrent, settings.slots, tell_rss, settings.job_log_bytes, settings.cancel_grace_ms
+            concurrent,
+            settings.slots,
+            tell_rss,
+            settings.job_log_bytes,
+            settings.cancel_grace_ms,
+            settings.job_log_head_bytes,
         )
 
     def _spawn_child(

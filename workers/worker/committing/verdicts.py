@@ -48,6 +48,7 @@ class Verdicts:
         self._kept = intake.room.kept
         self._runner = runner
         self._records = runner.records
+        self._log_writer = runner.log_writer
         self._exit_rules = member.exit_rules
         self._recorder = recorder
         self.permits = Requests(client, places.permits)
@@ -72,6 +73,7 @@ class Verdicts:
     async def wait_idle(self) -> None:
         """Wait until all verdicts are answered."""
         await self._records.quiet()
+        await self._log_writer.wait_idle()
         await self._recorder.quiet()
         await self._committer.wait_idle()
 
@@ -88,6 +90,8 @@ class Verdicts:
         if not verdicts:
             return
         self._held.settling += len(verdicts)
+        unwritten_logs = self._log_writer.pending
+        self._held.sizes.add_outcomes(verdicts, unwritten_logs)
         at_once, staged = [], []
         for pair in verdicts:
             held, verdict = pair
@@ -98,7 +102,7 @@ class Verdicts:
                 self._kept.on_ended(held)
             if held in self._records.pending:
                 self._records.after_write(held, partial(self._send_verdict, *pair))
-            elif held.flow is not None:
+            elif held.flow is not None or held in unwritten_logs:
                 self._send_verdict(*pair)
             else:
                 at_once.append(pair)
@@ -111,7 +115,9 @@ class Verdicts:
         self._claimer.update_soon()  # after the committer, so that the claim shares its entry
 
     def _send_verdict(self, held: HeldJob, verdict: Verdict) -> None:
-        if held.flow is None:
+        if held in self._log_writer.pending:
+            self._log_writer.after_writes(held, partial(self._send_verdict, held, verdict))
+        elif held.flow is None:
             self._committer.settle(held, verdict)
         else:
             is_done = isinstance(verdict, End) and verdict.ending.state is State.DONE

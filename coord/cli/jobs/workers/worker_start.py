@@ -243,7 +243,14 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     type=_Size(),
     default="16K",
     show_default=True,
-    help="Maximum size of each attempt's log, from 1K to 256K. The latest output is kept.",
+    help="How much of the end of each attempt's log is kept in the job's record, from 1K to 256K.",
+)
+@click.option(
+    "--job-log-head",
+    type=_Size(),
+    default="4M",
+    show_default=True,
+    help="How much of the beginning of a longer log is also kept, up to 32M. 0 keeps only the end.",
 )
 @click.option(
     "--child-memory-max",
@@ -453,6 +460,7 @@ def _settings(
         logs_json=options["log_format"] == "json",
         child_memory_bytes_kill=options["child_memory_kill"],
         job_log_bytes=options["job_log_size"],
+        job_log_head_bytes=options["job_log_head"],
         preload=options["preload"],
         processes=options["processes"] or 0,
         overlap_hooks=options["overlap_hooks"],
