@@ -147,8 +147,8 @@ class PipelineDone(
 
     Attributes:
         pipeline: its id, or a name. A name means the pipeline of that name that was started last,
-            once none of that name is running. With `well`, an earlier one that failed must first
-            be repaired, acknowledged or removed, unless it ended longer ago than `within`.
+            once none of that name is running. With `well` and `within`, an earlier one that
+            failed in that period must first be repaired, acknowledged or removed.
         well: whether it must have succeeded.
         within: how long a pipeline counts after it has ended; 0 for as long as it is stored. If
             both pipelines are scheduled, this period is measured back from the waiting run's due

@@ -117,8 +117,9 @@ class ScheduleEdits(ScheduleReads):
             by, why, revision: as for `set`.
             next_period: by default, an occurrence that has already run does not run again at its
                 new time. The exceptions are one-time rules, an `every` below a day, a different
-                function, and an edit by the schedule's own run. Pass False to run the occurrence
-                again. Pass True to prevent that in these cases too; a new date in `at` still runs.
+                function, a day more than half a week, month or year later, and an edit by the
+                schedule's own run. Pass False to run the occurrence again. Pass True to prevent
+                that in these cases too; a new date in `at` still runs.
             settings: those of a file for `coord apply`. The entries of `args`, `params` and
                 `headers` are added to the stored ones.
 

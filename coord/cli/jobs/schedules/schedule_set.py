@@ -40,7 +40,8 @@ SHOWN = 5
     "--next-period/--send-again",
     default=None,
     help="Whether an occurrence that has already run stays done (the default), or runs again "
-    "at its new time (the default with --at, an --every below a day, or another function).",
+    "at its new time (the default with --at, an --every below a day, another function, "
+    "or a much later day of the week, month or year).",
 )
 @check_option
 @known_option
