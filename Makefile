@@ -157,6 +157,9 @@ test-all: full-environment ## run all tests, or TESTS, and fail on a skip; insta
 test-campaigns: full-environment ## run the tests that CI leaves to the release check
 	$(FULL_PYTEST) --timeout 2400 --durations 30 -m campaign
 
+test-previous: full-environment ## run the previous release's unchanged tests, or TESTS of them, against this code
+	$(FULL_VENV)/bin/python -m tests.releases.previous_tests $(PARALLEL) --randomly-seed $(ORDER) $(TESTS)
+
 test-week: full-environment ## run the tests that use the real clock at six critical moments; needs libfaketime
 	.ci/week $(FULL_PYTEST) --timeout 600
 

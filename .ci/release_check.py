@@ -81,6 +81,7 @@ class Refused(Exception):
 PARTS = (
     Part("install-wheel", "make wheel && .ci/install wheel", needs_final_commit=True),
     Part("install-git", ".ci/install git", needs_final_commit=True),
+    Part("previous", "make test-previous", needs_final_commit=True),
     Part("sim-costs", "make sim-costs"),
     Part("chaos", "make chaos", checks_core=True),
     Part("chaos-jobs", "make chaos-jobs", seeds=1),

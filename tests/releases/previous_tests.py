@@ -1,0 +1,95 @@
+"""Runs the unchanged tests of the previous release against the code of this checkout.
+
+    python -m tests.releases.previous_tests [PYTEST OPTIONS] [TEST PATHS]
+
+The run fails if a test fails that `changed_tests.toml` does not list, or if a listed test passes.
+This file is also the pytest plugin of that run, in which `tests` is the previous release's package.
+"""
+
+import json
+import shutil
+import subprocess
+import sys
+import tempfile
+import tomllib
+from collections import defaultdict
+from pathlib import Path
+
+PACKAGES = ("coord", "recipes", "transport", "workers")
+FOLDERS = ("tests/workers", "tests/coord/cli/jobs")
+CHANGED = Path(__file__).with_name("changed_tests.toml")
+REASONS = ("internal name", "message", "corrected result")
+BUDGET_S = 1.0  # the CPU time for the cases of one test function
+RESULTS = "results.json"
+
+
+def pytest_collection_modifyitems(items):
+    """Sample the cases as the quick tier does, with a larger budget and with real processes."""
+    from tests.costs import read_costs
+    from tests.tiers import Tiers
+
+    class Sample(Tiers):
+        def budget_s(self, item):
+            return 0 if any(map(item.get_closest_marker, ("campaign", "foreign"))) else BUDGET_S
+
+    chosen = Sample(read_costs(), guarantees=()).quick(items)
+    items[:] = [test for test in items if test in chosen]
+
+
+def pytest_terminal_summary(terminalreporter, config):
+    if not hasattr(config, "workerinput"):
+        results = {
+            report.nodeid: outcome == "passed"
+            for outcome in ("passed", "failed", "error")
+            for report in terminalreporter.stats.get(outcome, ())
+        }
+        (config.rootpath / RESULTS).write_text(json.dumps(results))
+
+
+def read_listed():
+    changes = tomllib.loads(CHANGED.read_text()).get("change", [])
+    for change in changes:
+        assert change["reason"] in REASONS, change
+        assert change["detail"], change
+    return {test for change in changes for test in change["tests"]}
+
+
+def find_problems(results, listed):
+    """Compare whether each test passed with the list, which names single cases or functions."""
+    outcomes = defaultdict(list)
+    for test, has_passed in sorted(results.items()):
+        function = test.partition("[")[0]
+        outcomes[function if function in listed else test].append(has_passed)
+    return [
+        f"{'passes, but is listed' if test in listed else 'fails, and is not listed'}: {test}"
+        for test, cases in outcomes.items()
+        if all(cases) == (test in listed)
+    ]
+
+
+def run(code, folder, arguments):
+    """Run the tests in an empty folder, on the packages in `code`; return whether each passed."""
+    from tests.releases.shop_site import PREVIOUS_COMMIT, ROOT
+
+    command = ["git", "archive", PREVIOUS_COMMIT, *(f":!{name}" for name in PACKAGES)]
+    subprocess.run(
+        ["tar", "-x", "-C", folder], input=subprocess.check_output(command, cwd=ROOT), check=True
+    )
+    for name in PACKAGES:
+        (folder / name).symlink_to(code / name)
+    shutil.copy(__file__, folder)
+    options = ["-p", Path(__file__).stem, "-o", f"testpaths={' '.join(FOLDERS)}"]
+    options += ["--continue-on-collection-errors", "--tb=short", "--show-capture=no"]
+    finished = subprocess.run([sys.executable, "-m", "pytest", *options, *arguments], cwd=folder)
+    if finished.returncode != 1:  # which only means that tests have failed
+        finished.check_returncode()
+    return json.loads((folder / RESULTS).read_text())
+
+
+if __name__ == "__main__":
+    listed = read_listed()
+    with tempfile.TemporaryDirectory() as scratch:
+        results = run(Path(__file__).resolve().parents[2], Path(scratch), sys.argv[1:])
+    if problems := find_problems(results, listed):
+        sys.exit("\n".join([*problems, f"Fix the code, or update {CHANGED}."]))
+    print(f"Every failure above is listed in {CHANGED.name}.")  # noqa: T201
