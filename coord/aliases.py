@@ -107,6 +107,8 @@ def to_ms(
         Misuse: both were given, or the first is not a Duration.
     """
     if duration is None:
+        if isinstance(ms, str) and parse_ms(ms) is None:
+            return cast("N", ms)  # the caller rejects it under the name of the second argument
         return milliseconds(name, ms) if isinstance(ms, _WITH_UNIT) else ms
     converted = duration if duration == math.inf else milliseconds(name, duration)
     return cast("int", either(name, converted, ms, default))

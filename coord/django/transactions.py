@@ -6,7 +6,7 @@ from typing import Any, cast
 from django.db import DEFAULT_DB_ALIAS, connections, migrations, transaction
 
 from coord.django import framework
-from coord.django.backend import Backend
+from coord.django.backend import Backend, coord_backends
 from coord.django.rollbacks import unless_undone
 from coord.django.shortcut import take_shortcut
 from coord.errors import ErrorCode, Misuse
@@ -61,6 +61,7 @@ def enqueue_in_transaction(
     using = using or DEFAULT_DB_ALIAS
     if isinstance(task, JobType):
         app, call = cast("App", task.app), task.call(*args, **kwargs)
+        _check_relayed(app, task.name, using)
         pending = Outbox(app).add(connections[using], call)
         if call.options.order is None:
             take_shortcut(app, pending.id, using)
@@ -69,6 +70,20 @@ def enqueue_in_transaction(
         return backend.add_to_outbox(task, args, kwargs, using)[0]
     enqueue_on_commit(task, *args, using=using, **kwargs)
     return None
+
+
+def _check_relayed(app: App, name: str, using: str) -> None:
+    """Reject a row that the backends' relays would ignore, unless its application has a relay."""
+    if app._outboxes or app._relays:
+        return
+    backends = coord_backends()
+    if backends and all(backend.app.places != app.places for backend in backends):
+        raise Misuse(
+            f"job {name} belongs to an App in another space, whose rows coord_worker and"
+            f' coord_relay do not relay; add Outbox(app, database="django:{using}") next to that'
+            " App, so that its workers relay them",
+            ErrorCode.INVALID_OPTION,
+        )
 
 
 def _check_task(task: object, method: str) -> None:

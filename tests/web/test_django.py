@@ -14,7 +14,7 @@ SITE = Path(__file__).with_name("django_site")
 
 def test_the_backend_passes_its_cases(manage, tmp_path):
     manage("test", "shop.cases")
-    assert "Ran 58 tests" in (tmp_path / "log").read_text()
+    assert "Ran 59 tests" in (tmp_path / "log").read_text()
 
 
 def test_declaring_a_task_opens_no_socket_even_before_django_is_set_up(start, tmp_path):

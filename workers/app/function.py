@@ -123,6 +123,22 @@ class JobType(Generic[P, R]):
     def options(self, **changes: Unpack[OptionChanges]) -> "JobType[P, R]":
         """Return the same job function with some options changed, for one call or for many.
 
+            send.options(delay="10m", priority=9).enqueue("ann@example.org")
+
+        Common options, where a duration is a string such as "6h", a `timedelta` or seconds:
+
+        - `queue`: the job's queue; by default "default".
+        - `priority`: 0 to 9, where higher runs sooner; by default 4.
+        - `max_attempts`: the number of attempts; by default 5, which take about 15 seconds.
+        - `retry_for`: keep retrying for this duration, instead of counting attempts.
+        - `delay`, `at`: start after this duration, or at this `datetime` with a time zone.
+        - `expires_after`: do not run the job if it has not started within this duration.
+        - `soft_limit`, `hard_limit`: interrupt or kill an attempt after this duration.
+        - `unique`: allow one unfinished job per key, as in `Unique(key="{user}", policy="keep")`.
+        - `order`: run jobs with the same key one at a time, as in "account.{account}".
+        - `limits`: the names of rate or concurrency limits from `app.declare_limit`.
+        - `result_ttl`: how long to keep the result; by default one day.
+
         Raises:
             Misuse: an option does not exist, or its value is invalid, or the application binds
                 the function to other queues.
@@ -162,11 +178,27 @@ class JobType(Generic[P, R]):
         )  # fmt: skip
 
     def enqueue(self, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
-        """Enqueue a job and return its handle. This is the blocking version of `enqueue_async`."""
+        """Enqueue a job with these arguments, and return its handle.
+
+        The job is on disk when this call returns, and runs when a worker is free. It does not wait
+        for your database transaction to commit; use an `Outbox` for that.
+
+        Raises:
+            BadArguments: the arguments do not match the function, or their unique key collides with
+                a key that was made from different values. Nothing was enqueued.
+            DuplicateJob: its unique key is taken; nothing was enqueued.
+            QuotaExceeded: a quota is still full after `quota_wait`; nothing was enqueued.
+            NotDone: nothing was enqueued.
+            MaybeDone: the job may have been enqueued. Repeating is safe with a unique key and the
+                policy "keep".
+        """
         return self._app.enqueue(self.call(*args, **kwargs))
 
     async def enqueue_async(self, *args: P.args, **kwargs: P.kwargs) -> AsyncJobHandle[R]:
-        """Enqueue a job and return its handle.
+        """Enqueue a job with these arguments, and return its handle.
+
+        The job is on disk when this call returns, and runs when a worker is free. It does not wait
+        for your database transaction to commit; use an `Outbox` for that.
 
         Raises:
             BadArguments: the arguments do not match the function, or their unique key collides with
@@ -180,7 +212,18 @@ class JobType(Generic[P, R]):
         return await self._app.enqueue_async(self.call(*args, **kwargs))
 
     def find(self, /, **arguments: object) -> JobHandle[R] | None:
-        """Find a job by its unique key. This is the blocking version of `find_async`."""
+        """Find the job that holds a unique key.
+
+        If no job holds the key, return the newest durable job that held it, or else None.
+
+        Args:
+            arguments: the arguments that the key uses, such as `order=17` for "{order}".
+
+        Raises:
+            BadArguments: the key needs other arguments.
+            Misuse: the function has no unique key, or a durable function called this outside a
+                step.
+        """
         refuse_in_body("find")
         handle = self._app.wait(self.find_async(**arguments))
         return None if handle is None else JobHandle(self._app.wait, handle)

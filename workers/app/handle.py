@@ -50,7 +50,7 @@ Reach = Callable[[], Awaitable["JobStore"]]
 
 
 class AsyncJobHandle(Generic[R]):
-    """A reference to an enqueued job, for asyncio. `JobHandle` is the blocking version."""
+    """An enqueued job, for asyncio. Await its `result`, `status`, `progress` or `cancel`."""
 
     _doubt_signal: Callable[[JobId, str], Coroutine[Any, Any, str]] | None = None
     """Set by a strict application; returns why the name of a signal looks wrong, or ""."""
@@ -76,7 +76,10 @@ class AsyncJobHandle(Generic[R]):
             return missing_attribute(self, name, OF_HANDLE)
 
     async def status(self) -> "JobStatus":
-        """Return the current state of the job.
+        """Return the job's current `state`, `attempt` and other details, without waiting.
+
+        The details include its arguments, errors and log, so do not send them to a browser. Use
+        `app.progress` for a status page.
 
         Raises:
             UnknownJob: the job does not exist, or its result has expired.
@@ -120,11 +123,17 @@ class AsyncJobHandle(Generic[R]):
     async def result(
         self, timeout_s: float | timedelta | str | None = None, *, timeout: Duration | None = None
     ) -> R:
-        """Wait like `wait`, and return the result of the function.
+        """Wait for the job to end, and return the return value of its function.
+
+        Args:
+            timeout: the longest wait, such as 30 (seconds) or "5m"; None for no limit. Always set
+                it inside a job, because the waiting job occupies a worker slot.
 
         Raises:
             JobFailed: the job did not succeed; the message says why.
-            TimeoutError, UnknownJob, NotKept: see `wait`.
+            TimeoutError: the job has not ended in time. It is not cancelled.
+            UnknownJob: the job does not exist, or its result has expired.
+            NotKept: the job does not store its result, as with `result_ttl=0`.
             Undecodable, StorageUnavailable: the codecs cannot read the result.
         """
         timeout_s = to_seconds("timeout", timeout, timeout_s)
@@ -134,7 +143,19 @@ class AsyncJobHandle(Generic[R]):
         return result
 
     async def cancel(self, reason: str = "", *, now: bool = False) -> State:
-        """Cancel the job; see `JobStore.cancel`."""
+        """Cancel a waiting job immediately, or ask a running job to stop.
+
+        Args:
+            reason: stored as the `cause` of the job's outcome.
+            now: end a durable function without running its undos.
+
+        Returns:
+            CANCELLED if the job is cancelled now, RUNNING if it was asked to stop, or the state in
+            which it had already ended.
+
+        Raises:
+            UnknownJob: the job does not exist, or its result has expired.
+        """
         if (body := body_here.get()) is not None and body.is_async:
             return cast(
                 "State",
@@ -145,13 +166,19 @@ class AsyncJobHandle(Generic[R]):
     async def signal(
         self, name: str, value: object = None, *, by: str = "", idempotency_key: str | None = None
     ) -> None:
-        """Send a signal to a durable function; see `JobStore.signal`.
+        """Send a signal to a durable function, for its next `flow.wait` with this name.
 
-        A strict application warns if the function never waits for a signal with this name.
+        Args:
+            name: the signal's name. A strict application warns if the function never waits for it.
+            value: what `flow.wait` returns.
+            by: the sender, for the history; by default, the user of the cluster or the process.
+            idempotency_key: for seven days, another signal with the same name and key is ignored.
 
         Raises:
-            Misuse: also raised if a durable function calls this outside a step, because each replay
-                would send the signal again.
+            UnknownJob: the job does not exist, or its result has expired.
+            Refused: the job has ended and is not dead, or 10,000 signals already wait for it.
+            MaybeDone: the signal may have been sent; repeat it only with an idempotency key.
+            Misuse: the name or value is invalid, or a durable function called this outside a step.
         """
         refuse_in_body("this signal")
         if self._doubt_signal and (doubt := await self._doubt_signal(self.id, name)):
@@ -180,7 +207,7 @@ class AsyncJobHandle(Generic[R]):
     async def wait_for_state(
         self, name: str, kind: Any = Any, *, until: object = ..., timeout: Duration | None = None
     ) -> Any:
-        """Wait until a state is set, or has a certain value, and return it as `get_state` does.
+        """Wait until a durable function publishes a value with `flow.set_state`, and return it.
 
         Args:
             name: the name of the state.
@@ -225,7 +252,10 @@ class AsyncJobHandle(Generic[R]):
 
         Raises:
             JobFailed: after the last item, if the job has not succeeded.
-            UnknownJob, Misuse, Undecodable, StorageUnavailable: as for `get_state`.
+            UnknownJob: the job does not exist, or its result has expired.
+            Misuse: a value is not of the type `kind`, or a durable function called this outside a
+                step.
+            Undecodable, StorageUnavailable: the codecs cannot read a value.
         """
         from coord.workers.app.driven import driven
         from coord.workers.app.publications import StreamItem, follow_stream
@@ -239,7 +269,10 @@ class AsyncJobHandle(Generic[R]):
                     yield StreamItem(value, item.offset, item.step, item.index)
 
     async def progress(self) -> "Progress | None":
-        """Return the latest progress report of a running or snoozed job; None if there is none."""
+        """Return `done`, `total` and `message` from the job's last `ctx.progress` call.
+
+        Returns None if the job has reported nothing, or is neither running nor snoozed.
+        """
         from coord.recipes.progress import Progress
 
         store = await self._reached()
@@ -283,7 +316,11 @@ def plain_signal(name: str, value: object) -> object:
 
 
 class JobHandle(Generic[R]):
-    """A reference to an enqueued job. It has blocking versions of AsyncJobHandle's methods."""
+    """An enqueued job. Wait for its `result`, read its `status` or `progress`, or `cancel` it.
+
+    Keep the string `id` to get the handle again with `app.handle`. The methods block. In a
+    coroutine, use a handle from `enqueue_async` or `app.handle_async`.
+    """
 
     def __init__(
         self, wait: Callable[[Coroutine[Any, Any, Any]], Any], handle: AsyncJobHandle[R]
@@ -301,16 +338,31 @@ class JobHandle(Generic[R]):
             return missing_attribute(self, name, OF_HANDLE)
 
     def status(self) -> "JobStatus":
-        """See AsyncJobHandle.status."""
+        """Return the job's current `state`, `attempt` and other details, without waiting.
+
+        The details include its arguments, errors and log, so do not send them to a browser. Use
+        `app.progress` for a status page.
+
+        Raises:
+            UnknownJob: the job does not exist, or its result has expired.
+        """
         found: JobStatus = self._wait(self._handle.status())
         return found
 
     def wait(
         self, timeout_s: float | timedelta | str | None = None, *, timeout: Duration | None = None
     ) -> JobOutcome:
-        """See AsyncJobHandle.wait.
+        """Wait at most `timeout` for the job to end, and return its outcome.
+
+        Always set a timeout when you call this inside a job, because the waiting job occupies a
+        worker slot. A durable function that waits outside a step uses no slot and needs no timeout.
 
         Raises:
+            TimeoutError: the job has not ended. It is not cancelled. The message says what the job
+                is waiting for, and a note has the traceback of its last failed attempt. Reading
+                these details can take an additional half second.
+            UnknownJob: the job does not exist, or its result has expired.
+            NotKept: this job does not store its outcome.
             Misuse: this call would block the event loop that is running in this thread.
         """
         timeout_s = to_seconds("timeout", timeout, timeout_s)
@@ -323,9 +375,18 @@ class JobHandle(Generic[R]):
     def result(
         self, timeout_s: float | timedelta | str | None = None, *, timeout: Duration | None = None
     ) -> R:
-        """See AsyncJobHandle.result.
+        """Wait for the job to end, and return the return value of its function.
+
+        Args:
+            timeout: the longest wait, such as 30 (seconds) or "5m"; None for no limit. Always set
+                it inside a job, because the waiting job occupies a worker slot.
 
         Raises:
+            JobFailed: the job did not succeed; the message says why.
+            TimeoutError: the job has not ended in time. It is not cancelled.
+            UnknownJob: the job does not exist, or its result has expired.
+            NotKept: the job does not store its result, as with `result_ttl=0`.
+            Undecodable, StorageUnavailable: the codecs cannot read the result.
             Misuse: this call would block the event loop that is running in this thread.
         """
         timeout_s = to_seconds("timeout", timeout, timeout_s)
@@ -334,7 +395,19 @@ class JobHandle(Generic[R]):
         return result
 
     def cancel(self, reason: str = "", *, now: bool = False) -> State:
-        """See AsyncJobHandle.cancel."""
+        """Cancel a waiting job immediately, or ask a running job to stop.
+
+        Args:
+            reason: stored as the `cause` of the job's outcome.
+            now: end a durable function without running its undos.
+
+        Returns:
+            CANCELLED if the job is cancelled now, RUNNING if it was asked to stop, or the state in
+            which it had already ended.
+
+        Raises:
+            UnknownJob: the job does not exist, or its result has expired.
+        """
         if (body := body_here.get()) is not None:
             if body.is_async:
                 raise Misuse(
@@ -350,21 +423,55 @@ class JobHandle(Generic[R]):
     def signal(
         self, name: str, value: object = None, *, by: str = "", idempotency_key: str | None = None
     ) -> None:
-        """See AsyncJobHandle.signal."""
+        """Send a signal to a durable function, for its next `flow.wait` with this name.
+
+        Args:
+            name: the signal's name. A strict application warns if the function never waits for it.
+            value: what `flow.wait` returns.
+            by: the sender, for the history; by default, the user of the cluster or the process.
+            idempotency_key: for seven days, another signal with the same name and key is ignored.
+
+        Raises:
+            UnknownJob: the job does not exist, or its result has expired.
+            Refused: the job has ended and is not dead, or 10,000 signals already wait for it.
+            MaybeDone: the signal may have been sent; repeat it only with an idempotency key.
+            Misuse: the name or value is invalid, or a durable function called this outside a step.
+        """
         refuse_in_body("this signal")
         if (ask := self._handle._doubt_signal) and (doubt := self._wait(ask(self.id, name))):
             warnings.warn(doubt, stacklevel=2)  # in this thread, which has the caller's line
         self._wait(self._handle._signal(name, value, by, idempotency_key))
 
     def get_state(self, name: str, kind: Any = Any, *, default: object = None) -> Any:
-        """See AsyncJobHandle.get_state."""
+        """Return what a durable function has published with `flow.set_state`, or else `default`.
+
+        Raises:
+            UnknownJob: the job does not exist, or its result has expired.
+            Misuse: the value is not of the type `kind`, or a durable function called this outside a
+                step.
+            Undecodable, StorageUnavailable: the codecs cannot read it.
+        """
         refuse_in_body("get_state")
         return self._wait(self._handle.get_state(name, kind, default=default))
 
     def wait_for_state(
         self, name: str, kind: Any = Any, *, until: object = ..., timeout: Duration | None = None
     ) -> Any:
-        """See AsyncJobHandle.wait_for_state. Do not call this from a running event loop."""
+        """Wait until a durable function publishes a value with `flow.set_state`, and return it.
+
+        Args:
+            name: the name of the state.
+            kind: its type.
+            until: the value to wait for, or a function that returns True for it. Values that were
+                overwritten before this call are not seen.
+            timeout: the longest wait; None for no limit.
+
+        Raises:
+            TimeoutError: the time is up.
+            JobFailed: the job ended unsuccessfully without setting such a value.
+            Refused: the job succeeded without setting such a value.
+            Misuse: this call would block the event loop that is running in this thread.
+        """
         refuse_in_body("wait_for_state")
         self._refuse_to_stop_loop("wait_for_state")
         return self._wait(self._handle.wait_for_state(name, kind, until=until, timeout=timeout))
@@ -372,7 +479,21 @@ class JobHandle(Generic[R]):
     def stream(
         self, name: str = DEFAULT_STREAM, kind: Any = Any, *, offset: int = 0
     ) -> Generator["StreamItem[Any]", None, None]:
-        """See AsyncJobHandle.stream. Do not call this from a running event loop."""
+        """Yield what the steps of a durable function emit, in order, until the job has ended.
+
+        Args:
+            name: the name of the stream.
+            kind: the type of its values.
+            offset: the offset of the first item. To resume, pass the last seen offset plus 1.
+
+        Raises:
+            JobFailed: after the last item, if the job has not succeeded.
+            UnknownJob: the job does not exist, or its result has expired.
+            Misuse: a value is not of the type `kind`, or a durable function called this outside a
+                step.
+            Undecodable, StorageUnavailable: the codecs cannot read a value.
+            Misuse: this call would block the event loop that is running in this thread.
+        """
         refuse_in_body("stream")
         self._refuse_to_stop_loop("stream")
         items = self._handle.stream(name, kind, offset=offset)
@@ -392,7 +513,10 @@ class JobHandle(Generic[R]):
             raise
 
     def progress(self) -> "Progress | None":
-        """See AsyncJobHandle.progress."""
+        """Return `done`, `total` and `message` from the job's last `ctx.progress` call.
+
+        Returns None if the job has reported nothing, or is neither running nor snoozed.
+        """
         progress: Progress | None = self._wait(self._handle.progress())
         return progress
 

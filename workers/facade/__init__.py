@@ -3,6 +3,7 @@
     app           the class, which combines the mixins below
     base          settings, hooks, opening and closing
     producer      enqueuing, handles and results
+    job_lookup    finds the job for an ID, also while it waits in an outbox
     registry      `@app.job` and `@app.batch`
     stores        `app.jobs`, `app.flows` and the other blocking stores
     schedules     `app.schedule`, which stores a schedule immediately

@@ -26,7 +26,6 @@ from attrs import evolve
 
 from coord.aliases import Duration, to_seconds
 from coord.client.concurrency.event_loop import refuse_to_stop_loop
-from coord.client.concurrency.tasks import unless
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.call import Call, Sending, hooked, new_jobs
 from coord.workers.app.context import DurableContext, body_here, refuse_in_body
@@ -39,15 +38,18 @@ from coord.workers.app.handle import (
     plain_signal,
     results_of,
 )
+from coord.workers.app.job_progress import JobProgress, read_progress
 from coord.workers.codecs.chain import unblocking
 from coord.workers.facade.base import AppBase
+from coord.workers.facade.job_lookup import resolve_id
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
+from coord.workers.jobs.errors import NotRelayed
 from coord.workers.jobs.job import JobId
 
 if TYPE_CHECKING:
     from coord.workers.jobs.store import JobStore
+    from coord.workers.worker_registry import WorkerEntry
 
-ROW_WAIT_MS = 3_000  # a relay polls each second
 R = TypeVar("R")
 F = TypeVar("F", bound=Callable[..., object])
 
@@ -83,7 +85,19 @@ class Producer(AppBase):
     _has_warned = False
 
     async def enqueue_async(self, call: Call[R]) -> AsyncJobHandle[R]:
-        """Enqueue a call; see `JobType.enqueue_async`."""
+        """Enqueue a call, such as `send.call("ann")`, and return the job's handle.
+
+        The job is on disk when this call returns.
+
+        Raises:
+            BadArguments: the arguments do not match the function, or their unique key collides with
+                a key that was made from different values. Nothing was enqueued.
+            DuplicateJob: its unique key is taken; nothing was enqueued.
+            QuotaExceeded: a quota is still full after `quota_wait`; nothing was enqueued.
+            NotDone: nothing was enqueued.
+            MaybeDone: the job may have been enqueued. Repeating is safe with a unique key and the
+                policy "keep".
+        """
         _check_call(call)
         if body_here.get() is not None:
             return (await self.enqueue_many_async([call]))[0]
@@ -97,7 +111,19 @@ class Producer(AppBase):
 
     @_takes_a_call
     def enqueue(self, call: Call[R]) -> JobHandle[R]:
-        """Enqueue a call. This is the blocking version of `enqueue_async`."""
+        """Enqueue a call, such as `send.call("ann")`, and return the job's handle.
+
+        The job is on disk when this call returns.
+
+        Raises:
+            BadArguments: the arguments do not match the function, or their unique key collides with
+                a key that was made from different values. Nothing was enqueued.
+            DuplicateJob: its unique key is taken; nothing was enqueued.
+            QuotaExceeded: a quota is still full after `quota_wait`; nothing was enqueued.
+            NotDone: nothing was enqueued.
+            MaybeDone: the job may have been enqueued. Repeating is safe with a unique key and the
+                policy "keep".
+        """
         if body_here.get() is not None:
             return self.enqueue_many([call])[0]
         self._warn_in_a_loop("enqueue")
@@ -111,7 +137,9 @@ class Producer(AppBase):
         enqueued. A note on the exception (`__notes__`) says how many there are.
 
         Raises:
-            DuplicateJob, NotDone, MaybeDone: as for `JobType.enqueue_async`.
+            DuplicateJob: a unique key is taken.
+            NotDone: the jobs of the failed transaction were not enqueued.
+            MaybeDone: they may have been enqueued.
         """
         if (body := self._body()) is not None:
             seen = [hooked(call, self.hooks) for call in calls]
@@ -123,7 +151,16 @@ class Producer(AppBase):
         return [self._handle(store, *pair) for pair in zip(sending.ids, given, strict=True)]
 
     def enqueue_many(self, calls: Iterable[Call[Any]]) -> list[JobHandle[Any]]:
-        """Enqueue calls. This is the blocking version of `enqueue_many_async`."""
+        """Enqueue calls in order, about a thousand per transaction.
+
+        Each transaction is atomic. If one fails, the jobs from earlier transactions remain
+        enqueued. A note on the exception (`__notes__`) says how many there are.
+
+        Raises:
+            DuplicateJob: a unique key is taken.
+            NotDone: the jobs of the failed transaction were not enqueued.
+            MaybeDone: they may have been enqueued.
+        """
         if (body := self._body()) is not None:
             seen = [hooked(call, self.hooks) for call in calls]
             children = self._children(body.enqueue_recorded(self.new_jobs(seen)), seen)
@@ -144,8 +181,8 @@ class Producer(AppBase):
     ) -> AsyncJobHandle[R]:
         """Signal the durable job that holds the call's unique key, or start it if none does.
 
-        See `JobStore.signal_or_start`. A strict application warns if the function never waits for a
-        signal with this name.
+        Returns the handle of the job that got the signal. Pass `idempotency_key` if the sender may
+        retry. A strict application warns if the function never waits for a signal with this name.
 
         Raises:
             Misuse: also raised if the function is not durable, or if a durable function calls this
@@ -187,7 +224,15 @@ class Producer(AppBase):
         by: str = "",
         idempotency_key: str | None = None,
     ) -> JobHandle[R]:
-        """Signal or start a durable function. The blocking version of `signal_or_start_async`."""
+        """Signal the durable job that holds the call's unique key, or start it if none does.
+
+        Returns the handle of the job that got the signal. Pass `idempotency_key` if the sender may
+        retry. A strict application warns if the function never waits for a signal with this name.
+
+        Raises:
+            Misuse: also raised if the function is not durable, or if a durable function calls this
+                outside a step.
+        """
         self._check_signalled(call, name)  # in this thread, which has the caller's line
         self._warn_in_a_loop("signal_or_start")
         sent = self._signal_or_start(call, name, value, by, idempotency_key)
@@ -240,9 +285,19 @@ class Producer(AppBase):
         as_ended: bool = False,
         progress: bool = False,
     ) -> Iterator[JobResult[R]]:
-        """Wait for many jobs. This is the blocking version of `results_async`.
+        """Wait for many jobs and yield their results; cheaper than waiting for each.
+
+        A failed job does not stop the iteration. Its error is raised when you call its `result()`.
+
+        Args:
+            handles: the jobs.
+            timeout: the maximum time for all jobs together; after that, each job that has not
+                ended is yielded with a TimeoutError. None for no limit.
+            as_ended: yield each job as it ends, instead of in the order given.
+            progress: draw a progress bar on standard error, if that is a terminal.
 
         Raises:
+            CoordError: during the iteration, if a request to the cluster fails.
             Misuse: this call would block the event loop that is running in this thread.
         """
         timeout_s = to_seconds("timeout", timeout, timeout_s)
@@ -266,32 +321,94 @@ class Producer(AppBase):
             self.wait(found.aclose())
 
     async def handle_async(self, job_id: JobId | str) -> AsyncJobHandle[Any]:
-        """Return a handle for any job id; whether the job exists is only checked on use.
+        """Return the handle of a job. Whether the job exists is only checked when you use it.
+
+        Job IDs are predictable, and a handle can read the job's arguments, result and log. Never
+        pass an ID that a visitor has sent. Keep the ID in a database row that has an owner, and use
+        `app.progress` for a status page.
 
         You can also pass the ID of an outbox row or of a Django task. If the relay has not enqueued
         that row yet, this call waits for up to 3 s.
 
         Raises:
-            UnknownJob: the ID is malformed, or belongs to an outbox row that has no job.
+            NotRelayed: the job is still waiting in its outbox. This is a kind of UnknownJob.
+            UnknownJob: the ID is malformed, or belongs to an outbox row that cannot be found.
         """
-        from coord.workers.jobs.operations import ids  # late, like the job store
-
-        if not isinstance(job_id, JobId) and ids.is_row_id(job_id):
-            refuse_in_body("the lookup of an outbox row")
-            site = (await self.store()).site
-            if (kit := self._kit_outboxes) is not None:
-                await kit.take()
-            else:
-                late = site.timer.until(site.timer.now_unix_ms() + ROW_WAIT_MS)
-                job_id = await unless(late, ids.job_of_row(site, job_id), job_id)
-            job_id = await ids.resolved(site, job_id)
-        own = ids.parsed(job_id)
+        own = await resolve_id(self, job_id, needs_job=True)
         store = self.store if body_here.get() else await self.store()
         return self._checking(AsyncJobHandle[Any](store, own, codecs=self.codecs))
 
     def handle(self, job_id: JobId | str) -> JobHandle[Any]:
-        """Return a blocking handle for any job id; see `handle_async`."""
+        """Return the handle of a job. Whether the job exists is only checked when you use it.
+
+        Job IDs are predictable, and a handle can read the job's arguments, result and log. Never
+        pass an ID that a visitor has sent. Keep the ID in a database row that has an owner, and use
+        `app.progress` for a status page.
+
+        You can also pass the ID of an outbox row or of a Django task. If the relay has not enqueued
+        that row yet, this call waits for up to 3 s.
+
+        Raises:
+            NotRelayed: the job is still waiting in its outbox. This is a kind of UnknownJob.
+            UnknownJob: the ID is malformed, or belongs to an outbox row that cannot be found.
+        """
         return self._blocking(self.wait(self.handle_async(job_id)))
+
+    async def progress_async(self, job_id: JobId | str) -> JobProgress:
+        """Return a job's state and progress, such as `{"state": "running", "done": 3, "total": 9}`.
+
+        Use this for a status page, after checking that the job belongs to the user. The state is
+        "waiting", "running", "done", "dead", "cancelled" or "expired".
+
+        You can also pass the ID of an outbox row or of a Django task. A committed row that has not
+        been relayed yet is "waiting", provided that the outbox has a `database`.
+
+        Raises:
+            UnknownJob: the job does not exist, or its result has expired.
+            CoordError: the cluster or the outbox table cannot be read.
+        """
+        try:
+            own = await resolve_id(self, job_id, needs_job=False)
+        except NotRelayed:
+            return JobProgress(state="waiting", done=0, total=0)
+        return await read_progress(AsyncJobHandle[Any](self.store, own))
+
+    def progress(self, job_id: JobId | str) -> JobProgress:
+        """Return a job's state and progress, such as `{"state": "running", "done": 3, "total": 9}`.
+
+        Use this for a status page, after checking that the job belongs to the user. The state is
+        "waiting", "running", "done", "dead", "cancelled" or "expired".
+
+        You can also pass the ID of an outbox row or of a Django task. A committed row that has not
+        been relayed yet is "waiting", provided that the outbox has a `database`.
+
+        Raises:
+            UnknownJob: the job does not exist, or its result has expired.
+            CoordError: the cluster or the outbox table cannot be read.
+        """
+        return self.wait(self.progress_async(job_id))
+
+    async def workers_async(self) -> list["WorkerEntry"]:
+        """Return the live workers, each with its `name`, `host`, `queues` and `slots`.
+
+        A worker that was killed stays in the list until its lease expires.
+
+        Raises:
+            CoordError: the cluster cannot be read.
+        """
+        from coord.workers.worker_registry import living_workers  # late, like the job store
+
+        return await living_workers((await self.store()).client, self.places)
+
+    def workers(self) -> list["WorkerEntry"]:
+        """Return the live workers, each with its `name`, `host`, `queues` and `slots`.
+
+        A worker that was killed stays in the list until its lease expires.
+
+        Raises:
+            CoordError: the cluster cannot be read.
+        """
+        return self.wait(self.workers_async())
 
     def new_jobs(self, calls: Iterable[Call[Any]]) -> list[NewJob]:
         """Convert calls to jobs with encoded arguments and the current time. No hooks run."""

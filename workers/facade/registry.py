@@ -150,7 +150,23 @@ class Registry(Producer):
     ) -> Any:
         """Declare a job function: `@app.job` or `@app.job(queue="mail")`.
 
-        A first parameter of type Flow or AsyncFlow makes it durable.
+        Call `function.enqueue(...)` to run it on a worker. A job that raises an exception is
+        retried. If the first parameter has the type Context, the worker supplies it. A first
+        parameter of type Flow or AsyncFlow makes the function durable.
+
+        Common options, where a duration is a string such as "6h", a `timedelta` or seconds:
+
+        - `queue`: the job's queue; by default "default".
+        - `priority`: 0 to 9, where higher runs sooner; by default 4.
+        - `max_attempts`: the number of attempts; by default 5, which take about 15 seconds.
+        - `retry_for`: keep retrying for this duration, instead of counting attempts.
+        - `delay`, `at`: start after this duration, or at this `datetime` with a time zone.
+        - `expires_after`: do not run the job if it has not started within this duration.
+        - `soft_limit`, `hard_limit`: interrupt or kill an attempt after this duration.
+        - `unique`: allow one unfinished job per key, as in `Unique(key="{user}", policy="keep")`.
+        - `order`: run jobs with the same key one at a time, as in "account.{account}".
+        - `limits`: the names of rate or concurrency limits from `app.declare_limit`.
+        - `result_ttl`: how long to keep the result; by default one day.
 
         Args:
             function: the function, if the decorator has no arguments.
@@ -174,8 +190,9 @@ class Registry(Producer):
             exclusive: prevent two attempts of a job from overlapping. A worker that loses contact
                 with the cluster interrupts the job before the worker's lease can expire.
             progress_timeout: stop and retry an attempt that reports no new progress and no
-                checkpoint for this long, in seconds or as a `timedelta`. None or 0 turns it off.
-            options: see JobOptions.
+                checkpoint for this duration. None or 0 turns it off.
+            options: those above, and `backoff`, `total_limit`, `quota_wait`, `tags`, `group`,
+                `headers` and `partition`.
 
         Raises:
             Misuse: raised when the decorated module is imported. The name is taken or invalid, an
@@ -303,7 +320,7 @@ class Registry(Producer):
             no_retry_for: as for `job`.
             plain_result: as for `job`.
             progress_timeout: as for `job`, for the whole call.
-            options: see JobOptions. The soft and hard limits apply to the whole call.
+            options: as for `job`. The soft and hard limits apply to the whole call.
 
         Raises:
             Misuse: as for `job`; or the function is durable or does not take one list, or all

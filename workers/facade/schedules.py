@@ -96,7 +96,36 @@ class Schedules(Stores):
         overwrite: bool = False,
         **settings: Unpack[ScheduleSettings],
     ) -> int:
-        """Create or update a schedule. This is the blocking version of `schedule_async`."""
+        """Enqueue a call, or start a pipeline, whenever it is due.
+
+        This writes to the cluster immediately. For a schedule that is fixed in your code, use
+        `periodic` instead.
+
+        You can call this at every startup. It updates only the settings that differ from the
+        previous call, so manual edits, pauses and removals are kept. If both the code and a person
+        have changed a setting, the manual edit is kept, and the conflict is logged and recorded.
+
+        Args:
+            name: the name of the schedule.
+            when: a cron line such as "0 3 * * *", a timedelta for an interval, a datetime for a
+                single time, or a rule.
+            call: a pipeline, a call with its options, or a job function to call without arguments.
+                The schedule's overlap policy is used instead of the job's unique key.
+            zone: the time zone of the rule, its calendar and its runs.
+            by: who changes the schedule, for the history; by default, the user of the cluster or
+                of this process.
+            why: the reason, for the history.
+            overwrite: also replace manual edits. A manual pause is changed only if you pass
+                `paused`.
+            settings: `overlap`, `jitter`, `calendar` and others, as for `ScheduleStore.edit`.
+
+        Returns:
+            The current revision of the schedule. It is 0 inside `applying`, and for a schedule that
+            stays removed.
+
+        Raises:
+            Misuse: the schedule is invalid, or would never be due; nothing was changed.
+        """
         refuse_in_body("app.schedule()")
         return self.wait(
             self.schedule_async(

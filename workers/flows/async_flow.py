@@ -83,11 +83,25 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
         self, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs
     ) -> Awaited[R]: ...
     def step(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-        """See `Flow.step`."""
+        """Run a function and record its result. In a replay, return the recorded result.
+
+        The result is restored without validation. A result that cannot be stored suspends the job.
+        A failed step is retried with the job's `max_attempts` and `backoff`.
+
+        Raises:
+            StepFailed: its last attempt has failed.
+            Misuse: the function has no name; see `options`.
+        """
         return self._step(Step(function, args, kwargs, PLAIN))
 
     def options(self, **changes: Unpack[StepChanges]) -> "AsyncSteps":
-        """See `Flow.options`."""
+        """Return an object whose `step` and `undo` use these options.
+
+            flow.options(max_attempts=3, hard_limit="1m").step(charge, order)
+
+        Raises:
+            Misuse: an option does not exist, or its value is invalid.
+        """
         return AsyncSteps(self, step_options(changes))
 
     if TYPE_CHECKING:  # the overloads abbreviate the parts of the time limit

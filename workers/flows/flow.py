@@ -73,7 +73,9 @@ class Flow(FlowBase[None, Winner]):
         return result
 
     def options(self, **changes: Unpack[StepChanges]) -> "Steps":
-        """Return an object whose `step` and `undo` use these options; see StepOptions.
+        """Return an object whose `step` and `undo` use these options.
+
+            flow.options(max_attempts=3, hard_limit="1m").step(charge, order)
 
         Raises:
             Misuse: an option does not exist, or its value is invalid.

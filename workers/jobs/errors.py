@@ -28,6 +28,17 @@ class MalformedId(UnknownJob, Misuse):
         self.args, self.code = (f"malformed {why}"[:300],), fault.code
 
 
+class NotRelayed(UnknownJob):
+    """The job is committed to an outbox, and is waiting for a relay to enqueue it."""
+
+    def __init__(self, job_id: str) -> None:
+        super().__init__(job_id)
+        self.args = (
+            f"job {job_id} is waiting in its outbox, and has not been relayed yet;"
+            " start a worker, or check `coord outbox status`",
+        )
+
+
 class DuplicateJob(Refused):
     """The unique key is taken by the job `job_id`; nothing was enqueued."""
 

@@ -4,6 +4,7 @@ import asyncio
 import time
 import uuid
 from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import Future
 from contextlib import closing, contextmanager
 from functools import partial
 from typing import Any, Generic, TypeVar
@@ -22,7 +23,7 @@ from coord.workers.jobs.calls.order import order_limit
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.operations.ids import job_of_row
 from coord.workers.jobs.store import JobStore
-from coord.workers.outbox.connection import TIMEOUT_S
+from coord.workers.outbox.connection import TIMEOUT_S, TimedConnection
 from coord.workers.outbox.databases import (
     bound,
     bound_async,
@@ -44,6 +45,7 @@ from coord.workers.outbox.rows import (
     Row,
     Table,
     keys_of,
+    short_hash,
     stored_rows,
 )
 
@@ -104,7 +106,23 @@ class Pending(Generic[R]):
         return await self._enqueue(stored_rows(found).get(self.id))
 
     def enqueue(self, database: Any = None, *, read_row: bool = True) -> JobHandle[R]:
-        """Enqueue the job now. This is the blocking version of `enqueue_async`."""
+        """Enqueue it now if its row was committed, without waiting for the relay.
+
+        The job is enqueued only once, even if you repeat this call or the relay also finds the row.
+
+        Args:
+            database: the database to read the row from, on a separate connection; as for `Relay`.
+                By default, this is the database that the row was added to. coord can identify that
+                for SQLAlchemy, Django, psycopg and SQLite files. With other drivers, this call
+                waits up to 10 s for the relay to enqueue the row.
+            read_row: pass False to skip the check that the row was committed. A successful commit
+                is not proof: a savepoint rollback or a failed statement may have removed the row.
+
+        Raises:
+            Misuse: the row was not committed, or it has an order key, so that only the relay may
+                enqueue it. Nothing was enqueued.
+            CoordError: it may not be enqueued yet; the relay will do it if the row was committed.
+        """
         database = self._source(database, read_row=read_row)
         if database is None:
             work = self._unread(is_vouched=not read_row)
@@ -210,10 +228,22 @@ class Outbox:
         """
         self.app = app
         self.table = Table(table)
+        self.configure(database=database)
+
+    def configure(self, *, database: Any) -> None:
+        """Set or replace the database after creation, for example in an application factory.
+
+        Args:
+            database: a URL, a SQLAlchemy engine, or a function that returns a new connection.
+                Workers relay the database that is set when they have imported the application.
+        """
         self._database = database
-        known = ((each.table, each._database) for each in app._outboxes)
+        relayed = self.app._outboxes
+        if self in relayed:
+            relayed.remove(self)
+        known = ((outbox.table, outbox._database) for outbox in relayed)
         if database is not None and (self.table, database) not in known:
-            app._outboxes.append(self)
+            relayed.append(self)
 
     @property
     def _report_name(self) -> str:
@@ -243,11 +273,14 @@ class Outbox:
     def add(self, connection: Any, call: Call[R], *, row_id: str = "") -> Pending[R]:
         """Add a job to the transaction of a connection. Delays count from now.
 
+        The job is enqueued if, and only if, you commit. Keep the `id` of the returned object to
+        find the job later. Use `add` with a blocking connection, and `add_async` with an async one.
+
         If you need the ID before this call, pass `row_id=uuid4().hex`. By default, one is
         generated.
 
         Raises:
-            Misuse: the job is invalid, the connection is not a synchronous connection, or a durable
+            Misuse: the job is invalid, the connection does not match the method, or a durable
                 function called this outside a step. Nothing was written.
             Exception: whatever a hook or the database raises.
         """
@@ -261,7 +294,19 @@ class Outbox:
         return self._added(pending, given, connection, database_of(connection))
 
     async def add_async(self, connection: Any, call: Call[R], *, row_id: str = "") -> Pending[R]:
-        """Add a job to the transaction of an async connection; see `add`."""
+        """Add a job to the transaction of a connection. Delays count from now.
+
+        The job is enqueued if, and only if, you commit. Keep the `id` of the returned object to
+        find the job later. Use `add` with a blocking connection, and `add_async` with an async one.
+
+        If you need the ID before this call, pass `row_id=uuid4().hex`. By default, one is
+        generated.
+
+        Raises:
+            Misuse: the job is invalid, the connection does not match the method, or a durable
+                function called this outside a step. Nothing was written.
+            Exception: whatever a hook or the database raises.
+        """
         refuse_in_body("this row of an outbox")
         given = connection
         connection = await bound_async(_of_kind(connection, "add_async"), self.table.name)
@@ -280,8 +325,19 @@ class Outbox:
         return (await receipts_of(await self.app.store(), [row])).get(row)
 
     def find(self, row: str) -> JobId | None:
-        """Look up a job by its row ID. This is the blocking version of `find_async`."""
+        """Look up a job by its row ID (see `Pending`); None if it has not been enqueued yet."""
         return self.app.wait(self.find_async(row))
+
+    def _has_row(self, row_id: str) -> bool:
+        """Tell whether a committed row is in the table; raise Unavailable if it cannot be read."""
+        with _reading():
+            connection = TimedConnection(connector(self._database), TIMEOUT_S, Future())
+            with closing(connection):
+                connection.begin()
+                space = short_hash(self.app.places.space)
+                rows = connection.execute(self.table.contains, [row_id, space])
+                connection.commit()
+        return bool(rows)
 
     def _added(self, pending: Pending[R], given: Any, connection: Any, database: Any) -> Pending[R]:
         if (kit := self.app._kit_outboxes) is not None:

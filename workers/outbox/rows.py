@@ -160,6 +160,11 @@ class Table:
         found = f"FROM {self.name} WHERE id IN ({_marks(count)})"
         return f"SELECT id, created_us, job {found} ORDER BY created_us"
 
+    @property
+    def contains(self) -> str:
+        """Takes an ID and the space; selects a row if the table has it."""
+        return f"SELECT 1 FROM {self.name} WHERE id = ? AND {_IN_SPACE}"
+
     def predecessors(self, count: int) -> str:
         """Return the statement that finds the keys of earlier rows outside a batch.
 

@@ -370,7 +370,7 @@ class Pipeline(
         return found
 
     def awaiting(self, names: Iterable[str]) -> set[str]:
-        """Return the stages that have one of some stages in their `awaits`."""
+        """Return the stages that wait directly for any of the named stages."""
         return set(chain.from_iterable(map(self._awaiters.__getitem__, names)))
 
     @cached_property

@@ -298,7 +298,15 @@ class AsyncKit(_Common):
             await self._report_failures(may_raise=not any(error))
 
     async def run(self) -> None:
-        """See `Kit.run`."""
+        """Run everything that can run now, including the jobs that result from it.
+
+        This includes the committed rows of each outbox that has a `database` or a started relay.
+        Database errors are raised to the caller.
+
+        Raises:
+            StillRunning: a coroutine job is waiting, and nothing has happened for `patience_s`.
+            NotDeterministic: a durable function would behave differently on a replay.
+        """
         await self._world.run()
 
     async def advance(
@@ -311,15 +319,19 @@ class AsyncKit(_Common):
         seconds: float = 0,
         ms: int = 0,
     ) -> None:
-        """See `Kit.advance`."""
+        """Advance the clock, and process the retries, schedules and leases that become due.
+
+        Raises:
+            StillRunning: as for `run`.
+        """
         await self._world.advance(_all_ms(by, days, hours, minutes, seconds, ms))
 
     async def jobs(self, queue: str | None = None, state: State | None = None) -> list[JobStatus]:
-        """See `Kit.jobs`."""
+        """Return all known jobs, or those of one queue or state."""
         return await self._world.found(queue, state)
 
     async def counts(self, queue: str | None = None) -> dict[State, int]:
-        """See `Kit.counts`."""
+        """Return the number of jobs in each state, for one queue or all."""
         return await self._world.counts(queue)
 
     @property

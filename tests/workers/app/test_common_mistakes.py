@@ -35,7 +35,7 @@ from coord.workers import (
 def test_a_duration_can_be_a_string(build: Any) -> None:
     assert build("6h") == build("5h 60m") == build(timedelta(hours=6))
     for invalid in ("6", "soon", ""):
-        with pytest.raises(coord.Misuse, match="a string with a unit"):
+        with pytest.raises(coord.Misuse, match=r"a string with a unit|after_ms"):
             build(invalid)
     with pytest.raises(coord.Misuse, match="ambiguous"):
         build("1M")

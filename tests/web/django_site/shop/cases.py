@@ -41,6 +41,7 @@ from coord.django.models import OutboxRow
 from coord.django.signatures import misfit
 from coord.errors import ErrorCode, Misuse, Unavailable
 from coord.workers import (
+    App,
     AsyncFlow,
     AsyncKit,
     BadArguments,
@@ -661,6 +662,16 @@ class StrictInKit(TestCase):
                 get_app().enqueue_many(charge.call(n) for n in (3, 4))
                 charge.enqueue(5)
         assert ["job charge is enqueued within" in each for each in logs.output] == [True]
+
+    def test_an_app_in_another_space_needs_its_own_relay(self):
+        billing = App(space="billing/")
+        charge = billing.job(name="charge")(lambda order: order)
+        with Kit(billing):
+            with self.assertRaisesMessage(Misuse, 'database="django:default"'):
+                enqueue_in_transaction(charge, 7)
+            assert not OutboxRow.objects.exists()
+            Outbox(billing, database="django:default")
+            assert billing.handle(enqueue_in_transaction(charge, 7).id).result() == 7
 
     def test_an_eager_kit_runs_a_task_that_is_left_to_the_relay(self):
         with Kit(get_app(), eager=True):
