@@ -5,7 +5,8 @@ import inspect
 import pytest
 
 from coord.aliases import alias_of
-from coord.workers import App, AsyncJobHandle, JobHandle, JobType, Outbox, Pending
+from coord.workers import App, AsyncJobHandle, JobHandle, Outbox, Pending
+from coord.workers.app.function import JobType
 from coord.workers.jobs.calls.options import OPTIONS
 
 PAIRS = [

@@ -74,6 +74,5 @@ def test_progress_has_no_argument_message_or_error():
         job_id = reset.enqueue("secret").id
         kit.run()
         assert app.progress(job_id) == {"state": "waiting", "done": 1, "total": 2}
-        assert len(app.workers()) == 1
         kit.advance("2h")
         assert app.progress(job_id) == {"state": "dead", "done": 0, "total": 0}

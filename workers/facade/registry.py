@@ -192,7 +192,7 @@ class Registry(Producer):
             progress_timeout: stop and retry an attempt that reports no new progress and no
                 checkpoint for this duration. None or 0 turns it off.
             options: those above, and `backoff`, `total_limit`, `quota_wait`, `tags`, `group`,
-                `headers` and `partition`.
+                `headers`, `partition` and `latest_wins`.
 
         Raises:
             Misuse: raised when the decorated module is imported. The name is taken or invalid, an

@@ -1,0 +1,115 @@
+"""A Flask application that exports a file in the background, with a progress bar.
+
+Run this in this folder, and `coord dev -A wsgi` in a second terminal:
+
+export FLASK_SECRET_KEY=only-for-development
+flask create-tables
+flask run
+"""
+
+import time
+import uuid
+
+from flask import Blueprint, Flask, abort, redirect, render_template, request, session
+from flask_sqlalchemy import SQLAlchemy
+from sqlalchemy.orm import Mapped, mapped_column
+
+from coord.integrations.flask import init_app
+from coord.workers import App, Context, Outbox, UnknownJob
+
+PAGES_MAX = 1000
+
+db = SQLAlchemy()
+jobs = App(strict=True, space="exports/")
+outbox = Outbox(jobs)
+outbox.define_table(db.metadata)
+views = Blueprint("exports", __name__, cli_group=None)
+
+
+def create_app(**config: object) -> Flask:
+    web = Flask(__name__)
+    web.config["SQLALCHEMY_DATABASE_URI"] = "sqlite:///exports.db"
+    web.config["SESSION_COOKIE_SAMESITE"] = "Lax"
+    web.config.from_prefixed_env()
+    web.config.update(config)
+    web.register_blueprint(views)
+    db.init_app(web)
+    init_app(jobs, web)  # each job runs in an application context
+    with web.app_context():
+        outbox.configure(database=db.engine)  # each worker runs a relay for it
+    return web
+
+
+class Export(db.Model):
+    """A file that a user has requested."""
+
+    id: Mapped[int] = mapped_column(primary_key=True)
+    owner: Mapped[str]
+    job_id: Mapped[str | None]
+    content: Mapped[str | None]
+
+
+@jobs.job(retry_for="1h")
+def write_export(ctx: Context, export_id: int, pages: int) -> None:
+    lines = []
+    for page in range(1, pages + 1):
+        lines.append(render_page(page))
+        ctx.progress(page, pages)
+    db.session.get_one(Export, export_id).content = "\n".join(lines)
+    db.session.commit()
+
+
+def render_page(page: int) -> str:
+    time.sleep(0.2)  # stands for slow work
+    return f"page {page}"
+
+
+def current_user() -> str:
+    """Give each browser an anonymous user. Replace this with your application's login."""
+    return session.setdefault("user", uuid.uuid4().hex)
+
+
+def own_export(export_id: int) -> Export:
+    return db.first_or_404(db.select(Export).filter_by(id=export_id, owner=current_user()))
+
+
+@views.get("/")
+def index():
+    export_ids = db.session.scalars(db.select(Export.id).filter_by(owner=current_user()))
+    return render_template("index.html", export_ids=export_ids, pages_max=PAGES_MAX)
+
+
+@views.post("/exports")
+def start_export():
+    pages = request.form.get("pages", 0, type=int)
+    if not 1 <= pages <= PAGES_MAX:
+        abort(400, f"pages must be a number from 1 to {PAGES_MAX}")
+    export = Export(owner=current_user())
+    db.session.add(export)
+    db.session.flush()  # assigns export.id
+    export.job_id = outbox.add(db.session, write_export.call(export.id, pages)).id
+    db.session.commit()  # stores both the export and its job, or neither
+    return redirect("/", 303)
+
+
+@views.get("/exports/<int:export_id>/status")
+def status(export_id: int):
+    export = own_export(export_id)  # 404 for another user's export
+    if export.content is not None:
+        return {"state": "done", "done": 0, "total": 0}
+    db.session.close()  # frees its connection, because coord may need one to read the outbox
+    try:
+        return jobs.progress(export.job_id)
+    except UnknownJob:  # it ended without a file, and coord no longer keeps it
+        return {"state": "expired", "done": 0, "total": 0}
+
+
+@views.get("/exports/<int:export_id>/file")
+def download(export_id: int):
+    return own_export(export_id).content or abort(404), {"Content-Type": "text/plain"}
+
+
+@views.cli.command("create-tables")
+def create_tables() -> None:
+    """Create the application's tables and the outbox."""
+    db.create_all()
