@@ -176,7 +176,7 @@ class Config(View):
     def raw(self, name: str) -> bytes | None:
         """Return the stored value of a name without conversion, or None."""
     def set(self, name: str, value: object) -> int:
-        """Write a setting and return the revision."""
+        """Write a setting, record the edit in its history, and return the revision."""
     def __enter__(self) -> Self: ...
     def __exit__(self, *error: object) -> None: ...
 

@@ -618,6 +618,7 @@ class ScheduleStore:
         stage: str = ...,
         outdated: bool = ...,
         warn: Callable[[str], object] | None = ...,
+        skip_replaced: bool = ...,
     ) -> tuple[datetime, ...]:
         """Return the due times that `start_backfill` would run, or refuse as it would."""
     def start_backfill(
@@ -637,6 +638,7 @@ class ScheduleStore:
         warn: Callable[[str], object] | None = ...,
         stage: str = ...,
         outdated: bool = ...,
+        skip_replaced: bool = ...,
     ) -> tuple[datetime, ...]:
         """Run the due times of a past period, oldest first, even if the schedule is paused."""
     def backfill_outdated(

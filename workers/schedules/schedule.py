@@ -341,6 +341,8 @@ class Backfill(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         interval_starts: the starts of `intervals`, by due time.
         intervals: the remaining intervals whose start, parameters or failed run to continue do not
             follow from the other fields.
+        has_corrections: whether it reruns outdated runs, which do not wait for any approval of
+            another run.
     """
 
     after_unix_ms: int
@@ -356,6 +358,7 @@ class Backfill(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     started: int = 0
     interval_starts: dict[int, int] = {}
     intervals: tuple[Interval, ...] = ()
+    has_corrections: Annotated[bool, Since(5, is_optional=True)] = False
 
 
 class Deadline(msgspec.Struct, frozen=True):

@@ -84,7 +84,7 @@ def test_a_day_that_runs_again_keeps_its_interval_its_times_and_its_deadline(kit
     assert not kit.client.get("coord/schedule/late/s").kvs
 
 
-def test_a_whole_backfill_uses_the_current_rule_and_can_be_repaired(kit, loader):
+def test_a_whole_backfill_uses_the_historical_times_and_can_be_repaired(kit, loader):
     kit.advance(hours=36)
     kit.schedules.edit("s", cron="0 3 * * *")
     loader.broken = {5}
@@ -93,7 +93,7 @@ def test_a_whole_backfill_uses_the_current_rule_and_can_be_repaired(kit, loader)
     loader.broken.clear()
     kit.schedules.start_backfill("s", "2026-01-05", failed=True)
     kit.run()
-    assert loader.loaded[2:] == [("05 03:00", "06 03:00"), ("04 03:00", "05 03:00")]
+    assert loader.loaded[2:] == [("05 00:30", "06 00:30"), ("04 00:30", "05 00:30")]
 
 
 def test_a_rule_that_was_corrected_before_the_first_run_leaves_no_trace(kit, loader):

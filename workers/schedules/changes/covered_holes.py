@@ -1,7 +1,7 @@
 """Keeps a request for a past interval from repeating an occurrence that runs at another time.
 
 Such an interval is a "covered hole". It has no successful run, but its occurrence was moved, or was
-sent with a different interval. Only a request with `again` runs it.
+sent with a different interval. `rerun_decision` decides whether a request runs it.
 """
 
 from collections.abc import Sequence
@@ -16,6 +16,13 @@ from coord.workers.schedules.changes.occurrence_status import read_status
 from coord.workers.schedules.occurrences.pairing import scheduled_time
 from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.starting.intervals import FAILED, IntervalRecord, complete_since
+from coord.workers.schedules.starting.rerun_decision import (
+    Elsewhere,
+    Facts,
+    Rerun,
+    Verdict,
+    decide,
+)
 from coord.workers.schedules.starting.runs import read_runs
 from coord.workers.timetable.intervals import Interval, last_runs
 from coord.workers.timetable.times import iso
@@ -27,7 +34,8 @@ _NAMED_MAX = 10  # due times in one message
 class CoveredHoles:
     """Checks the intervals of one request. The series must include all stored runs."""
 
-    def __init__(self, site: Site, series: Series) -> None:
+    def __init__(self, site: Site, series: Series, request: Rerun) -> None:
+        self._request = request
         self._site = site
         self._series = series
         self._last_runs = last_runs(series.firings)
@@ -42,26 +50,26 @@ class CoveredHoles:
         is_other = due != scheduled <= self._series.now_unix_ms
         return replace(run, stands_for_unix_ms=scheduled) if is_other else run
 
-    async def check(self, due: int) -> Sequence[Compare]:
+    async def check(self, hole: IntervalRecord) -> Sequence[Compare]:
         """Return the conditions for filling one hole.
 
         Raises:
             Refused: it is covered.
         """
+        due = hole.due_unix_ms
         scheduled = self._scheduled(due)
         guards: Sequence[Compare] = ()
         if any(run.firing.due_unix_ms != due for run in self._series.runs_of(scheduled)):
             guards = (await read_status(self._site, self._series, scheduled)).guards
-        if why := await self._why_covered(due, scheduled):
+        why = await self._why_covered(due, scheduled)
+        if why and self._decide(hole, scheduled) is Verdict.SENDS_TWICE:
             raise Refused(f"{why}, so nothing was started. {_AGAIN_HINT}")
         return guards
 
     async def for_backfill(
-        self, records: Sequence[IntervalRecord], *, repeats: bool
+        self, records: Sequence[IntervalRecord]
     ) -> tuple[list[IntervalRecord], list[str]]:
         """Return the intervals that a backfill may run, and warnings.
-
-        `repeats` tells whether the backfill asks for successful runs too.
 
         Raises:
             Refused: an interval is covered, and skipping it could lose data.
@@ -77,13 +85,13 @@ class CoveredHoles:
             why = await self._why_covered(due, scheduled) if record.is_hole else ""
             if scheduled != due and scheduled in taken:
                 why = why or f"{self._name(due)} is the same as {self._name(scheduled)}"
-            elif why and repeats and scheduled != due and scheduled in self._last_runs:
-                repeated.append(why)  # it ran regularly, under an earlier rule
-                why = ""
-            if not why:
+            verdict = self._decide(record, scheduled) if why else Verdict.START
+            if verdict is Verdict.REPEAT:
+                repeated.append(why)
+            if verdict in (Verdict.START, Verdict.REPEAT):
                 kept.append(record)
                 taken.add(scheduled)
-            elif self._may_skip(due, scheduled):
+            elif verdict is Verdict.REPLACED:
                 warnings.append(f"{why}, so the backfill skips it. {_AGAIN_HINT}")
             else:
                 conflicts.append(why)
@@ -96,7 +104,11 @@ class CoveredHoles:
                 "the backfill again"
             )
         if repeated:
-            warnings.append(Repetition(f"this repeats earlier runs: {_listed(repeated)}"))
+            text = (
+                f"this repeats earlier runs: {_listed(repeated)}. To skip those intervals, pass "
+                "--skip-replaced (skip_replaced=True)"
+            )
+            warnings.append(Repetition(text))
         return kept, warnings
 
     def _scheduled(self, due: int) -> int:
@@ -121,14 +133,21 @@ class CoveredHoles:
                 return f"{self._name(due)} was run {how} as {run.id}"
         return ""
 
-    def _may_skip(self, due: int, scheduled: int) -> bool:
-        """Tell whether somebody has replaced this very run, so that its interval is not needed."""
-        if self._series.is_load:
-            return False
+    def _decide(self, hole: IntervalRecord, scheduled: int) -> Verdict:
+        facts = Facts(
+            hole.state,
+            elsewhere=self._how_covered(hole.due_unix_ms, scheduled),
+            expires=bool(self._series.schedule.expires_ms),
+            needs_every_interval=self._series.is_load,
+        )
+        return decide(self._request, facts)
+
+    def _how_covered(self, due: int, scheduled: int) -> Elsewhere:
         for edit in reversed(self._series.edits):
             if any(old.was_unix_ms == due != old.due_unix_ms for old in edit.occurrences):
-                return edit.what == "move"
-        return any(run.firing.is_for_now for run in self._series.runs_of(scheduled))
+                return "moved" if edit.what == "move" else "rule edited"
+        is_manual = any(run.firing.is_for_now for run in self._series.runs_of(scheduled))
+        return "run manually" if is_manual else "rule edited"
 
     def _name(self, due: int) -> str:
         return f"the occurrence of {iso(due, self._series.schedule.rule.zone)}"

@@ -75,19 +75,17 @@ from coord.workers.schedules.starting.firing import (
     unchanged,
 )
 from coord.workers.schedules.starting.intervals import (
-    FAILED,
     IntervalRecord,
     complete_since,
     read_intervals,
 )
 from coord.workers.schedules.starting.misses import Missed, decode_missed
 from coord.workers.schedules.starting.outdated import with_outdated
-from coord.workers.schedules.starting.pending_intervals import requested
+from coord.workers.schedules.starting.pending_intervals import merge_backfills, requested
 from coord.workers.schedules.starting.periods import with_period
 from coord.workers.schedules.starting.repairs import (
     UNDER_WAY,
     Repairs,
-    Rerun,
     cancel_left,
     conditions_of,
     continuing,
@@ -96,6 +94,14 @@ from coord.workers.schedules.starting.repairs import (
     under_way_text,
 )
 from coord.workers.schedules.starting.requested_runs import request_run
+from coord.workers.schedules.starting.rerun_decision import (
+    UNFINISHED,
+    Facts,
+    Rerun,
+    Selection,
+    Verdict,
+    decide,
+)
 from coord.workers.schedules.starting.runs import read_firings, read_runs
 from coord.workers.schedules.starting.stored_form import encode_backfill
 from coord.workers.schedules.starting.unfinished_runs import cancel_run
@@ -267,7 +273,10 @@ async def _decide(context: EditContext, name: str, options: RunOptions) -> _Deci
     options = _bound_to_occurrence(options, series)
     firings = series.firings
     guards: Sequence[Compare] = ()
-    covered = CoveredHoles(site, series)
+    may_overlap = overlap or schedule.overlap is Overlap.ALLOW
+    removed = stage_names(options.removed)
+    rerun = Rerun(given, options.again, removed, options.stage, may_overlap=may_overlap)
+    covered = CoveredHoles(site, series, rerun)
     if options.due is None:
         due = options.occurrence_unix_ms
         if due > series.now_unix_ms or not series.exists(due):
@@ -284,12 +293,13 @@ async def _decide(context: EditContext, name: str, options: RunOptions) -> _Deci
         start, due = await _only_interval(context, schedule, firings, options.due, now)
         last = await _record_of(context, known, firings, start, due)
         if last.is_hole and not options.again:
-            guards = await covered.check(due)
-    rerun = Rerun(given, options.again, stage_names(options.removed), options.stage)
-    if last.state in ("waiting", "running"):
-        if rerun.only_repairs and (retry := await _retry_of_living(site, last.id, rerun.removed)):
+            guards = await covered.check(last)
+    if last.state in UNFINISHED:
+        retry = await _retry_of_living(site, last.id, removed) if rerun.only_repairs else None
+        verdict = decide(rerun, Facts(last.state, needs_repair=retry is not None))
+        if retry and verdict is Verdict.REPAIR:
             return _Decided(known, None, retry, overlap, await warnings_of(site, retry))
-        if not (rerun.again and (overlap or schedule.overlap is Overlap.ALLOW)):
+        if verdict is Verdict.UNDER_WAY:
             raise NotEnded(name, str(last.id), is_same_due=True)
     repairs = Repairs(site, known, firings, context.codecs, rerun)
     fire = covered.with_occurrence(await repairs.next_run(last, Cause.RUN))
@@ -508,16 +518,26 @@ class BackfillRequest:
     removed: Collection[str] | None = None
     stage: str = ""
     outdated: bool = False
+    skip_replaced: bool = False
 
     @property
-    def is_selective(self) -> bool:
-        """Whether it is for only some due times of its period."""
-        return self.failed or self.missing or self.outdated
-
-    @property
-    def only_repairs(self) -> bool:
-        """See `Rerun.only_repairs`."""
-        return Rerun(self.params, self.again, stage=self.stage).only_repairs
+    def rerun(self) -> Rerun:
+        """The request as `decide` takes it, with its parameters as they were given."""
+        flags: dict[Selection, bool] = {
+            "failed": self.failed,
+            "missing": self.missing,
+            "outdated": self.outdated,
+        }
+        selects = [selection for selection, is_set in flags.items() if is_set]
+        return Rerun(
+            self.params,
+            self.again,
+            stage_names(self.removed),
+            self.stage,
+            kind="backfill",
+            selects=selects,
+            skip_replaced=self.skip_replaced,
+        )
 
 
 def period(first: Day, last: Day | None, zone: str, now_unix_ms: int) -> tuple[int, int]:
@@ -535,64 +555,89 @@ async def select_dues(
     check_whole("the end of a backfill, unix ms", until, 0, UNIX_MS_MAX)
     if not after < until <= context.timer.now_unix_ms():
         raise _invalid("a backfill needs a start before its end, and an end in the past")
-    site, rule = site_of(context), unpaused(known.schedule.rule)
+    site = site_of(context)
     series = await read_series(site, known.schedule, known.state, all_runs=True)
     firings = series.firings
-    covered = CoveredHoles(site, series)
-    given = _overrides(known.schedule, request.params, context.codecs)
-    removed = stage_names(request.removed)
-    rerun = Rerun(given, request.again, removed, request.stage, request.outdated)
+    rerun = evolve(request.rerun, params=_overrides(known.schedule, request.params, context.codecs))
+    covered = CoveredHoles(site, series, rerun)
     repairs = Repairs(site, known, firings, context.codecs, rerun)
+    times, rule_warnings = await _backfill_times(context, known.schedule, firings, request)
     warnings: list[str] = []
-    if request.is_selective:
-        holes = await _holes(context, known, firings, request)
-        if not request.again:
-            holes, warnings = await covered.for_backfill(holes, repeats=False)
-        records = await repairs.next_runs(holes, Cause.BACKFILL)
-    elif request.again and not request.stage:
-        records = [requested(rule, due) for due in _all_dues(rule, after, until)]
-        for record in records:
-            await repairs.check_old_children(record.due_unix_ms)
+    if request.again and not (request.stage or rerun.selects):  # earlier runs do not matter
+        records = [Interval(due, Cause.BACKFILL, 0, start) for due, start in times.items()]
+        for due in times:
+            await repairs.check_old_children(due)
     else:
-        times = {due: interval_start(rule, due) for due in _all_dues(rule, after, until)}
-        chosen = await read_intervals(site, evolve(known, backfill=None), firings, times)
+        chosen = await _selected_intervals(site, known, firings, times, rerun)
         if not request.again:
-            chosen, warnings = await covered.for_backfill(chosen, repeats=True)
-        if busy := [each for each in chosen if each.state in UNDER_WAY]:
+            chosen, warnings = await covered.for_backfill(chosen)
+        if busy := [record for record in chosen if record.state in UNDER_WAY]:
             count = "1 due time is" if len(busy) == 1 else f"{len(busy)} due times are"
             warnings.append(f"{count} skipped: {under_way_text(busy[0])}")
-        free = (each for each in chosen if each.state not in UNDER_WAY)
+        free = (record for record in chosen if record.state not in UNDER_WAY)
         records = await repairs.next_runs(free, Cause.BACKFILL)
-    warnings += await repairs.warnings(records)
+    warnings += await repairs.warnings(records) + rule_warnings
     return {record.due_unix_ms: covered.with_occurrence(record) for record in records}, warnings
 
 
-async def _holes(
-    context: EditContext,
-    known: ScheduleSnapshot,
-    firings: Sequence[Fired],
-    request: BackfillRequest,
-) -> list[IntervalRecord]:
-    """Return the intervals that `failed`, `missing` and `outdated` select."""
-    after, until = request.after_unix_ms, request.until_unix_ms
-    timeline = await _timeline(context, known.schedule, firings)
+async def _backfill_times(
+    context: EditContext, schedule: Schedule, firings: Sequence[Fired], request: BackfillRequest
+) -> tuple[dict[int, int], list[str]]:
+    """Return the historical due times of a period with their interval starts, and warnings."""
+    after = request.after_unix_ms
+    until = request.until_unix_ms
+    timeline = await _timeline(context, schedule, firings)
     times = timeline.interval_starts(after, until, BACKFILL_MAX + 1)
     _check_count(times)
-    wanted = {*(FAILED if request.failed else ()), *(("missing",) if request.missing else ())}
-    records = await read_intervals(site_of(context), known, firings, times)
+    rule = unpaused(schedule.rule)
+    if request.rerun.selects:
+        return times, []
+    for due, last in last_runs(firings).items():
+        if due in times:  # an occurrence that has run at two times is repeated only once
+            times.pop(last.firing.stands_for_unix_ms, None)
+    if _follows_rule(times, rule, request):
+        return times, []
+    if not times:  # days may have been added to the rule afterwards, in order to run them
+        return {due: interval_start(rule, due) for due in _all_dues(rule, after, until)}, []
+    warning = (
+        "the timing rule has changed, and this backfill uses the scheduled times that applied on "
+        "those days. For a time of the current rule, use `coord schedule run --due TIME --again`"
+    )
+    return times, [warning]
+
+
+def _follows_rule(times: Collection[int], rule: Rule, request: BackfillRequest) -> bool:
+    """Tell whether some times are exactly those that a rule has in the period of a request."""
+    by_rule = dues(rule, request.after_unix_ms, request.until_unix_ms)
+    return list(times) == list(islice(by_rule, len(times) + 1))
+
+
+async def _selected_intervals(
+    site: Site,
+    known: ScheduleSnapshot,
+    firings: Sequence[Fired],
+    times: Mapping[int, int],
+    rerun: Rerun,
+) -> list[IntervalRecord]:
+    """Return the intervals that a backfill is about, except for those of `_live_repairs`."""
+    if not rerun.selects:
+        return await read_intervals(site, evolve(known, backfill=None), firings, times)
+    records = await read_intervals(site, known, firings, times)
     if unknown := [each for each in records if each.state == "unknown"]:
         raise Refused(
             f"the history of schedule {known.schedule.name!r} no longer shows the result of "
             f"{iso(unknown[-1].due_unix_ms, unknown[-1].zone)}; start after that, or run all due "
             "times"
         )
-    if request.outdated:
-        records = await with_outdated(site_of(context), known.schedule, records)
-    return [
-        each
-        for each in records
-        if each.state in wanted or (each.outdated_by and each.state == "done")
-    ]
+    records = [record for record in records if record.state not in UNFINISHED]
+    if "outdated" in rerun.selects:
+        records = await with_outdated(site, known.schedule, records)
+
+    def is_selected(record: IntervalRecord) -> bool:
+        facts = Facts(record.state, is_outdated=bool(record.outdated_by))
+        return decide(rerun, facts) is not Verdict.NOT_SELECTED
+
+    return list(filter(is_selected, records))
 
 
 async def start_backfill(
@@ -605,23 +650,20 @@ async def start_backfill(
     warn = warn or partial(log.warning, "schedule %s: %s", name)
     schedule = (await known_schedule(context, name, request.revision)).schedule
     # Found first, because the backfill may take a failed run up, and make it one of them.
-    failing = await _failing_runs(context, schedule, request)
-    outdated = await _outdated_live_runs(context, schedule, request)
+    live = await _live_repairs(context, schedule, request)
     times, site = set(await _store_backfill(context, name, request, warn)), site_of(context)
     pipelines = PipelineStore(site.client, site.places, site.timer)
-    stale = dict(outdated.values())
-    live = {due: pipeline for due, (pipeline, _) in outdated.items()} | failing
-    for due, pipeline in sorted(live.items()):
+    for due, unfinished in live.items():
         if due in times:  # it has ended meanwhile
             continue
-        problem = "has partly failed" if due in failing else "is outdated"
-        about = f"the run of {iso(due, schedule.rule.zone)} {problem}, and has not ended"
-        if not request.only_repairs:
+        pipeline = unfinished.pipeline
+        about = f"the run of {iso(due, schedule.rule.zone)} {unfinished.problem}, and has not ended"
+        if unfinished.verdict is not Verdict.REPAIR:
             warn(f"{about}, so it is skipped; `coord pipeline retry {pipeline}` repairs it")
             continue
         try:
             asked = RetryRequest(
-                removed=stage_names(request.removed), outdated=stale.get(pipeline, ())
+                removed=stage_names(request.removed), outdated=unfinished.outdated_stages
             )
             await repair(pipelines, pipeline, asked)
             times.add(due)
@@ -635,11 +677,9 @@ async def plan_backfill(
 ) -> tuple[list[int], list[str]]:
     """Return the due times that `start_backfill` would run or repair, and its warnings."""
     times, warnings = await select_dues(context, known, request)
-    if not request.only_repairs:
-        return sorted(times), warnings
-    failing = await _failing_runs(context, known.schedule, request)
-    outdated = await _outdated_live_runs(context, known.schedule, request)
-    return sorted({*times, *failing, *outdated}), warnings
+    live = await _live_repairs(context, known.schedule, request)
+    repaired = (due for due, unfinished in live.items() if unfinished.verdict is Verdict.REPAIR)
+    return sorted({*times, *repaired}), warnings
 
 
 async def _store_backfill(
@@ -648,13 +688,17 @@ async def _store_backfill(
     key, user = context.places.backfill(name), await user_of(context.client)
     for _ in range(TRIES_MAX):
         known = await known_schedule(context, name, request.revision)
-        if known.backfill is not None:
+        if known.backfill is not None and (request.stage or not request.outdated):
             raise StillFilling(f"the previous backfill of schedule {name!r} has not ended")
         times, warnings = await select_dues(context, known, request)
         new = _new_backfill(known.schedule, request, times, user, context.codecs)
         if not times:
             tell(name, warnings, warn)
             return []
+        if known.backfill is not None:
+            new = merge_backfills(known.backfill, new, known.schedule.rule)
+            if new.paused:
+                warnings.append("these runs join a paused backfill, and start when it is resumed")
         if len(msgspec.json.encode(new.intervals)) > _RECORDS_BYTES_MAX:
             raise _invalid(
                 f"{len(new.intervals)} due times have parameters or a run to continue, which is "
@@ -662,7 +706,10 @@ async def _store_backfill(
             )
         await site_of(context).levels.check(new)
         # A removed schedule must not get a backfill.
-        guards = [ops.modified(context.places.spec(name), "==", known.revision), ops.missing(key)]
+        guards = [
+            ops.modified(context.places.spec(name), "==", known.revision),
+            ops.modified(key, "==", known.backfill_revision),
+        ]
         if not request.again:
             latest = await known_schedule(context, name)
             if await _was_run_since(context, known, times.values()):
@@ -674,26 +721,36 @@ async def _store_backfill(
     raise Contended
 
 
-async def _failing_runs(
+@frozen
+class _LiveRepair:
+    """An unfinished pipeline that a backfill selects."""
+
+    pipeline: str
+    verdict: Verdict
+    problem: str
+    outdated_stages: Collection[str]
+
+
+async def _live_repairs(
     context: EditContext, schedule: Schedule, request: BackfillRequest
-) -> dict[int, str]:
-    """Return the pipelines that `failed` selects although they have not ended, by due time."""
-    live = await _live_runs(context, schedule, request) if request.failed else {}
+) -> dict[int, _LiveRepair]:
+    """Return the unfinished pipelines that `failed` or `outdated` selects, by due time."""
+    if not (request.failed or request.outdated):
+        return {}
     site = site_of(context)
-    return {due: pipeline for due, pipeline in live.items() if await _fails(site, pipeline)}
-
-
-async def _outdated_live_runs(
-    context: EditContext, schedule: Schedule, request: BackfillRequest
-) -> dict[int, tuple[str, list[str]]]:
-    """Return by due time the unfinished pipelines that are outdated, with their stale stages."""
-    live = await _live_runs(context, schedule, request) if request.outdated else {}
-    search = OutdatedSearch(site_of(context))
-    found = {}
-    for due, pipeline in live.items():
-        if stages := await search.stale_stages(schedule.name, due, "running", pipeline):
-            found[due] = pipeline, list(stages)
-    return found
+    search = OutdatedSearch(site)
+    repairs = {}
+    for due, pipeline in (await _live_runs(context, schedule, request)).items():
+        fails = request.failed and await _fails(site, pipeline)
+        stale: list[str] = []
+        if request.outdated:
+            stale += await search.stale_stages(schedule.name, due, "running", pipeline)
+        facts = Facts("running", is_outdated=bool(stale), needs_repair=fails)
+        verdict = decide(request.rerun, facts)
+        if verdict is not Verdict.NOT_SELECTED:
+            problem = "has partly failed" if fails else "is outdated"
+            repairs[due] = _LiveRepair(pipeline, verdict, problem, stale)
+    return repairs
 
 
 async def _live_runs(
@@ -751,7 +808,7 @@ def _new_backfill(
     check_whole("max_running of a backfill", max_running, 0, BACKFILL_MAX)
     rule, after, until = unpaused(schedule.rule), request.after_unix_ms, request.until_unix_ms
     own = (it for due, it in times.items() if it != requested(rule, due))
-    is_whole = not request.is_selective and len(times) == len(_all_dues(rule, after, until))
+    is_whole = not request.rerun.selects and _follows_rule(times, rule, request)
     return Backfill(
         after,
         until,
@@ -763,6 +820,7 @@ def _new_backfill(
         params=_overrides(schedule, request.params, codecs),
         total=len(times),
         intervals=tuple(own),
+        has_corrections=request.outdated,
     )
 
 

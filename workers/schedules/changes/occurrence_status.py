@@ -16,12 +16,27 @@ from coord.workers.schedules.occurrences.ledger import EDITS_READ
 from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.schedule import Schedule, ScheduleState
 from coord.workers.schedules.starting.firing import ScheduleSnapshot
-from coord.workers.schedules.starting.intervals import FAILED, complete_since
+from coord.workers.schedules.starting.intervals import FAILED, IntervalState, complete_since
 from coord.workers.schedules.starting.pending_intervals import is_owed, owed_by
+from coord.workers.schedules.starting.rerun_decision import (
+    Facts,
+    Rerun,
+    Verdict,
+    decide,
+)
 from coord.workers.schedules.starting.runs import read_firings, read_runs
 from coord.workers.schedules.starting.stored_form import decode_state
 
 RECENT_RUNS = 100
+_INTERVAL_STATES: dict[str, IntervalState] = {
+    "upcoming": "missing",
+    "not run": "missing",
+    "failed": "failed",
+    "waiting": "waiting",
+    "running": "running",
+    "succeeded": "done",
+    "unknown": "unknown",
+}
 _REASONS = {
     "succeeded": "it has already succeeded",
     "unknown": "the history no longer shows whether it succeeded",
@@ -44,7 +59,8 @@ class Status:
 
     def check_open(self, *, again: bool = False) -> None:
         """Raise Refused unless it may get a run; `again` allows a repetition."""
-        if self.state in _REASONS and not (again and self.may_have_succeeded):
+        verdict = decide(Rerun(again=again, kind="send"), Facts(_INTERVAL_STATES[self.state]))
+        if verdict is not Verdict.START:
             raise Refused(_REASONS[self.state])
 
 

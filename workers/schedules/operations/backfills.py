@@ -4,7 +4,6 @@ import logging
 from collections.abc import Callable, Collection, Mapping
 from datetime import datetime
 
-from coord.workers.errors import StillFilling
 from coord.workers.jobs.activity import recorded
 from coord.workers.jobs.run_info import local_time
 from coord.workers.pipelines.dependents import DownstreamWarning, with_downstream
@@ -35,6 +34,7 @@ class Backfills(ScheduleReads):
         stage: str = "",
         outdated: bool = False,
         warn: Callable[[str], object] | None = None,
+        skip_replaced: bool = False,
     ) -> tuple[datetime, ...]:
         """Return the due times that `start_backfill` would run, or refuse as it would.
 
@@ -52,6 +52,7 @@ class Backfills(ScheduleReads):
             removed=removed,
             stage=stage,
             outdated=outdated,
+            skip_replaced=skip_replaced,
         )
         times, warnings = await manual_runs.plan_backfill(self._context, known, request)
         for text in warnings:
@@ -77,13 +78,14 @@ class Backfills(ScheduleReads):
         warn: Callable[[str], object] | None = None,
         stage: str = "",
         outdated: bool = False,
+        skip_replaced: bool = False,
     ) -> tuple[datetime, ...]:
         """Run the due times of a past period, oldest first, even if the schedule is paused.
 
         The steward starts each exactly once, also if processes crash. A failed run does not stop
         the others. Each due time is treated as by `run`, but without `again`, one whose run has
-        not ended or has yet to start is skipped, with a warning. A hole whose occurrence runs at
-        another time also needs `again`; without it, the hole is skipped or the call is refused.
+        not ended or has yet to start is skipped, with a warning. A hole whose occurrence was
+        moved also needs `again`; without it, the hole is skipped or the call is refused.
 
         Args:
             name: the name of the schedule.
@@ -97,7 +99,10 @@ class Backfills(ScheduleReads):
                 allows overlap.
             params: values for some of the schedule's parameters.
             by: who requests it.
-            outdated: only those that `intervals` lists as outdated, or these as well.
+            outdated: only those that `intervals` lists as outdated, or these as well. Without
+                `stage`, they join an unfinished backfill, which keeps its `max_running`.
+            skip_replaced: do not fill a hole whose occurrence a manual run has replaced. By
+                default it is filled with a warning, unless the job has `expires_after`.
             again, removed, stage: as for `run`. One refused due time refuses the whole backfill.
             warn: gets the warnings, which are otherwise logged.
 
@@ -107,7 +112,7 @@ class Backfills(ScheduleReads):
         Raises:
             UnknownSchedule: there is no schedule of this name.
             ScheduleChanged: `revision` is given, and the schedule has another.
-            StillFilling: the previous backfill has not ended.
+            StillFilling: the previous backfill has not ended, and the runs cannot join it.
             Misuse: the period is empty, has more than 10,000 due times, or ends in the future.
             Refused: the history is too short for `failed` or `missing`, or as for `run`.
         """
@@ -125,6 +130,7 @@ class Backfills(ScheduleReads):
             removed,
             stage,
             outdated,
+            skip_replaced,
         )
         times = await manual_runs.start_backfill(self._context, name, request, warn)
         return tuple(local_time(due, zone) for due in times)
@@ -141,7 +147,7 @@ class Backfills(ScheduleReads):
     ) -> dict[str, tuple[datetime, ...]]:
         """Rerun the outdated runs of a schedule and of all schedules that depend on it.
 
-        This starts one backfill for each schedule. Each run waits at its `RunDone` until its
+        This starts or extends each schedule's backfill. Each run waits at its `RunDone` until its
         upstream runs have been recomputed. All backfills are checked before the first one starts.
         If the call is interrupted after that, the remaining runs are still listed as outdated.
 
@@ -156,7 +162,7 @@ class Backfills(ScheduleReads):
             The due times by schedule, in dependency order.
 
         Raises:
-            UnknownSchedule, StillFilling, Misuse, Refused: as for `start_backfill`.
+            UnknownSchedule, Misuse, Refused: as for `start_backfill`.
         """
         zone = (await self.find(name)).schedule.rule.zone
         start_unix_ms = manual_runs.span(first, zone)[0]
@@ -173,10 +179,6 @@ class Backfills(ScheduleReads):
                 if remembered
                 else ()
             )
-            if planned[schedule] and await self.get_backfill(schedule):
-                raise StillFilling(
-                    f"schedule {schedule!r} has an unfinished backfill. Nothing was started"
-                )
         if dry_run:
             return planned
 

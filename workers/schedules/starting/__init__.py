@@ -5,7 +5,9 @@ chore, firing                    the steward's loop, and the transaction for eac
 incomplete_actions               keeps the edits of a killed import from taking effect
 stored_form                      the state of a schedule as it is stored and shown
 runs, intervals                  the history of runs, and the record of each interval
-repairs, outdated                how an interval runs again; the runs that a repair has outdated
+rerun_decision                   decides whether a scheduled time may run again (no I/O)
+repairs, outdated                prepares such a run; marks the runs that are outdated
+approval_turns                   lets other runs start while one waits for an approval
 periods                          the period that a new run covers
 misses                           the due times that are lost, until they are run
 deadlines, expiry                reports late runs; deletes a schedule after its last run

@@ -29,6 +29,7 @@ from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer
 from coord.workers.errors import NothingToRetry, PipelineRuns
+from coord.workers.gates.condition_watches import ConditionWatches
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.events import emit
 from coord.workers.jobs.lifecycle.transitions import Move, ask_to_end
@@ -47,6 +48,7 @@ from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.pauses.gaps import paused_until
 from coord.workers.schedules.schedule import Overlap, Schedule, ScheduleState
+from coord.workers.schedules.starting.approval_turns import plan_turn_releases
 from coord.workers.schedules.starting.expiry import expiring, expiry_unix_ms
 from coord.workers.schedules.starting.firing import (
     ScheduleSnapshot,
@@ -112,10 +114,11 @@ class _Scheduler:
         self._agenda = Agenda()
         self._awaiting: dict[str, int] = {}
         self._wakeup = asyncio.Event()
+        self._turn_watches = ConditionWatches(tenure.client, self._check_now)
         self._cache = ScheduleCache(tenure.client, self._places, self._check_now)
 
     async def run(self) -> None:
-        await first_of(self._cache.follow(), self._work())
+        await first_of(self._cache.follow(), self._turn_watches.run(), self._work())
 
     def _check_now(self, name: str) -> None:
         self._agenda.put(name, self._timer.now_unix_ms())
@@ -170,6 +173,11 @@ class _Scheduler:
         before = self._cache.undecided
         for each in await self._knowing(names):
             await self._keep_awaited(each)
+            releases = await plan_turn_releases(self._site, each, self._turn_watches)
+            if releases and any(await self._make(releases)):
+                self._cache.forget(each.schedule.name)
+                self._check_now(each.schedule.name)
+                continue
             known = await self._noting_retry(await self._without_ended_pipeline(each))
             step = await self._step(known)
             if step is None:

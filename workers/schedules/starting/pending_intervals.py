@@ -98,6 +98,31 @@ def owed_by(backfill: Backfill, rule: Rule) -> Iterator[Interval]:
         yield replace(record, params=(record.params or {}) | backfill.params)
 
 
+def merge_backfills(current: Backfill, added: Backfill, rule: Rule) -> Backfill:
+    """Return a backfill that also runs the intervals of another, each with its own parameters.
+
+    A due time that both have runs once, as first requested, unless that was for a single stage.
+    """
+    rule = current.rule or rule
+    pending = {run.due_unix_ms: run for run in owed_by(current, rule)}
+    for run in owed_by(added, rule):
+        earlier = pending.setdefault(run.due_unix_ms, run)
+        if earlier.stage:
+            params = (run.params or {}) | (earlier.params or {})
+            pending[run.due_unix_ms] = replace(run, params=params)
+    runs = [replace(run, params=run.params or None) for _, run in sorted(pending.items())]
+    return replace(
+        current,
+        after_unix_ms=min(current.after_unix_ms, added.after_unix_ms),
+        until_unix_ms=max(current.until_unix_ms, added.until_unix_ms),
+        only=tuple(run.due_unix_ms for run in runs),
+        params={},
+        total=current.started + len(runs),
+        intervals=tuple(run for run in runs if run != requested(rule, run.due_unix_ms)),
+        has_corrections=current.has_corrections or added.has_corrections,
+    )
+
+
 def requested(rule: Rule, due_unix_ms: int) -> Interval:
     """Return the record that a backfill need not store."""
     return Interval(due_unix_ms, Cause.BACKFILL, 0, interval_start(rule, due_unix_ms))

@@ -1,9 +1,4 @@
-"""Decides how an interval runs again, for `run --due` and every kind of backfill.
-
-A pipeline that did not succeed is continued, or the request is refused; only `again` restarts
-it. A due time never gets a second run while one is pending or unfinished. A successful one is
-repeated with a warning, unless durable functions have recorded steps for it.
-"""
+"""Prepares another run of an interval: reads the facts for `rerun_decision`, and applies it."""
 
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -11,7 +6,7 @@ from contextlib import suppress
 from functools import partial
 from itertools import accumulate, chain
 
-from attrs import evolve, field, frozen
+from attrs import evolve, frozen
 from msgspec.structs import replace
 
 from coord.client import ops
@@ -53,6 +48,14 @@ from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.starting.firing import ScheduleSnapshot
 from coord.workers.schedules.starting.intervals import FAILED, IntervalRecord
 from coord.workers.schedules.starting.pending_intervals import owed_by
+from coord.workers.schedules.starting.rerun_decision import (
+    UNFINISHED,
+    Facts,
+    Rerun,
+    Steps,
+    Verdict,
+    decide,
+)
 from coord.workers.schedules.starting.runs import read_outcomes, read_runs
 from coord.workers.timetable.intervals import (
     NO_PIPELINE,
@@ -72,27 +75,11 @@ log = LazyLog("schedules")
 
 
 @frozen
-class Rerun:
-    """What a request says about running intervals again.
+class _RecordedSteps:
+    """Which run has recorded steps for an interval, and a sentence about that for a refusal."""
 
-    Attributes:
-        params: its parameters, as stored.
-        again: whether it asks for new runs, whatever they repeat.
-        removed: for the pipelines that it continues; see `PipelineStore.retry`.
-        stage: the only stage to run; "" for all.
-        is_for_outdated: whether changed input is why it repeats what has succeeded.
-    """
-
-    params: Mapping[str, object] = field(factory=dict)
-    again: bool = False
-    removed: tuple[str, ...] | None = None
-    stage: str = ""
-    is_for_outdated: bool = False
-
-    @property
-    def only_repairs(self) -> bool:
-        """Whether retrying the failed jobs of a run is all that it asks for."""
-        return not (self.again or self.params or self.stage)
+    owner: Steps = "none"
+    explanation: str = ""
 
 
 class Repairs:
@@ -110,7 +97,7 @@ class Repairs:
         self._known = known
         self._schedule = known.schedule
         self._codecs = codecs
-        self._request = request
+        self._request = evolve(request, selects=())  # its caller has selected the intervals
         self._last = last_runs(firings)
         self._runs = list(self._last.values())
         self._replaced: dict[int, list[Fired]] = {}
@@ -133,7 +120,7 @@ class Repairs:
     async def warnings(self, records: Sequence[Interval]) -> list[str]:
         """Return what the records that it has made repeat, leave alone and outdate."""
         found, repeated = list(self._remarks), self._repeated
-        if repeated and not self._request.is_for_outdated:
+        if repeated:
             more = f" and {len(repeated) - 1} more" if len(repeated) > 1 else ""
             text = (
                 f"this repeats all jobs of {_due(repeated[0])}{more}, which "
@@ -162,33 +149,44 @@ class Repairs:
             params = _failed_params(self._schedule, last, request.params)
             is_job = isinstance(last.id, JobId)
             record = replace(record, params=params or None, replaces=str(last.id) if is_job else "")
-        if request.again:
-            return await self._again(last, record)
-        if last.state in UNDER_WAY or (cause is Cause.RUN and self._is_backfilled(record)):
-            raise Refused(under_way_text(last))
-        await self._check_overlapping(last, own)
-        if own is None:
-            if last.state == "unknown" and await self._may_be_durable():
-                raise _might_repeat(last, "The history no longer shows whether it has run")
-        elif await self._has_steps(last, own, last.state):
-            return await self._continued(last, record, has_steps=True)
-        else:
-            await self._check_replaced(last)
-            if last.state in FAILED and not isinstance(last.id, JobId):
-                return await self._continued(last, record, has_steps=False)
-        if last.state in ("done", "unknown"):
-            if own and cause is Cause.RUN and not request.params and await self._was_repaired(own):
+        verdict, steps = await self._decide(last, own, record)
+        match verdict:
+            case Verdict.UNDER_WAY:
+                raise Refused(under_way_text(last))
+            case Verdict.REPEATS_STEPS:
+                refusal = _might_repeat if steps.owner == "unknown" else _repeats
+                raise refusal(last, steps.explanation)
+            case Verdict.SUCCEEDED:
                 raise NothingToRetry(
                     f"nothing to repair: the repair of {_due(last)} has succeeded. To repeat all "
                     "its jobs, pass --again (again=True)"
                 )
-            self._repeated.append(last)
-        return record
-
-    async def _again(self, last: IntervalRecord, record: Interval) -> Interval:
-        if last.state not in UNDER_WAY:  # otherwise the option `overlap` decides
+            case Verdict.CONTINUE:
+                return await self._continued(last, record, has_steps=steps.owner == "own")
+            case Verdict.REPEAT:
+                self._repeated.append(last)
+        if request.again and last.state not in UNDER_WAY:
             await self.check_old_children(last.due_unix_ms)
         return record
+
+    async def _decide(
+        self, last: IntervalRecord, own: Fired | None, record: Interval
+    ) -> tuple[Verdict, _RecordedSteps]:
+        request = self._request
+        is_single = request.kind == "run"
+        facts = Facts(
+            last.state,
+            is_pipeline=own is not None and not isinstance(last.id, JobId),
+            is_outdated=bool(last.outdated_by) and last.state not in UNFINISHED,
+            is_queued=is_single and self._is_backfilled(record),
+        )
+        verdict = decide(request, facts)
+        if request.again or verdict is Verdict.UNDER_WAY:
+            return verdict, _RecordedSteps()
+        steps = await self._find_steps(last, own)
+        if own and is_single and verdict is Verdict.REPEAT:
+            facts = evolve(facts, was_repaired=await self._was_repaired(own))
+        return decide(request, evolve(facts, steps=steps.owner)), steps
 
     async def check_old_children(self, due_unix_ms: int) -> None:
         """Raise Refused if children of a due time's earlier runs would overlap with a new run."""
@@ -223,13 +221,6 @@ class Repairs:
             return False
         kv = only(await self._site.client.get(PipelinePlaces(self._site.places).end(own.job_id)))
         return bool(kv and (run := decode_run(kv.value)) and run.retries)
-
-    async def _check_overlapping(self, last: IntervalRecord, own: Fired | None) -> None:
-        for other in self._overlapping(last, own.number if own else 0):
-            (run,) = await read_runs(self._site, self._schedule, [other])
-            if await self._has_steps(last, other, run.state):
-                due = iso(run.due_unix_ms, run.zone)
-                raise _repeats(last, f"The steps belong to {run.id}, for the overlapping {due}")
 
     async def next_runs(self, lasts: Iterable[IntervalRecord], cause: Cause) -> list[Interval]:
         """Return the records for several intervals.
@@ -307,13 +298,6 @@ class Repairs:
     ) -> Interval:
         """Return the record that continues the last run, or refuse."""
         refusal = partial(_repeats, last, has_steps=has_steps)
-        if last.state not in FAILED:
-            how = "has succeeded" if last.state == "done" else f"is {last.state}"
-            raise refusal(f"Its run {last.id} {how}")
-        if isinstance(last.id, JobId):
-            if last.state != "failed":
-                raise refusal(f"Its job {last.id} is {last.state}")
-            raise refusal(f"Continue the failed job with `coord job retry {last.id}`")
         removed, retry = self._request.removed, f"`coord pipeline retry {last.id}`"
         going_on = replace(
             record, continues=str(last.id), removed=removed, without_steps=not has_steps
@@ -347,29 +331,50 @@ class Repairs:
         self._remarks.update(dict.fromkeys(prepared.warnings))
         return going_on
 
-    async def _check_replaced(self, last: IntervalRecord) -> None:
-        """Refuse if an earlier run of a due time has steps; a retry may have added them since."""
+    async def _find_steps(self, last: IntervalRecord, own: Fired | None) -> _RecordedSteps:
+        """Return the first run that has, or may have, recorded steps for an interval."""
+        for other in self._overlapping(last, own.number if own else 0):
+            (run,) = await read_runs(self._site, self._schedule, [other])
+            due = iso(run.due_unix_ms, run.zone)
+            text = f"The steps belong to {run.id}, for the overlapping {due}"
+            if steps := await self._steps_of(other, run.state, _RecordedSteps("other run", text)):
+                return steps
+        if own is None:
+            if last.state == "unknown" and await self._may_be_durable():
+                return _RecordedSteps("unknown", "The history no longer shows whether it has run")
+            return _RecordedSteps()
+        steps = await self._steps_of(own, last.state, _RecordedSteps("own", _ending_text(last)))
+        return steps or await self._steps_of_replaced(last)
+
+    async def _steps_of_replaced(self, last: IntervalRecord) -> _RecordedSteps:
+        """Look for steps in the earlier runs of a due time; a retry may have added them since."""
         earlier = self._replaced.get(last.due_unix_ms, [])
         runs = await read_runs(self._site, self._schedule, earlier)
         notes = await self._notes()
         for fired, run in zip(earlier, runs, strict=True):
             if fired.job_id == last.id and fired.number not in notes:
                 continue  # the last run has continued it
-            if await self._has_steps(last, fired, run.state):
-                raise _repeats(last, f"The steps belong to its earlier run {run.id}")
+            text = f"The steps belong to its earlier run {run.id}"
+            if steps := await self._steps_of(fired, run.state, _RecordedSteps("other run", text)):
+                return steps
+        return _RecordedSteps()
 
-    async def _has_steps(self, wanted: IntervalRecord, run: Fired, state: str) -> bool:
-        """Tell whether durable functions have recorded steps in a run; refuse if in doubt."""
-        found = (await self._notes()).get(run.number)
+    async def _steps_of(
+        self, run: Fired, state: str, if_recorded: _RecordedSteps
+    ) -> _RecordedSteps | None:
+        """Return `if_recorded` if a run has steps, None if it has none, or why that is unknown."""
+        has_steps = (await self._notes()).get(run.number)
         # Reading all jobs of many good runs is of no use where no function is durable.
-        if found is None and (state in FAILED or await self._knows_durable()):
+        if has_steps is None and (state in FAILED or await self._knows_durable()):
             with if_permitted():
-                found = await found_steps(self._site, run.job_id)
-        if not found and state in ("waiting", "running") and await self._may_be_durable():
-            raise _might_repeat(wanted, f"The run {run.job_id} has not ended")
-        if found is None and await self._may_be_durable():
-            raise _might_repeat(wanted, f"The run {run.job_id} was deleted or cannot be read")
-        return bool(found)
+                has_steps = await found_steps(self._site, run.job_id)
+        if has_steps:
+            return if_recorded
+        if state in UNFINISHED and await self._may_be_durable():
+            return _RecordedSteps("unknown", f"The run {run.job_id} has not ended")
+        if has_steps is None and await self._may_be_durable():
+            return _RecordedSteps("unknown", f"The run {run.job_id} was deleted or cannot be read")
+        return None
 
     def _overlapping(self, wanted: IntervalRecord, after: int) -> Iterator[Fired]:
         """Yield the runs above a number that have covered some of an interval by another rule."""
@@ -580,6 +585,15 @@ def under_way_text(last: IntervalRecord) -> str:
         return f"{_due(last)} already has run {last.id}, which has not ended; wait or cancel it"
     who = "the schedule" if last.state == "owed" else "the backfill of the schedule"
     return f"{who} has yet to start its own run for {_due(last)}; wait, or resume it if paused"
+
+
+def _ending_text(last: IntervalRecord) -> str:
+    """Return why a run with recorded steps is not continued, unless it is a failed pipeline."""
+    if last.state == "done":
+        return f"Its run {last.id} has succeeded"
+    if last.state == "failed":
+        return f"Continue the failed job with `coord job retry {last.id}`"
+    return f"Its {'job' if last.state in FAILED else 'run'} {last.id} is {last.state}"
 
 
 def _due(last: IntervalRecord) -> str:

@@ -187,6 +187,7 @@ async def intervals(
 @click.option(
     "--downstream", is_flag=True, help="With --outdated: also repair all dependent schedules."
 )
+@click.option("--skip-replaced", is_flag=True, help="Skip times that a manual run has replaced.")
 @_AGAIN
 @_STAGE
 @removed_options
@@ -308,7 +309,7 @@ async def mark_done(
 async def _start(
     store: ScheduleStore, form: Format, name: str, yes: bool, options: Mapping[str, Any]
 ) -> None:
-    names = ("first", "last", "failed", "missing", "outdated", "again", "stage")
+    names = ("first", "last", "failed", "missing", "outdated", "again", "stage", "skip_replaced")
     selection = {key: options[key] for key in names}
     schedule = (await store.find(name)).schedule
     selection["params"] = parse_params(options["params"], schedule.params)

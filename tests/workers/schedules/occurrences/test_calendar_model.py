@@ -119,7 +119,7 @@ class Office:
             (reminder,) = (r for r in self.reminders if due in (r.time, r.slot, *r.former_times))
             try:
                 started = await self.store.start_backfill(
-                    "s", hole.due, hole.due, failed=True, missing=True, warn=len
+                    "s", hole.due, hole.due, failed=True, missing=True, skip_replaced=True, warn=len
                 )
             except Refused:
                 started = ()

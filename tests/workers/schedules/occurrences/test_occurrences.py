@@ -138,7 +138,9 @@ def test_a_repair_does_not_repeat_what_runs_at_another_time(kit, dead, how, hour
     with pytest.raises(Refused, match=f"was {how}.*--again"):
         kit.schedules.run("s", due="2031-03-03T09:00", overlap=True)
     warnings = []
-    kit.schedules.start_backfill("s", "2031-03-03", failed=True, missing=True, warn=warnings.append)
+    kit.schedules.start_backfill(
+        "s", "2031-03-03", failed=True, missing=True, skip_replaced=True, warn=warnings.append
+    )
     kit.advance(hours=3)
     assert len(sent) == 1
     assert "the backfill skips it" in warnings[0]
@@ -151,7 +153,7 @@ def test_an_incremental_load_gets_a_replaced_interval_on_request(kit, dead):
     kit.schedules.edit("s", overlap="queue_all")
     kit.schedules.run("s", warn=len)
     with pytest.raises(Refused, match="could send an occurrence twice"):
-        kit.schedules.start_backfill("s", "2031-03-03", failed=True)
+        kit.schedules.start_backfill("s", "2031-03-03", failed=True, skip_replaced=True)
     kit.schedules.start_backfill("s", "2031-03-03", failed=True, again=True)
     kit.advance(hours=1)
     assert sent == ["03 10:00", "03 09:00"]

@@ -368,7 +368,7 @@ def test_a_backfill_by_another_rule_does_not_charge_the_same_time_again(kit: Kit
     declare()
     kit.advance(hours=12)
     app.schedules.edit("s", cron="0 3 * * *")
-    with pytest.raises(Refused, match=r"2026-01-01T03.*overlapping 2026-01-01T01"):
+    with pytest.raises(Refused, match=r"2026-01-01T01.*would repeat steps"):
         plain_backfill()
     assert len(app.schedules.start_backfill("s", "2025-12-28", "2025-12-30")) == 3
 
