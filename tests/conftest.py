@@ -9,6 +9,7 @@ import gc
 import os
 import signal
 import sys
+import tempfile
 from collections.abc import Iterator
 
 import pytest
@@ -30,6 +31,17 @@ gc.set_threshold(50_000, 20, 20)
 settings.register_profile("short", deadline=None, derandomize=True)
 settings.register_profile("fuzz", deadline=None, max_examples=3000)
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "short"))
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Keep all tests, their imports and their processes away from the user's own embedded store.
+
+    Setting COORD_HOME would not be enough, because some tests remove all of coord's variables.
+    """
+    data_home = tempfile.TemporaryDirectory(prefix="coord-tests-", ignore_cleanup_errors=True)
+    config.add_cleanup(data_home.cleanup)
+    os.environ["XDG_DATA_HOME"] = data_home.name
+    os.environ.pop("COORD_HOME", None)
 
 
 @pytest.fixture(autouse=True)

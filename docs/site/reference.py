@@ -9,10 +9,12 @@ from pathlib import Path
 import griffe
 from mkdocs.config.defaults import MkDocsConfig
 
+from coord.aliases import alias_of
+
 PUBLIC = Path(__file__).resolve().parents[1] / "public.txt"
 # Programs get these from public calls and never import them, but need their methods.
 RETURNED = {
-    "coord.workers.app.function.JobType": "coord.workers",
+    "coord.workers.worker_registry.WorkerEntry": "coord.workers",
     "coord.workers.flows.flow.Steps": "coord.workers",
     "coord.client.auth.Auth": "coord.aio",
 }
@@ -27,6 +29,28 @@ TOPICS = {
     "workers": ("worker", "steward"),
     "test kit": ("testing",),
 }
+# These stay public. Older names are listed in docs/reference/older-forms.md.
+OLDER_NAMES = {
+    "coord.workers": (
+        "CrewSettings Ending Found JobThere KeyLayout NotMendable PipelineRuns StillFilling Term"
+    ),
+    "coord.recipes": "Sighting What",
+    "coord.recipes.blocking": "Face",
+}
+INTERNAL_NAMES = {"coord.workers": "Chore NewJob Places Planned Steward Tenure"}
+INTERNAL_MEMBERS = {
+    "Call": "new_job",
+    "Gate": "awaited",
+    "Job": "overdue_unix_ms with_attempt with_run",
+    "Pipeline": (
+        "awaiting earlier_than has_run_times later_than needs_repairs store_leaves suppliers"
+        " waits_for_runs_of"
+    ),
+    "Run": "has_only_failed with_stage",
+    "Schedule": "kinds_of_jobs says_the_same starts_the_same",
+    "Stage": "added_args input_stages last_round",
+}
+_INTERNALS = "Internals"
 _STORE_PARTS = ("reads", "edits", "runs", "backfills", "bulk", "occurrences")
 _BLOCKING = "These are summaries. The asyncio classes in `{}` describe arguments and errors.\n"
 
@@ -53,6 +77,25 @@ class AsAtRunTime(griffe.Extension):
                     cls.members.pop(name, None)
 
 
+class OnlyRecommended(griffe.Extension):
+    """Omits methods that only coord calls, and spellings such as `ttl_ms` alongside `ttl`."""
+
+    def on_class(self, *, cls: griffe.Class, **_: object) -> None:
+        """Remove such methods and attributes."""
+        older = [name for name in cls.members if alias_of(name) in cls.members]
+        for name in (*older, *INTERNAL_MEMBERS.get(cls.name, "").split()):
+            cls.members.pop(name, None)
+
+    def on_function(self, *, func: griffe.Function, **_: object) -> None:
+        """Remove such parameters, unless that would change the position of another one."""
+        names = {parameter.name for parameter in func.parameters}
+        for parameter in reversed(list(func.parameters)):
+            if alias_of(parameter.name) in names:
+                del func.parameters[parameter.name]
+            elif parameter.kind is griffe.ParameterKind.positional_or_keyword:
+                break
+
+
 class FollowReferences(griffe.Extension):
     """Replaces the summary "See Class.method." by the docstring of that method."""
 
@@ -74,14 +117,17 @@ def reference_pages(config: MkDocsConfig) -> Iterator[tuple[str, str, str]]:
     modules = {module for _, module in names}
     pages: dict[str, list[str]] = {}
     for name, module in [*names, *RETURNED.items()]:
-        if name in modules:
+        short_name = name.rpartition(".")[2]
+        if name in modules or short_name in OLDER_NAMES.get(module, "").split():
             continue
         found = handler.collect(name, options)
         title = name if found.is_module else _title(module, found.canonical_path)
+        if short_name in INTERNAL_NAMES.get(module, "").split():
+            title = _INTERNALS
         package, _, last = module.rpartition(".")
         intro = [_BLOCKING.format(package)] if last == "blocking" else []
         pages.setdefault(title, intro).append(f"::: {name}\n")
-    for title, entries in sorted(pages.items()):
+    for title, entries in sorted(pages.items(), key=lambda page: (page[0] == _INTERNALS, page[0])):
         yield title, re.sub(r"\W+", "-", title) + ".md", "\n".join([f"# {title}\n", *entries])
 
 

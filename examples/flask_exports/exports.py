@@ -20,7 +20,7 @@ from coord.workers import App, Context, Outbox, UnknownJob
 PAGES_MAX = 1000
 
 db = SQLAlchemy()
-jobs = App(strict=True, space="exports/")
+jobs = App(strict=True)
 outbox = Outbox(jobs)
 outbox.define_table(db.metadata)
 views = Blueprint("exports", __name__, cli_group=None)

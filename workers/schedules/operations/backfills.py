@@ -103,7 +103,8 @@ class Backfills(ScheduleReads):
                 `stage`, they join an unfinished backfill, which keeps its `max_running`.
             skip_replaced: do not fill a hole whose occurrence a manual run has replaced. By
                 default it is filled with a warning, unless the job has `expires_after`.
-            again, removed, stage: as for `run`. One refused due time refuses the whole backfill.
+            again, removed, stage: as for `run`. If one scheduled time is rejected, the whole
+                backfill is rejected. But an unfinished run that cannot be repaired is only skipped.
             warn: gets the warnings, which are otherwise logged.
 
         Returns:
