@@ -70,7 +70,7 @@ class ScratchStore:
     """A store from a plain snapshot, whose owner calls `make_room` between entries.
 
     Args:
-        pieces: the snapshot. Only keys that are older than its history can go to the disk.
+        pieces: the snapshot. Only large values, and keys older than its history, go to the disk.
         folder: for the temporary file; None: that of the system.
 
     Raises:
@@ -80,7 +80,8 @@ class ScratchStore:
     def __init__(self, pieces: Iterable[bytes], folder: Path | None = None) -> None:
         self._file = ScratchFile(folder)
         self._parts: dict[int, _Stretch] = {}
-        loader, writer = SnapshotLoader(_PACKING), PartWriter(1)
+        writer = PartWriter(1)
+        loader = SnapshotLoader(_PACKING, value_writer=writer)
         for piece in pieces:
             loader.feed(piece)
             loader.spill(writer)
@@ -95,7 +96,9 @@ class ScratchStore:
         self._tidy()
         if store.footprint.unarchived_bytes + store.footprint.unsaved_bytes < SPILL_BYTES:
             return
-        saved = store.incremental_snapshot(set(self._parts), len(self._parts) + 1)
+        saved = store.incremental_snapshot(
+            set(self._parts), len(self._parts) + 1, separates_values=True
+        )
         self._write(saved.chunks())
         store.adopt(saved, self._parts, 0)
         del saved  # it has the old blocks

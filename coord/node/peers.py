@@ -19,7 +19,8 @@ PARTS_LEVEL = 6  # incremental snapshots
 FOR_EACH_LEVEL = 6  # the operation ForEach
 COUNT_LEVEL = 7  # compares of the number of keys
 LEAN_LEVEL = 8  # snapshots that store a value once
-FEATURE_LEVEL = LEAN_LEVEL
+LARGE_LEVEL = 9  # snapshots that store large values separately from their keys
+FEATURE_LEVEL = LARGE_LEVEL
 """The protocol edition of this version."""
 
 

@@ -52,6 +52,8 @@ class UsedFiles:
     files: tuple[int, ...]
     is_lean: bool = False
     """Whether the snapshot has format 4, which the header of its file must tell."""
+    has_large_values: bool = False
+    """Whether it has format 5 instead."""
 
 
 SnapshotChunk = bytes | NewParts | UsedFiles

@@ -7,6 +7,7 @@ machine, state                   turn entries into replies; the replicated state
 operations/                      what each request does
 mvcc/                            the keys, their history and their leases
 packed/, part                    keys in compact blocks, and their location on disk
+large/                           large values, which are stored separately from their keys
 snapshots/, loading/             save and load the state
 dedup                            applies a numbered write once
 watches, claim_waits, lookahead  notify watchers, serve waiting claims, answer renewals early

@@ -2,6 +2,9 @@
 
 Each change is counted once, afterwards from history, so that writes are not slowed down. History is
 summed up in steps, which keeps this record small and tells how far to compact.
+
+Large values count fully towards the size of the keys and of the history. Their memory is counted by
+`LargeValues`, because versions share them, and a snapshot moves them to disk.
 """
 
 from collections import deque
@@ -14,6 +17,7 @@ import attrs
 from coord.protocol import limits
 from coord.protocol.model import Cause, KeyValue
 from coord.store.dedup import Writers
+from coord.store.large.values import has_large, large_bytes_of
 from coord.store.mvcc.history import Change, Changed, Entry, Record, before_of
 from coord.store.mvcc.keyspace import Keyspace
 
@@ -32,6 +36,7 @@ _CHANGE_BYTES = 50  # overhead of a change in a revision with several
 _LEASE_BYTES = 500  # with its set of keys
 _WRITER_BYTES = 1000  # with a few small answers
 _CLAIM_BYTES = 300
+_LARGE_VALUE_BYTES = 250  # overhead of a `LargeValue`, with its head and location
 _INDEXED_BYTES = 120  # of a key in an index
 
 
@@ -44,6 +49,12 @@ class _Step:
     own_bytes: int
     made_bytes: int = 0
     """The new keys and values; not counted for steps that were loaded from the archive."""
+    large_bytes: int = 0
+    """The large values among the replaced data; not counted for those steps either."""
+
+    @property
+    def memory_bytes(self) -> int:
+        return self.size_bytes - self.large_bytes
 
     @property
     def size_bytes(self) -> int:
@@ -63,6 +74,9 @@ class Footprint:
         self._space = space
         self._live_bytes = -1  # not counted yet
         self._live_revision = 0  # as of this one
+        self._live_large_bytes = 0  # the large values among them
+        self._past_large_bytes = 0  # of all steps
+        self._counted_large_bytes = 0  # replaced by the next revision, and in no step yet
         self._steps: deque[_Step] = deque()
         self._replaced_bytes = self._own_bytes = 0  # of all steps
         # The last one with a run. It ends its step, so that `held_bytes` drops both together.
@@ -70,6 +84,7 @@ class Footprint:
         self._saved_revision = 0  # of the last snapshot; it ends its step too
         self._evicted_bytes = 0  # of the steps that are only in the archive
         self._pinned: deque[tuple[int, int]] = deque()  # compacted steps: last revision and size
+        self._pinned_large: deque[tuple[int, int]] = deque()  # the same for their large values
         self._counted = (0, 0, 0)  # changes of the next revision; bytes they replaced and made
         self._next_revision = max(space.history.first, 2)
         self.changes = 0
@@ -78,6 +93,38 @@ class Footprint:
         """Size of their new keys and values."""
         self.saved_totals = (0, 0)
         """These two when the newest incremental snapshot began."""
+        self.saved_large_bytes = 0
+        """`LargeValues.added_bytes` when the newest snapshot began that moved them to disk."""
+
+    @property
+    def unsaved_large_bytes(self) -> int:
+        """Memory of large values that a snapshot of format 5 would free, at most."""
+        large = self._space.large_values
+        return min(large.memory_bytes, large.added_bytes - self.saved_large_bytes)
+
+    @property
+    def large_disk_bytes(self) -> int:
+        """Estimated size of the current large values that are only on disk."""
+        return self.unpacked_large_disk_bytes + self._space.packed.large_bytes
+
+    @property
+    def unpacked_large_disk_bytes(self) -> int:
+        """The same for unpacked keys."""
+        return max(self._unpacked_large_bytes - self._space.large_values.memory_bytes, 0)
+
+    @property
+    def _unpacked_large_bytes(self) -> int:
+        self._refresh()
+        return self._live_large_bytes - self._space.packed.large_bytes
+
+    @property
+    def _past_large_memory_bytes(self) -> int:
+        """Memory of the large values that only the history has, unless it is about to be freed."""
+        rest_bytes = self._space.large_values.memory_bytes - self._unpacked_large_bytes
+        if rest_bytes <= 0:
+            return 0
+        pinned_bytes = sum([size_bytes for _, size_bytes in self._pinned_large])
+        return min(rest_bytes, self._past_large_bytes + self._counted_large_bytes + pinned_bytes)
 
     @property
     def live_bytes(self) -> int:
@@ -110,12 +157,16 @@ class Footprint:
     @property
     def least_increment_bytes(self) -> int:
         """Estimated size of the new history with its values, and of the newly packed keys."""
-        return self.unsaved_bytes + sum(
+        steps = list(self._unarchived_steps())
+        history_bytes = sum(
             [
                 step.replaced_bytes + step.made_bytes + step.own_bytes // _MEMORY_PER_ARCHIVED
-                for step in self._unarchived_steps()
+                for step in steps
             ]
         )
+        large_bytes = sum([step.large_bytes for step in steps])
+        on_disk_bytes = max(large_bytes - self._past_large_memory_bytes, 0)
+        return self.unsaved_bytes + history_bytes - on_disk_bytes
 
     @property
     def unarchived_bytes(self) -> int:
@@ -136,11 +187,13 @@ class Footprint:
         """Estimated size of the keys and of the archived history in part files."""
         space = self._space
         packed_bytes = space.packed.saved_bytes + space.packed.unsaved_bytes
-        return packed_bytes + space.archive.size_bytes + self._unpacked_bytes(_ROW_BYTES)
+        keys_bytes = packed_bytes + self._unpacked_bytes(_ROW_BYTES) + self.large_disk_bytes
+        return keys_bytes + self.archive_bytes
 
     def _unpacked_bytes(self, overhead_bytes: int) -> int:
         packed = self._space.packed
-        size_bytes = max(self.live_bytes - packed.plain_bytes, 0)
+        large_disk_bytes = self.large_disk_bytes  # this counts the new changes
+        size_bytes = max(self._live_bytes - large_disk_bytes - packed.plain_bytes, 0)
         return size_bytes + overhead_bytes * (self._space.key_count - packed.count)
 
     def snapshot_ms(self, is_packed: bool) -> float:
@@ -154,6 +207,7 @@ class Footprint:
     def memory_bytes(self) -> int:
         """Estimated size of the keys and the history in memory."""
         keys_bytes = self._unpacked_bytes(_KEY_BYTES) + self._space.packed.stored_bytes
+        keys_bytes += _LARGE_VALUE_BYTES * self._space.large_values.count
         return keys_bytes + self.past_memory_bytes
 
     @property
@@ -161,7 +215,8 @@ class Footprint:
         """Estimated memory of all that the store holds, and of what it takes to delete that."""
         space, writers = self._space, self._writers
         held_bytes = self.memory_bytes + sum([size_bytes for _, size_bytes in self._pinned])
-        held_bytes += self._counted[1]  # no longer live, and in no step yet
+        # These are no longer live, and in no step yet.
+        held_bytes += self._counted[1] - self._counted_large_bytes
         history = space.history
         # What the compacted revision has replaced is not counted.
         counted_from = history.kept_from + (history.kept_from <= history.compact_revision)
@@ -185,8 +240,9 @@ class Footprint:
 
     @property
     def archive_bytes(self) -> int:
-        """Size of the history on disk."""
-        return self._space.archive.size_bytes
+        """Size of the history on disk, without the large values that were compacted."""
+        archive = self._space.archive
+        return archive.size_bytes + min(archive.large_bytes, self._replaced_bytes)
 
     @property
     def past_bytes(self) -> int:
@@ -197,7 +253,8 @@ class Footprint:
     @property
     def past_memory_bytes(self) -> int:
         """Size of the history in memory, with the indexes of the archive."""
-        return self.past_bytes - self._evicted_bytes + self._space.archive.cache.index_bytes
+        records_bytes = self.past_bytes - self._past_large_bytes - self._evicted_bytes
+        return records_bytes + self._past_large_memory_bytes + self._space.archive.cache.index_bytes
 
     def steps(self) -> list[tuple[int, int, int]]:
         """Return the sizes of the history, for `restore`; all changes must have been counted."""
@@ -220,7 +277,7 @@ class Footprint:
             if kept_bytes < 0:
                 history.evicted_below = max(history.evicted_below, min(step.last, archived) + 1)
                 break
-        evicted = [step.size_bytes for step in self._steps if step.last < history.evicted_below]
+        evicted = [step.memory_bytes for step in self._steps if step.last < history.evicted_below]
         if history.is_pinned:
             self._pinned.append((history.evicted_below, sum(evicted) - self._evicted_bytes))
         self._evicted_bytes = sum(evicted)
@@ -256,7 +313,10 @@ class Footprint:
             self._space.removals.finish()
             self._live_revision = history.revision
             self._live_bytes = sum(map(_live_bytes, self._space.latest.values()))
-            self._live_bytes += self._space.packed.plain_bytes
+            self._live_large_bytes = self._space.packed.large_bytes
+            self._live_bytes += self._space.packed.plain_bytes + self._live_large_bytes
+            if self._space.large_values.count:
+                self._live_large_bytes += sum(map(large_bytes_of, self._space.latest.values()))
         while self._next_revision <= history.revision:
             if history.change_count(self._next_revision) > _PORTION_CHANGES:
                 if not self._count_portion():
@@ -300,14 +360,23 @@ class Footprint:
             step = steps.popleft()
             self._replaced_bytes -= step.replaced_bytes
             self._own_bytes -= step.own_bytes
-            self._release(step.last, step.size_bytes)
+            self._release_large(step)
+            self._release(step.last, step.memory_bytes)
         if steps and steps[0].last == compact_revision and steps[0].replaced_bytes:
             # That revision is kept, but what it replaced is no longer visible.
             self._replaced_bytes -= steps[0].replaced_bytes
-            self._release(compact_revision, steps[0].replaced_bytes)
+            self._release(compact_revision, steps[0].replaced_bytes - steps[0].large_bytes)
+            self._release_large(steps[0])
+            steps[0].large_bytes = 0
             steps[0].replaced_bytes = 0
-        while self._pinned and self._pinned[0][0] <= self._space.history.kept_from:
-            self._pinned.popleft()
+        for pinned in (self._pinned, self._pinned_large):
+            while pinned and pinned[0][0] <= self._space.history.kept_from:
+                pinned.popleft()
+
+    def _release_large(self, step: _Step) -> None:
+        if step.large_bytes:
+            self._past_large_bytes -= step.large_bytes
+            self._pinned_large.append((step.last, step.large_bytes))
 
     def _release(self, last: int, size_bytes: int) -> None:
         if last < self._space.history.evicted_below:
@@ -317,6 +386,8 @@ class Footprint:
 
     def _count_plain(self, entries: Sequence[Entry], befores: Sequence[KeyValue | None]) -> bool:
         """Count single changes together, which is the common case; False if they are too large."""
+        if self._space.large_values.count and has_large([*entries, *befores]):  # type: ignore[list-item]
+            return False
         replaced_bytes = sum([len(kv.key) + len(kv.value) for kv in befores if kv and kv.version])
         if replaced_bytes > _STEP_BYTES // 2:
             return False
@@ -372,22 +443,30 @@ class Footprint:
     def _count_all(self, changes: Iterable[Changed], count: int, revision: int) -> tuple[int, int]:
         """Count up to a million changes of one revision; return the bytes replaced and made."""
         self.changes += count
-        replaced_bytes = made_bytes = 0
+        replaced_bytes = made_bytes = replaced_large_bytes = made_large_bytes = 0
         for each in changes:
             if type(each) is Change:
                 kv, before = each.kv, each.before
                 if kv.version:
                     made_bytes += len(kv.key) + len(kv.value)
+                    if type(kv.value) is not bytes:
+                        made_large_bytes += len(kv.value)
             else:
                 before = before_of(each)
             if before is not None and before.version:
                 replaced_bytes += len(before.key) + len(before.value)
+                if type(before.value) is not bytes:
+                    replaced_large_bytes += len(before.value)
+        self._counted_large_bytes += replaced_large_bytes
         if revision > self._live_revision:
+            self._live_large_bytes += made_large_bytes - replaced_large_bytes
             self._live_bytes += made_bytes - replaced_bytes
         return replaced_bytes, made_bytes
 
     def _add(self, revision: int, own_bytes: int, replaced_bytes: int, made_bytes: int) -> None:
-        step = _Step(revision, replaced_bytes, own_bytes, made_bytes)
+        step = _Step(revision, replaced_bytes, own_bytes, made_bytes, self._counted_large_bytes)
+        self._counted_large_bytes = 0
+        self._past_large_bytes += step.large_bytes
         self._replaced_bytes += replaced_bytes
         self._own_bytes += own_bytes
         self.made_bytes += made_bytes
@@ -404,6 +483,7 @@ class Footprint:
         last.replaced_bytes += replaced_bytes
         last.own_bytes += own_bytes
         last.made_bytes += made_bytes
+        last.large_bytes += step.large_bytes
 
 
 def _own_bytes(record: Record) -> int:

@@ -55,6 +55,8 @@ from coord.protocol.requests import (
 from coord.store.budget import Account
 from coord.store.dedup import INTERNAL_WRITER, LARGE_BYTES, Writer
 from coord.store.footprint import Footprint
+from coord.store.large.answers import load_event, load_reply
+from coord.store.large.values import load_value
 from coord.store.lookahead import Lookahead
 from coord.store.meter import no_pause
 from coord.store.mvcc.archive import ArchivedChange
@@ -222,7 +224,13 @@ class Store:
 
     def current(self, key: bytes) -> KeyValue | None:
         """Return a key; None if it does not exist."""
-        return self._space.current(key)
+        kv = self._space.current(key)
+        return None if kv is None else load_value(kv)
+
+    def value_bytes(self, key: bytes) -> int | None:
+        """Return the size of a key's value without reading it; None if the key does not exist."""
+        kv = self._space.current(key)
+        return None if kv is None else len(kv.value)
 
     def count(self, key: bytes, range_end: bytes) -> int:
         """Return the number of keys in a range."""
@@ -396,7 +404,11 @@ class Store:
         self._space.commit()
         if account.is_charged:
             account.end_operation()
+            reply = self._load(reply)  # every answer with keys is charged
         return reply
+
+    def _load(self, reply: Reply) -> Reply:
+        return load_reply(reply) if self._space.large_values.count else reply
 
     # --- operations beside those on keys ----------------------------------------------------
 
@@ -474,7 +486,7 @@ class Store:
         """
         self._space.account, self.meter.pause = Account(budget), pause
         try:
-            return answer_read(self._state, op)
+            return self._load(answer_read(self._state, op))
         except Rejection as rejection:
             return rejection.reply
         finally:
@@ -504,6 +516,8 @@ class Store:
                 reply = next(parts)
             except Rejection as rejection:
                 reply = rejection.reply
+            if reply is not None:
+                reply = self._load(reply)
             self.meter.pause = no_pause
             yield reply
 
@@ -518,6 +532,15 @@ class Store:
         Raises:
             Refused: with ErrorCode.COMPACTED, `first_revision` is below the compacted one.
         """
+        revisions = self.unloaded_events(first_revision, last_revision, starts)
+        if not self._space.large_values.count:
+            return revisions
+        return [list(map(load_event, events)) for events in revisions]
+
+    def unloaded_events(
+        self, first_revision: int, last_revision: int, starts: tuple[bytes, ...] | None = None
+    ) -> list[list[Event]]:
+        """Like `events`, but reads no large value; pass those that are needed to `load_event`."""
         history = self._space.history
         if first_revision < history.compact_revision:
             detail = f"{first_revision}; compacted up to {history.compact_revision}"
@@ -529,7 +552,7 @@ class Store:
         chunks = archive.chunks(revisions.start, min(last_revision, history.evicted_below - 1))
         events = map(self._archived_event, chain.from_iterable(chunks))
         evicted = [list(some) for _, some in groupby(events, lambda event: event.kv.mod_revision)]
-        return evicted + self.events(history.evicted_below, last_revision, starts)
+        return evicted + self.unloaded_events(history.evicted_below, last_revision, starts)
 
     def changes(
         self, key: bytes, range_end: bytes, revision: int, place: int = 0
@@ -567,6 +590,10 @@ class Store:
 
     def event(self, revision: int, place: int) -> Event:
         """Return a change of a kept revision by its position, as an event."""
+        return load_event(self.unloaded_event(revision, place))
+
+    def unloaded_event(self, revision: int, place: int) -> Event:
+        """Like `event`, but reads no large value; see `unloaded_events`."""
         history, archive = self._space.history, self._space.archive
         if revision < history.evicted_below:
             return self._archived_event(archive.change(revision, place))
@@ -607,6 +634,7 @@ class Store:
         chunk_bytes: int = CHUNK_BYTES,
         *,
         is_lean: bool = False,
+        separates_values: bool = False,
     ) -> IncrementalSnapshot:
         """Start a snapshot that writes only what has changed; `adopt` it once it is durable.
 
@@ -615,11 +643,20 @@ class Store:
             first_id: new files count up from this random number.
             chunk_bytes: target size of a chunk.
             is_lean: store each value once, in format 4. After one such snapshot, all are.
+            separates_values: move large values to disk, in format 5. To turn this off again,
+                call `recall_large_values` first.
         """
         while not self.footprint.follow():
             pass
         return IncrementalSnapshot(
-            self._state, self.footprint, self.ledger, kept, first_id, chunk_bytes, is_lean
+            self._state,
+            self.footprint,
+            self.ledger,
+            kept,
+            first_id,
+            chunk_bytes,
+            is_lean,
+            separates_values,
         )
 
     def adopt(self, saved: IncrementalSnapshot, files: PartReaders, hot_history_bytes: int) -> None:
@@ -628,6 +665,13 @@ class Store:
         This has no visible effect, but any later call may raise DamagedPart.
         """
         self.ledger = saved.adopt(files, hot_history_bytes)
+
+    def recall_large_values(self) -> bool:
+        """Read a few large values of packed keys back into memory; return whether there are more.
+
+        Formats before 5 cannot store such keys packed. No snapshot may be waiting for `adopt`.
+        """
+        return self._packer.recall_large_values()
 
     def evict_saved_history(self) -> None:
         """Like `adopt`, for the newest history too, so that its keys can be packed."""
@@ -657,7 +701,7 @@ class Store:
         return hasher.digest()
 
     def drop_damaged(self) -> list[LostKeys]:
-        """Remove unreadable packed keys; only a snapshot without history may follow."""
+        """Remove unreadable keys; only a snapshot without history may follow."""
         return drop_damaged(self._space)
 
     def keyless_leases(self) -> set[int]:

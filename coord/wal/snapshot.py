@@ -10,7 +10,7 @@ All numbers little-endian:
 
 The version is 1, or 2 if the content has packed keys. The layout is the same; but a member that
 could not load such content then refuses the file, before it replaces its own data by it.
-In versions 3 and 4, the content refers to part files, and the header has a pair in place of
+In versions 3 to 5, the content refers to part files, and the header has a pair in place of
 SnapshotMeta: that, and the id and size of each file.
 
 The writer syncs every few MiB, so that the log need not wait long for the disk.
@@ -35,6 +35,7 @@ FORMAT_VERSION = 1
 PACKED_VERSION = 2
 PARTS_VERSION = 3
 LEAN_VERSION = 4
+LARGE_VERSION = 5
 CHUNK_BYTES_MAX = 16 * limits.MIB
 SYNC_STEP_BYTES = 4 * limits.MIB
 DIGEST_BYTES = 32
@@ -147,8 +148,8 @@ def read_head(file: ReadableFile) -> SnapshotHead:
     magic, version, meta_bytes, cluster = _HEADER.unpack(fixed)
     if magic != MAGIC:
         raise Corruption("this is not a snapshot file")
-    if not FORMAT_VERSION <= version <= LEAN_VERSION:
-        raise Corruption(f"snapshot format {version}; this build reads {LEAN_VERSION}")
+    if not FORMAT_VERSION <= version <= LARGE_VERSION:
+        raise Corruption(f"snapshot format {version}; this build reads {LARGE_VERSION}")
     if meta_bytes > _META_BYTES_MAX:
         raise Corruption("snapshot header is damaged")
     rest = file.read(_HEADER.size, meta_bytes + _CHECKSUM_BYTES)

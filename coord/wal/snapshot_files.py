@@ -37,6 +37,7 @@ from coord.wal.part_files import (
     verify_files,
 )
 from coord.wal.snapshot import (
+    LARGE_VERSION,
     LEAN_VERSION,
     PARTS_VERSION,
     SYNC_STEP_BYTES,
@@ -193,6 +194,8 @@ class SnapshotFiles:
             saving.parts = {each: usable[each] for each in used}
             sizes = _sizes(saving.parts)
             version = LEAN_VERSION if chunk.is_lean else PARTS_VERSION
+            if chunk.has_large_values:
+                version = LARGE_VERSION
             saving.writer = SnapshotWriter(saving.file, cluster, meta, version, sizes)
             return None
         if saving.writer is None:

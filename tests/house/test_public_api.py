@@ -59,6 +59,7 @@ FORMATS = {
     "packed-snapshot": snapshot.PACKED_VERSION,
     "incremental-snapshot": snapshot.PARTS_VERSION,
     "lean-snapshot": snapshot.LEAN_VERSION,
+    "large-value-snapshot": snapshot.LARGE_VERSION,
     "watermark": watermark.FORMAT_VERSION,
     "store": blocks.VERSION,
     "entry": codec.BATCH_VERSION,

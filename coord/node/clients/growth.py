@@ -148,8 +148,8 @@ class GrowthFilter:
         return self._size_of(op.key) + credit_bytes * self.store.is_claimed(op.key)
 
     def _size_of(self, key: bytes) -> int:
-        kv = self.store.current(key)
-        return 0 if kv is None else OBJECT_BYTES + len(key) + len(kv.value)
+        value_bytes = self.store.value_bytes(key)
+        return 0 if value_bytes is None else OBJECT_BYTES + len(key) + value_bytes
 
 
 def _claims(op: WriteOp | TxnOp) -> bool:

@@ -213,7 +213,7 @@ class Streams:
             self.all_fall_behind(Revision(first - 1))  # each watch then looks for its own events
             return
         try:
-            revisions = store.events(first, last, self._index.starts)
+            revisions = store.unloaded_events(first, last, self._index.starts)
         except CoordError:
             # The entry that created these revisions also compacted them: history determines what
             # can still be sent.

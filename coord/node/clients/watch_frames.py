@@ -6,6 +6,7 @@ import msgspec
 
 from coord.protocol.frames import WatchEvents
 from coord.protocol.model import Event
+from coord.store.large.answers import load_event
 
 _EVENT_BYTES = 64  # size of an event without its keys and values
 
@@ -25,8 +26,8 @@ assert _EncodedEvents.__struct_config__.tag == WatchEvents.__struct_config__.tag
 
 
 def encode_events(events: Sequence[Event]) -> msgspec.Raw:
-    """Encode events for use in any number of frames."""
-    return msgspec.Raw(_encoder.encode(events))
+    """Read the large values of events, and encode them for use in any number of frames."""
+    return msgspec.Raw(_encoder.encode(list(map(load_event, events))))
 
 
 def encode_frame(watches: tuple[int, ...], revision: int, more: bool, events: msgspec.Raw) -> bytes:

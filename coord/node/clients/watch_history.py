@@ -6,12 +6,14 @@ import attrs
 
 from coord.node.clients.watch_frames import events_bytes
 from coord.protocol.model import Event, EventKind
+from coord.store.large.values import large_bytes_of
 from coord.store.machine import Store
 from coord.store.mvcc import archive
 from coord.store.watches import WatchSpec, strip_prev_kv
 
 _CHANGES_MAX = 2048  # changes processed per part, including filtered ones: a few milliseconds
 _LOOK_UP_CHANGES = 31  # take as long as to find a value that the archive has left out
+_READ_BYTES = 2048  # of a large value, read in the time of one change
 
 
 @attrs.frozen
@@ -27,6 +29,7 @@ class Part:
     """Events of whole revisions, or some of a revision too large for one frame."""
 
     events: list[Event]
+    """Their large values are not read yet."""
     revision: int
     """The watch is complete up to this revision; if `more`, the rest of this revision follows."""
     following: Position
@@ -75,7 +78,7 @@ def _gather(
         elif is_full:
             return Part(events, revision, Position(revision, place), True, looked_at)
         looked_at += 1
-        event = store.event(revision, place)
+        event = store.unloaded_event(revision, place)
         if revision <= store.archived_revision and len(event.kv.value) >= archive.LEAN_BYTES:
             looked_at += _LOOK_UP_CHANGES
         is_unwanted = spec.no_put if event.kind is EventKind.PUT else spec.no_delete
@@ -83,5 +86,6 @@ def _gather(
             continue
         events.append(event if spec.prev_kv else strip_prev_kv(event))
         size_bytes += events_bytes(events[-1:])
+        looked_at += (large_bytes_of(event.kv) + large_bytes_of(events[-1].prev_kv)) // _READ_BYTES
     newest = store.revision
     return Part(events, newest, Position(newest + 1), False, looked_at)

@@ -12,6 +12,7 @@ from coord.node.membership.members import Members
 from coord.node.membership.memory_policy import MemoryPolicy
 from coord.node.memory_plan import AlarmLevel
 from coord.node.peers import (
+    LARGE_LEVEL,
     LEAN_LEVEL,
     PACKED_LEVEL,
     PARTS_LEVEL,
@@ -99,6 +100,8 @@ class Group:
         self._replica.saving.all_read_packed = self.directory.all_support(PACKED_LEVEL)
         self._replica.saving.all_read_parts = self.directory.all_support(PARTS_LEVEL)
         self._replica.saving.all_read_lean = self.directory.all_support(LEAN_LEVEL)
+        self._replica.saving.all_read_large = self.directory.all_support(LARGE_LEVEL)
+        self.members.needs_large_level = self._replica.saving.needs_large_format
 
     def check_growth(self, now_ms: float) -> None:
         """Between slow ticks, keep a fast writer from using up the disk's reserve unnoticed."""

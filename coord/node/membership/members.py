@@ -23,6 +23,7 @@ from coord.node.membership.silence import SilenceLog
 from coord.node.peers import (
     BUDGET_LEVEL,
     COUNT_LEVEL,
+    LARGE_LEVEL,
     ExitNotice,
     Introduce,
     JoinDecision,
@@ -89,6 +90,8 @@ class Members:
         """Why this node must exit and never return; normally empty."""
         self.callers = NonMembers()
         """Nodes that wrongly consider themselves members, or that want to join."""
+        self.needs_large_level = False
+        """Whether a member that cannot keep large values on disk would run out of memory."""
         self._settings = settings
         self._consensus = consensus
         self._applier = applying
@@ -544,6 +547,11 @@ class Members:
             return JoinDecision.REFUSED, (
                 f"this cluster uses formats that the version of {request.name} cannot read: "
                 f"upgrade it to coord {VERSION} and start it again"
+            )
+        if request.level < LARGE_LEVEL and self.needs_large_level:
+            return JoinDecision.REFUSED, (
+                f"the version of {request.name} keeps large values in memory, and those of this "
+                f"cluster would not fit: upgrade it to coord {VERSION} and start it again"
             )
         return self._admit(request, held)
 

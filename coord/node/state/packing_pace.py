@@ -5,12 +5,15 @@ from sys import maxsize
 
 import attrs
 
+from coord.protocol.limits import MIB
 from coord.store.machine import Store
 from coord.store.mvcc.packer import PackingSettings
 
 _SAMPLES = 30  # of the revision, during the time that a key must be idle
 _EXCESS_PARTS = 8  # one more step for each such part of the limit beyond it
 _EARLY_SHARE = 8  # of the limit, from which keys that were written once under a lease go to disk
+# Large values cause frequent snapshots, each of which visits all unpacked keys.
+_UNPACKED_LARGE_BYTES = 64 * MIB
 _STEPS_MAX = 4  # per tick, of two milliseconds each
 
 
@@ -25,6 +28,7 @@ class PackingPace:
             packing, unpacked_keys=min(packing.unpacked_keys, 1), lease_lead_ms=0
         )
         self._early = attrs.evolve(packing, unpacked_keys=-(-packing.unpacked_keys // _EARLY_SHARE))
+        self._large = attrs.evolve(packing, unpacked_keys=min(packing.unpacked_keys, 1))
         self._never = attrs.evolve(packing, unpacked_keys=0)
         self._samples: deque[tuple[float, int, int]] = deque()  # time, revision, number of keys
         self.has_begun = False
@@ -44,7 +48,8 @@ class PackingPace:
         self._packing = self._eager if is_tight else self._usual
         is_crowded = self._packing.is_crowded(store.key_count - store.packed_count)
         if store.ledger.used_bytes and not (is_tight or is_crowded):
-            self._packing = self._early
+            has_many_large = store.footprint.unpacked_large_disk_bytes > _UNPACKED_LARGE_BYTES
+            self._packing = self._large if has_many_large else self._early
         if lacks_disk and not is_tight:
             self._packing = self._never
         self._sample(store, now_ms)
@@ -75,7 +80,7 @@ class PackingPace:
         """Do one of the steps; see `Store.pack`."""
         packed = store.packed_count
         idle = store.revision if self._packing is self._eager else self._idle_revision
-        if self._packing is self._early:
+        if self._packing is self._early or self._packing is self._large:
             idle = 0
         self.has_more = has_more = store.pack(self._packing, idle + 1, time_ms, unsaved_bytes_max)
         self.steps = max(self.steps - 1, 0) if has_more and store.packed_count != packed else 0

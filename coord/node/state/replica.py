@@ -5,7 +5,7 @@ from sys import maxsize
 from coord.auth.places import STAMP
 from coord.node.log.cluster_time import ClusterTime
 from coord.node.log.consensus import Consensus
-from coord.node.peers import BUDGET_LEVEL, LEAN_LEVEL, PARTS_LEVEL
+from coord.node.peers import BUDGET_LEVEL, LARGE_LEVEL, LEAN_LEVEL, PARTS_LEVEL
 from coord.node.report import Report
 from coord.node.settings import NodeSettings
 from coord.node.state.applier import Applier
@@ -72,6 +72,7 @@ class Replica:
         self._operations = 0  # reads, events and writes until the last tick that looked
         self._more_to_tidy = False
         self._waits_since_ms = 0.0
+        self._level_event = ""  # the last one about a lowered feature level
         self._changes = applying.store.footprint.changes  # at the last tidying of the store
 
     @property
@@ -101,6 +102,8 @@ class Replica:
 
     def used_level(self) -> int:
         """Return the feature level of the snapshot and the log; 0 if 0.3.0 can read both."""
+        if self.saving.has_large_values:
+            return LARGE_LEVEL
         if self.saving.is_incremental:
             return LEAN_LEVEL if self.saving.is_lean else PARTS_LEVEL
         return BUDGET_LEVEL if self.applying.has_budgets else 0
@@ -110,7 +113,8 @@ class Replica:
         deadline_ms = self.applying.store.next_deadline_ms()
         if deadline_ms is not None and deadline_ms <= self.time.reckon_ms(until_ms):
             return True
-        return self._packing.has_more or self.saving.busy or self.is_making_room
+        is_saving = self.saving.busy or self.saving.is_recalling
+        return self._packing.has_more or is_saving or self.is_making_room
 
     def apply(self, now_ms: float) -> None:
         """Apply a slice of the committed entries; a new leader serves once it has caught up."""
@@ -169,6 +173,7 @@ class Replica:
         if is_slow:
             unapplied_bytes = sum([len(entry.payload) for entry in self._consensus.committed])
             self.is_overrun = unapplied_bytes > plan.share(_UNAPPLIED_PARTS, maxsize)
+        self._check_large_values()
         held_bytes = footprint.held_bytes
         is_tight = held_bytes > _TIGHT_SHARE * self.plan.full_bytes
         if is_tight and self.saving.is_incremental:
@@ -204,6 +209,29 @@ class Replica:
         self.is_making_room = (
             is_short and is_at_work and now_ms < self._waits_since_ms + _WAIT_MS_MAX
         )
+
+    def _check_large_values(self) -> None:
+        """Decide whether large values could return to memory, and report it if they should."""
+        saving = self.saving
+        footprint = self.applying.store.footprint
+        needed_bytes = 0
+        if saving.has_large_values and (disk_bytes := footprint.large_disk_bytes):
+            needed_bytes = disk_bytes + footprint.data_bytes(self.plan.history_bytes)
+        saving.needs_large_format = needed_bytes > self.plan.full_bytes
+        event = ""
+        fields: dict[str, object] = {}
+        if saving.all_read_large is False and saving.needs_large_format:
+            event = "feature level not lowered"
+            fields = {
+                "data_bytes": needed_bytes,
+                "data_limit_bytes": self.plan.full_bytes,
+                "hint": "large values would not fit into memory; delete some, or add memory",
+            }
+        elif self._settings.feature_level == LEAN_LEVEL and not saving.has_large_values:
+            event = "feature level lowered"
+        if event and event != self._level_event:
+            self._report(event, fields)
+        self._level_event = event
 
     def go_on(self) -> None:
         """Save a slice of a snapshot, free a slice of compacted history, and pack some keys."""

@@ -10,7 +10,8 @@ Only a snapshot frees disk space, and it must first write what is new. So a memb
 used (`next_bytes`), and on a disk that is nearly full it takes a snapshot whenever one frees space.
 
 A snapshot has the newest format that all members can read. If one turns out to be older, the
-snapshot is replaced by one that it can read; until then, that member refuses the file.
+snapshot is replaced by one that it can read; until then, that member refuses the file. The
+exception is a store whose large values do not fit into memory: no member could load the result.
 """
 
 import math
@@ -27,7 +28,7 @@ from coord.protocol.parts import PartReaders, SnapshotChunk, chunk_bytes
 from coord.raft.messages import Membership, SnapshotAvailable, SnapshotMeta
 from coord.store.machine import Store
 from coord.store.snapshots import incremental
-from coord.store.snapshots.blocks import LEAN_MAGIC, PACKED_MAGIC, PARTS_MAGIC
+from coord.store.snapshots.blocks import LARGE_MAGIC, LEAN_MAGIC, PACKED_MAGIC, PARTS_MAGIC
 from coord.store.snapshots.incremental import IncrementalSnapshot
 from coord.wal.interfaces import SnapshotSaved, Storage
 
@@ -41,6 +42,7 @@ _PATIENT_SLICES = 2  # per tick, which is about a tenth of the time
 _COPY_BYTES_MAX = 128 * 1024 * 1024  # by one snapshot, to empty part files
 _UNSAVED_BYTES = 16 * 1024 * 1024  # of packed keys in memory are worth a snapshot,
 _UNSAVED_KEY_BYTES = 100  # if that is so much for each unpacked key, all of which it has to visit
+_UNSAVED_LARGE_BYTES = 48 * 1024 * 1024  # of large values in memory are worth a snapshot
 _URGENT_SHARE = 32  # of the limit for data, which is worth a snapshot while memory is short
 _TRY_AGAIN_MS = 5_000  # after a snapshot has failed for lack of space; doubled each time
 _TRY_AGAIN_MS_MAX = 60_000
@@ -55,6 +57,7 @@ class _Format(IntEnum):
     PACKED = 2
     INCREMENTAL = 3
     LEAN = 4
+    LARGE = 5
 
 
 @attrs.frozen
@@ -91,6 +94,12 @@ class Snapshotter:
         """The same for incremental snapshots."""
         self.all_read_lean: bool | None = None
         """The same for those that store a value once."""
+        self.all_read_large: bool | None = None
+        """The same for those that store large values separately."""
+        self.needs_large_format = False
+        """Whether the large values on disk would not fit into memory; set by the owner."""
+        self.is_recalling = False
+        """Whether a snapshot in an older format waits for large values to return to memory."""
         self.replay = ReplayTime(settings.snapshot_replay_ms)
         self._settings = settings
         self._storage = storage
@@ -149,7 +158,12 @@ class Snapshotter:
     @property
     def is_lean(self) -> bool:
         """Whether the newest snapshot stores each value once."""
-        return self._format is _Format.LEAN
+        return self._format >= _Format.LEAN
+
+    @property
+    def has_large_values(self) -> bool:
+        """Whether the newest snapshot stores large values separately."""
+        return self._format is _Format.LARGE
 
     @property
     def _newest_index(self) -> int:
@@ -158,14 +172,18 @@ class Snapshotter:
     @property
     def _best_format(self) -> _Format:
         """The newest format that the next snapshot may have; a silent member changes nothing."""
+        if self.needs_large_format:
+            return _Format.LARGE
         if self._settings.packing.unpacked_keys > 0:
-            for each in (_Format.LEAN, _Format.INCREMENTAL, _Format.PACKED):
+            for each in (_Format.LARGE, _Format.LEAN, _Format.INCREMENTAL, _Format.PACKED):
                 all_read = self._all_read(each)
                 if self._format >= each if all_read is None else all_read:
                     return each
         return _Format.PLAIN
 
     def _all_read(self, wanted: _Format) -> bool | None:
+        if wanted is _Format.LARGE:
+            return self.needs_large_format or self.all_read_large
         return (True, self.all_read_packed, self.all_read_parts, self.all_read_lean)[wanted - 1]
 
     def _format_for(self, store: Store) -> _Format:
@@ -212,6 +230,9 @@ class Snapshotter:
         if self._meta is not None:
             return False
         self.note_size(store)
+        self.is_recalling = self._best_format < _Format.LARGE and store.recall_large_values()
+        if self.is_recalling:
+            return False
         is_new = index > self._newest_index
         self._needs_entry = not is_new and self._frees_much(store)
         if not (is_new and self._is_due(store)):
@@ -263,8 +284,13 @@ class Snapshotter:
         files = storage.open_parts()
         kept = store.ledger.files_to_keep(files, self._copy_bytes(store), self.is_short_of_space)
         self._copies = len(kept) < len(files)
-        is_lean = self._begun_format is _Format.LEAN
-        begun = store.incremental_snapshot(kept, storage.token(), size_bytes, is_lean=is_lean)
+        begun = store.incremental_snapshot(
+            kept,
+            storage.token(),
+            size_bytes,
+            is_lean=self._begun_format >= _Format.LEAN,
+            separates_values=self._begun_format is _Format.LARGE,
+        )
         self._increment = (store, begun)
         return begun.chunks()
 
@@ -273,7 +299,7 @@ class Snapshotter:
         if self.busy and self._slices_left <= 0:
             self._yielded_ms += self._settings.tick_ms
         is_loaded = operations >= BUSY_OPERATIONS_MS * self._settings.tick_ms
-        is_short = self.short_of_bytes or self.is_short_of_space
+        is_short = self.short_of_bytes or self.is_short_of_space or self._frees_large_values(store)
         is_patient = is_loaded and self.busy and not (is_short or self._is_needed(store))
         self._slices_left = _PATIENT_SLICES if is_patient else math.inf
         holds_history = store.compact_revision > self._compact_revision
@@ -317,10 +343,18 @@ class Snapshotter:
         freed_bytes = store.footprint.unarchived_bytes + store.footprint.unsaved_bytes
         return freed_bytes >= self.short_of_bytes // _URGENT_SHARE
 
+    def _frees_large_values(self, store: Store) -> bool:
+        """Whether a snapshot would move many large values from memory to disk."""
+        worthwhile_bytes = self._settings.memory.share(7, _UNSAVED_LARGE_BYTES)
+        has_many = store.footprint.unsaved_large_bytes >= worthwhile_bytes
+        return has_many and self._best_format is _Format.LARGE
+
     def _frees_much(self, store: Store) -> bool:
         """Whether a snapshot would free much memory, or much space."""
         footprint, is_short = store.footprint, self.is_short_of_space
         if footprint.unsaved_bytes >= self.unsaved_bytes_max(store) or self._makes_room(store):
+            return True
+        if self._frees_large_values(store):
             return True
         if is_short and self._storage.removable_log_bytes >= self._worthwhile_bytes:
             return True
@@ -485,6 +519,8 @@ class Snapshotter:
     def _adopt(self, store: Store, saved: IncrementalSnapshot, files: PartReaders) -> None:
         store.adopt(saved, files, self._settings.packing.hot_history_bytes)
         self._disk_bytes = saved.disk_bytes
+        if not saved.has_large_values:
+            self._format = min(self._format, _Format.LEAN)
 
     def abandon(self) -> None:
         """Abandon the current snapshot, because its store was replaced."""
@@ -511,5 +547,6 @@ def _format_of(storage: Storage) -> _Format:
         PACKED_MAGIC: _Format.PACKED,
         PARTS_MAGIC: _Format.INCREMENTAL,
         LEAN_MAGIC: _Format.LEAN,
+        LARGE_MAGIC: _Format.LARGE,
     }
     return formats.get(magic, _Format.PLAIN)

@@ -10,6 +10,7 @@ import time
 import traceback
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import nullcontext
 from functools import partial
 
 import attrs
@@ -28,6 +29,7 @@ from coord.simulation.cluster.faults import (
 )
 from coord.simulation.cluster.scenarios.filling import FillingWorld, draw_filling_run
 from coord.simulation.cluster.scenarios.gray_failures import SICKNESSES, draw_sick_run
+from coord.simulation.cluster.scenarios.large_values import scaled_large_values
 from coord.simulation.cluster.scenarios.overload import (
     OverloadWorld,
     draw_backlog_run,
@@ -71,6 +73,7 @@ _DRAWS = {
     "sick": draw_sick_run,
     "minority": draw_minority_run,
 }
+_INLINE_BYTES = (0, 0, 4, 100)  # longer values are large; 0: the real limit
 _MINORITY_SHARE = 0.12  # of the long runs
 
 SOMETIMES = (
@@ -120,6 +123,7 @@ SOMETIMES = (
     "stores loaded from parts",
     "iterations with history on disk",
     "iterations with keys on disk",
+    "iterations with large values on disk",
     "damaged parts found",
     "snapshots not saved",
     "slow links",
@@ -193,9 +197,12 @@ def run_seed(
     make_world = RestoreWorld if swarm.restores_ms else OverloadWorld if swarm.load else World
     make_world = FillingWorld if swarm.load is Load.FILLING else make_world
     world = make_world(seed, swarm, Trace(show))
+    inline_bytes_max = world.schedule.stream("large values").choice(_INLINE_BYTES) if packs else 0
+    world.lowers_levels = bool(inline_bytes_max) and not swarm.load
     failure = ""
     try:
-        world.run(plan)
+        with scaled_large_values(inline_bytes_max) if inline_bytes_max else nullcontext():
+            world.run(plan)
     except Violation as violation:
         failure = f"{type(violation).__name__}: {violation}"
     except Exception:  # noqa: BLE001 - whatever it is, it ended a node or a check: a finding

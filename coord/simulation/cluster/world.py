@@ -16,6 +16,7 @@ from typing import Protocol
 import attrs
 
 from coord.node.driver import Node
+from coord.node.peers import LEAN_LEVEL
 from coord.node.settings import NodeSettings
 from coord.protocol import limits
 from coord.protocol.codec import decode_batch
@@ -68,6 +69,7 @@ from coord.transport.settings import LinkSettings
 # Maximum time in which a client with the smallest window reads a long backlog.
 _SETTLE_MS = 120_000.0
 _HEARTBEAT_MS = 40
+_LOWERED_SHARE = 0.1  # of the starts of members, if `World.lowers_levels`
 ELECTION_MS = 200
 _KEPT_MS = 86_400_000  # records such as the statistics of workers outlive a run
 
@@ -112,6 +114,8 @@ class World:
     def __init__(self, seed: int, swarm: Swarm, trace: Trace | None = None) -> None:
         self.schedule = Schedule(seed, trace)
         self.swarm = swarm
+        self.lowers_levels = False
+        """Whether some members start at the feature level that keeps large values in memory."""
         self.history = History()
         self.counts: Counter[str] = Counter()
         """Events that only some kinds of runs have."""
@@ -328,7 +332,10 @@ class World:
 
     def _node_settings(self, host: MemberHost, luck: Random) -> NodeSettings:
         packing = draw_packing(luck) if self.swarm.packs else PackingSettings()
-        return attrs.evolve(node_settings(host, self.swarm), packing=packing)
+        settings = attrs.evolve(node_settings(host, self.swarm), packing=packing)
+        if self.lowers_levels and not settings.feature_level and luck.random() < _LOWERED_SHARE:
+            return attrs.evolve(settings, feature_level=LEAN_LEVEL)
+        return settings
 
     def _started(self, node: Node) -> None:
         """Check a node that has loaded its data; for worlds that know what it must have."""
@@ -336,6 +343,8 @@ class World:
     def _observe(self, number: int, node: Node) -> None:
         if self.hosts[number - 1].is_old and node.parts.applying.has_budgets:
             raise Violation(f"versions: n{number} has an entry with a budget, which it cannot read")
+        has_large_values = node.parts.saving.has_large_values
+        self.store_checks.packing["iterations with large values on disk"] += has_large_values
         self.promotion_checks.observe(node.core.membership)
         try:
             self.store_checks.observe(number, node.store, self.schedule.now_ms)

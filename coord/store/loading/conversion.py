@@ -17,10 +17,12 @@ def as_incremental(pieces: Iterable[bytes], first_id: int) -> Iterator[SnapshotC
     Raises:
         ProtocolError: the plain one is damaged.
     """
-    loader, writer = SnapshotLoader(PackingSettings(unpacked_keys=1)), PartWriter(first_id)
+    writer = PartWriter(first_id)
+    loader = SnapshotLoader(PackingSettings(unpacked_keys=1), value_writer=writer)
     for piece in pieces:
         loader.feed(piece)
         loader.spill(writer)
         yield from writer.take()
     written = range(first_id, first_id + len(writer.files))
-    yield from filter(None, loader.finish().incremental_snapshot(written, written.stop).chunks())
+    snapshot = loader.finish().incremental_snapshot(written, written.stop, separates_values=True)
+    yield from filter(None, snapshot.chunks())

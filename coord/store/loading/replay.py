@@ -21,7 +21,6 @@ from coord.store.mvcc.history import (
     plain_cause,
     tombstone,
 )
-from coord.store.mvcc.packer import VALUE_BYTES_MAX
 from coord.store.packed.block import KEYS_MAX, BlockCache, PackedBlock, pack_block
 from coord.store.packed.table import PackedKeys, divided
 from coord.store.snapshots.blocks import UNDO_CAUSE_SHIFT, UNDO_DELETE, UNDO_MORE, Undo
@@ -55,7 +54,7 @@ class _Deletes:
         if (
             isinstance(before, KeyValue)
             and before.mod_revision < self._packs_below
-            and len(before.value) <= VALUE_BYTES_MAX
+            and type(before.value) is bytes
         ):
             self._idle.append((len(self.removed), before))
             self._idle_bytes += len(before.key) + len(before.value)

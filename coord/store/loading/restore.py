@@ -11,6 +11,9 @@ from coord.errors import ProtocolError
 from coord.protocol.model import KeyValue
 from coord.protocol.parts import DamagedPart, PartReaders
 from coord.store.dedup import Writers, WriterState
+from coord.store.large import values
+from coord.store.large.locations import decode_locations
+from coord.store.large.values import large_value_of
 from coord.store.loading.replay import Replay
 from coord.store.machine import Store
 from coord.store.mvcc.archive import Archive, Segment
@@ -24,6 +27,7 @@ from coord.store.packed.page import page_of, pages_of
 from coord.store.packed.table import PackedKeys
 from coord.store.part import Part, PartFile, PartWriter, bytes_of, decoder
 from coord.store.snapshots.blocks import (
+    LARGE_MAGIC,
     LEAN_MAGIC,
     PARTS_MAGIC,
     Block,
@@ -32,11 +36,13 @@ from coord.store.snapshots.blocks import (
     HistorySizes,
     KeyParts,
     KeyRows,
+    LargeKeyGroup,
     LeaseRows,
     OriginRows,
     PackedLeases,
     PackedRows,
     PageParts,
+    Undo,
     UndoRows,
     WriterRows,
 )
@@ -44,8 +50,6 @@ from coord.store.snapshots.blockstream import BlockReader, damaged
 from coord.store.snapshots.ledger import Ledger, SavedPage, block_bytes
 from coord.store.snapshots.salvage import LostKeys
 from coord.store.state import State
-
-_group_decoder = msgspec.msgpack.Decoder(list[KeyValue])
 
 
 class SnapshotLoader:
@@ -56,6 +60,7 @@ class SnapshotLoader:
             all of them together might not fit into memory otherwise.
         parts: the part files of an incremental snapshot, from which the store goes on reading.
         lost: for a salvage. The keys of unreadable parts are left out, and their ranges added here.
+        value_writer: takes the large values of a plain snapshot as they arrive; see `spill`.
     """
 
     def __init__(
@@ -63,13 +68,16 @@ class SnapshotLoader:
         packing: PackingSettings | None = None,
         parts: PartReaders | None = None,
         lost: list[LostKeys] | None = None,
+        value_writer: PartWriter | None = None,
     ) -> None:
+        self._value_writer = value_writer
         self._lost = lost
         self._open_losses: dict[bool, int] = {}  # places in it, by whether they are of pages
         self._packing = packing or PackingSettings()
         files = {each: PartFile(each, reader) for each, reader in (parts or {}).items()}
         self._reader = BlockReader(allows_packed=True, files=files)
         self._page_decoder = decoder(list[PackedBlock], files)
+        self._group_decoder = decoder(list[KeyValue] | LargeKeyGroup, files)
         self._ledger = Ledger()
         self._segments: list[Segment] = []
         self._sizes = HistorySizes([], 0)
@@ -119,7 +127,7 @@ class SnapshotLoader:
         elif type(block) is PackedLeases:
             self._lease_counts.update(block.rows)
         elif type(block) is UndoRows:
-            self._history().undo(block.rows)
+            self._history().undo(list(map(self._wrap_undo, block.rows)))
         elif type(block) is LeaseRows:
             self._leases += block.rows
         elif type(block) is WriterRows:
@@ -148,13 +156,16 @@ class SnapshotLoader:
             self._segments += block.rows
             for chunk in (chunk for segment in block.rows for chunk in segment.chunks):
                 ledger.add(chunk.part)
+                ledger.add_values(chunk.large)
         elif type(block) is HistorySizes:
             self._sizes = block
 
     def _read_part(self, part: Part, *, is_page: bool) -> list[Any]:
         """Return the blocks of a page or the keys of a group; none if a salvage skips it."""
         try:
-            rows: list[Any] = _decoded(self._page_decoder if is_page else _group_decoder, part)
+            rows: list[Any] = (
+                _decoded(self._page_decoder, part) if is_page else self._read_group(part)
+            )
         except DamagedPart:
             if self._lost is None:
                 raise
@@ -170,7 +181,32 @@ class SnapshotLoader:
             )
         return rows
 
+    def _read_group(self, part: Part) -> list[KeyValue]:
+        group: list[KeyValue] | LargeKeyGroup = _decoded(self._group_decoder, part)
+        if isinstance(group, list):
+            return group
+        self._ledger.add_values(group.large)
+        for row, location in decode_locations(group.large).items():
+            group.rows[row] = self._packed.cache.large_values.refer(group.rows[row], location)
+        return group.rows
+
+    def _wrap(self, kv: KeyValue) -> KeyValue:
+        """Return a version as the store holds it; see `LargeValues.wrap`."""
+        if type(kv.value) is not bytes or len(kv.value) <= values.INLINE_BYTES_MAX:
+            return kv
+        wrapped = replace(kv, value=self._packed.cache.large_values.wrap(kv.value))
+        if self._value_writer is not None and (value := large_value_of(wrapped)):
+            value.move(self._value_writer.add(kv.value))
+        return wrapped
+
+    def _wrap_undo(self, row: Undo | bytes) -> Undo | bytes:
+        if isinstance(row, bytes) or isinstance(row.before, bytes):
+            return row
+        return Undo(self._wrap(row.before), row.what)
+
     def _take_keys(self, rows: list[KeyValue]) -> None:
+        if max([len(kv.value) for kv in rows], default=0) > values.INLINE_BYTES_MAX:
+            rows = list(map(self._wrap, rows))
         keys = [kv.key for kv in rows]
         _check_ascending(self._last_keys + keys, "keys")
         self._last_keys = keys[-1:] or self._last_keys
@@ -242,13 +278,13 @@ class SnapshotLoader:
         self._reader.finish()
         assert self._head is not None
         leases = _restored_leases(self._leases)
-        has_parts = self._reader.magic in (PARTS_MAGIC, LEAN_MAGIC)
+        has_parts = self._reader.magic in (PARTS_MAGIC, LEAN_MAGIC, LARGE_MAGIC)
         below = self._head.revision + 1 if has_parts else self._head.compact_revision
         packed = self._packed_keys(below, leases)
         history = self._evicted_history(self._head) if has_parts else self._history().history()
         space = Keyspace(history, leases, self._latest, packed)
         if has_parts:
-            cache, is_lean = space.archive.cache, self._reader.magic == LEAN_MAGIC
+            cache, is_lean = space.archive.cache, self._reader.magic != PARTS_MAGIC
             space.archive = Archive(cache, self._segments, history.revision, is_lean=is_lean)
         self._fill(space)
         _check_ascending([row.writer for row in self._writers], "writers")

@@ -6,6 +6,7 @@ indexed in memory. Most segments are never read, so no index is written.
 
 In a lean archive, a change leaves out its new value unless that is small. The value is stored
 anyway: with the key while it is current, and afterwards with the change that replaces it.
+In snapshot format 5, a change has only the location of a large value; see coord.store.large.
 
 A key at an archived revision is what its next change replaced. Without such a change, it is the
 same as at the end of the archive, which the store in memory can still read.
@@ -14,7 +15,7 @@ same as at the end of the archive, which the store in memory can still read.
 import zlib
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache, partial
 from heapq import merge
 from itertools import chain
@@ -28,6 +29,8 @@ from msgspec.structs import replace
 
 from coord.protocol import limits
 from coord.protocol.model import Event, EventKind, KeyValue
+from coord.store.large.locations import Locations, decode_locations, values_bytes
+from coord.store.large.values import LargeValues
 from coord.store.meter import Meter
 from coord.store.mvcc.history import Change
 from coord.store.part import Part, bytes_of
@@ -66,11 +69,39 @@ def lean(change: Change) -> Change:
     return ArchivedChange(replace(change.kv, value=b""), change.before, change.cause, True)
 
 
+def versions_of(changes: Iterable[Change]) -> list[KeyValue | None]:
+    """Return the new and the replaced version of each change: the rows of `Chunk.large`."""
+    return [kv for change in changes for kv in (change.kv, change.before)]
+
+
+def map_versions(
+    convert: Callable[[KeyValue], KeyValue], changes: Iterable[Change]
+) -> list[Change]:
+    """Return the changes with both of their versions converted."""
+    return [
+        replace(change, kv=convert(change.kv), before=change.before and convert(change.before))
+        for change in changes
+    ]
+
+
+def without_compacted_values(change: Change, compact_revision: int) -> Change:
+    """Return a change without the values that can no longer be read after a compaction."""
+    kv = change.kv
+    if kv.mod_revision < compact_revision:
+        return Change(replace(kv, value=b""), None, change.cause)
+    before = change.before
+    if before is not None and before.mod_revision < kv.mod_revision == compact_revision:
+        return replace(change, before=None)
+    return change
+
+
 class Chunk(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Consecutive changes. A revision may continue in the next chunk."""
 
     start: Position
     part: Part
+    large: Locations = ()
+    """The large values of the changes. Always empty before format 5."""
 
 
 class Segment(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -91,7 +122,7 @@ class ChunkEncoder:
     def __init__(self) -> None:
         self._plain_chunks = 0
 
-    def encode(self, changes: list[Change]) -> bytes:
+    def encode(self, changes: Sequence[Change]) -> bytes:
         """Return the part of a chunk."""
         data = msgspec.msgpack.encode(changes)
         if self._plain_chunks or len(data) > 4 * CHUNK_BYTES:
@@ -102,10 +133,18 @@ class ChunkEncoder:
         return _COMPRESSED + compressed
 
 
-def _open(meter: Meter, part: Part) -> list[ArchivedChange]:
-    data = memoryview(bytes_of(part))
+def _open(meter: Meter, large_values: LargeValues, chunk: Chunk) -> list[ArchivedChange]:
+    data = memoryview(bytes_of(chunk.part))
     changes = _decode(zlib.decompress(data[1:]) if data[:1] == _COMPRESSED else data[1:])
     meter.spend(len(changes) + len(data) // limits.KIB)
+    for row, part in decode_locations(chunk.large).items():
+        at, is_before = divmod(row, 2)
+        change = changes[at]
+        if is_before:
+            assert change.before is not None
+            changes[at] = replace(change, before=large_values.refer(change.before, part))
+        else:
+            changes[at] = replace(change, kv=large_values.refer(change.kv, part))
     return changes
 
 
@@ -157,9 +196,9 @@ class _Index:
 class ArchiveCache:
     """The last chunks that were read, and the indexes that are in use."""
 
-    def __init__(self, meter: Meter) -> None:
+    def __init__(self, meter: Meter, large_values: LargeValues) -> None:
         self.meter = meter
-        self.open = lru_cache(_CACHED_CHUNKS)(partial(_open, meter))
+        self.open = lru_cache(_CACHED_CHUNKS)(partial(_open, meter, large_values))
         self.indexes: dict[Position, _Index] = {}
         self.index_bytes = 0
 
@@ -167,7 +206,7 @@ class ArchiveCache:
         """Return the index of a segment; the first call takes a few milliseconds."""
         index = self.indexes.get(segment.start)
         if index is None:
-            changes = chain.from_iterable(self.open(chunk.part) for chunk in segment.chunks)
+            changes = chain.from_iterable(map(self.open, segment.chunks))
             index = self.indexes[segment.start] = _Index(segment.start, changes)
             self.index_bytes += index.size_bytes
         index.is_used = True
@@ -195,13 +234,19 @@ class Archive:
     segments: list[Segment] = attrs.Factory(list)
     last: int = 0
     size_bytes: int = attrs.field()
-    """On disk."""
+    """On disk, without large values."""
+    large_bytes: int = attrs.field()
+    """Of the large values that the changes refer to."""
     is_lean: bool = attrs.field(default=False, kw_only=True)
     """Whether changes may lack their values."""
 
     @size_bytes.default
     def _count_bytes(self) -> int:
         return _disk_bytes(self.segments)
+
+    @large_bytes.default
+    def _count_large_bytes(self) -> int:
+        return _large_bytes(self.segments)
 
     def since(self, revision: int) -> list[Segment]:
         """Return the segments with changes of a revision or later ones."""
@@ -214,9 +259,11 @@ class Archive:
             return self
         for segment in dropped:
             self.cache.drop(segment.start)
-        size_bytes = self.size_bytes - _disk_bytes(dropped)
-        return Archive(
-            self.cache, self.since(revision), self.last, size_bytes, is_lean=self.is_lean
+        return attrs.evolve(
+            self,
+            segments=self.since(revision),
+            size_bytes=self.size_bytes - _disk_bytes(dropped),
+            large_bytes=self.large_bytes - _large_bytes(dropped),
         )
 
     # --- by position ------------------------------------------------------------------------
@@ -229,7 +276,7 @@ class Archive:
         for segment in self.since(first)[::step]:
             for chunk in segment.chunks[::step]:
                 if chunk.start[0] <= last:
-                    changes = self.cache.open(chunk.part)[::step]
+                    changes = self.cache.open(chunk)[::step]
                     yield [each for each in changes if first <= each.kv.mod_revision <= last]
 
     def change(self, revision: int, place: int) -> ArchivedChange:
@@ -237,7 +284,7 @@ class Archive:
         segments, position = self.segments, (revision, place)
         chunks = segments[bisect_right(segments, position, key=_start) - 1].chunks
         chunk = chunks[bisect_right(chunks, position, key=_start) - 1]
-        changes: list[ArchivedChange] = self.cache.open(chunk.part)
+        changes: list[ArchivedChange] = self.cache.open(chunk)
         if revision == chunk.start[0]:
             return changes[place - chunk.start[1]]
         return changes[bisect_left(changes, revision, key=_revision_of) + place]
@@ -326,3 +373,7 @@ class Archive:
 
 def _disk_bytes(segments: list[Segment]) -> int:
     return sum([chunk.part.size_bytes for segment in segments for chunk in segment.chunks])
+
+
+def _large_bytes(segments: list[Segment]) -> int:
+    return sum([values_bytes(chunk.large) for segment in segments for chunk in segment.chunks])

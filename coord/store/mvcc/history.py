@@ -528,6 +528,9 @@ class History:
         if type(entry) is Record:
             end = min(begin + items_max, len(entry.changes))
             entry.first = None
+            for run in entry.runs:
+                if run.packed is not None:
+                    run.packed.pages = []  # they would keep deleted part files open
             for place in range(begin, end):
                 changed = entry.changes[place]
                 before = before_of(changed)

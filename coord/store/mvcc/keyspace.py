@@ -74,6 +74,7 @@ class Keyspace:
         "deleted",
         "history",
         "key_scans",
+        "large_values",
         "latest",
         "leases",
         "live",
@@ -136,7 +137,8 @@ class Keyspace:
         self.replaced_by = 0
         """Number of pending changes already included there."""
         self.meter = self.packed.cache.meter
-        self.archive = Archive(ArchiveCache(self.meter))
+        self.large_values = self.packed.cache.large_values
+        self.archive = Archive(ArchiveCache(self.meter, self.large_values))
         self.account = Account()
         """That of the running entry or read."""
         self.unpacked_count = 0

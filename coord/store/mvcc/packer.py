@@ -15,12 +15,14 @@ import attrs
 from coord.old_names.renamed import add_old_names
 from coord.protocol import limits
 from coord.protocol.model import KeyValue
+from coord.store.large.values import INLINE_BYTES_MAX, location_of, move_to_memory
 from coord.store.mvcc.keyspace import Keyspace
 from coord.store.mvcc.leases import SORTED_KEYS, Leases
 from coord.store.packed.block import KEYS_MAX
 from coord.store.scan import next_bytes
 
-VALUE_BYTES_MAX = 16 * 1024  # larger values take too long to compress, and save few objects
+VALUE_BYTES_MAX = INLINE_BYTES_MAX  # in a block, which has only the location of a larger value
+_RECALLED_BYTES = 4 * limits.MIB  # of large values, read in one step
 _SCANNED_KEYS = 256  # in one step, which then takes about two milliseconds
 _PASSED_KEYS = 4096  # in one step that finds nothing to pack
 _PROBE_KEYS = 32  # of those, one in so many is looked at
@@ -58,7 +60,8 @@ class PackingSettings:
         """Return a test whether a current key should be packed.
 
         A key written once under a long lease, such as an ended job, is hardly ever written again.
-        It need not be idle: a burst makes hundreds of thousands in that time.
+        It need not be idle: a burst makes hundreds of thousands in that time. A key with a large
+        value need not be idle either, but its value must be on disk.
 
         Args:
             leases: all leases.
@@ -70,8 +73,11 @@ class PackingSettings:
         table, until_ms = leases.table, time_ms + _LEADS * self.lease_lead_ms
         return lambda kv: (
             kv.mod_revision < kept_from
-            and (kv.mod_revision < idle_below or (kv.version == 1 and kv.lease != 0))
-            and len(kv.value) <= VALUE_BYTES_MAX
+            and (
+                kv.mod_revision < idle_below or (kv.version == 1 and kv.lease != 0)
+                if type(kv.value) is bytes
+                else location_of(kv) is not None
+            )
             and (not kv.lease or (table[kv.lease].deadline_ms > until_ms and kv.key not in claimed))
         )
 
@@ -89,6 +95,7 @@ class Packer:
         heapify(self._deadlines)
         self._listed = set(space.packed.lease_counts)
         self._ending = (0, b"")  # the lease being unpacked, and from which key on
+        self._recall_from = b""
 
     def step(
         self, packing: PackingSettings, idle_below: int, time_ms: int, unsaved_bytes_max: int
@@ -102,7 +109,8 @@ class Packer:
         if space.can_pack and packing.is_crowded(len(space.latest)):
             kept_from = space.history.kept_from
             idle_below = min(idle_below, kept_from)
-            below = (kept_from if space.leases.table else idle_below, idle_below, space.rollbacks)
+            packs_early = space.leases.table or space.large_values.count
+            below = (kept_from if packs_early else idle_below, idle_below, space.rollbacks)
             if self._next is None and any(map(gt, below, self._round)):
                 self._next, self._round = b"", below
             if self._next is not None:
@@ -113,6 +121,26 @@ class Packer:
             if space.packed.is_dirty:
                 space.packed.rewrite_dirty(packing.block_keys)
         return space.packed.is_dirty
+
+    def recall_large_values(self) -> bool:
+        """See `Store.recall_large_values`."""
+        space = self._space
+        if not space.packed.large_bytes:
+            return False
+        low = self._recall_from
+        self._recall_from = b""
+        blocks = (block for block in space.packed.blocks(low, None) if block.large)
+        rows = (kv for block in blocks for kv in space.packed.rows(block, low, None))
+        size_bytes = 0
+        for kv in filter(location_of, rows):
+            unpacked = space.changing(kv.key)
+            assert unpacked is not None
+            move_to_memory(unpacked)
+            size_bytes += len(kv.value)
+            if size_bytes >= _RECALLED_BYTES:
+                self._recall_from = kv.key
+                break
+        return space.packed.large_bytes > 0
 
     def _pack_next(self, low: bytes, test: Callable[[KeyValue], bool], block_keys: int) -> None:
         space = self._space

@@ -52,7 +52,7 @@ def holds(space: Keyspace, compare: Compare) -> bool:
         if total and compare.target is _SUM:
             space.account.charge_scan(total)
             total = sum(
-                _summand(kv.value) for kvs in _slices(space, compare.key, high) for kv in kvs
+                _summand(bytes(kv.value)) for kvs in _slices(space, compare.key, high) for kv in kvs
             )
         return _RELATIONS[compare.result](total, compare.value)
     if not compare.range_end:

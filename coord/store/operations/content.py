@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 import msgspec
 
+from coord.store.large.values import load_value
 from coord.store.mvcc.keyspace import Keyspace
 from coord.store.operations.ranges import check_revision, slices_at
 
@@ -37,7 +38,7 @@ def _parts(space: Keyspace, revision: int) -> Iterator[bytes]:
             if not kvs:
                 yield b""
             for kv in kvs:
-                part += _encode(kv)
+                part += _encode(load_value(kv))
                 count += 1
                 if count == _SLICE_KEYS or len(part) >= _SLICE_BYTES:
                     yield bytes(part)

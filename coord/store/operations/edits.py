@@ -32,15 +32,16 @@ def put(space: Keyspace, op: Put) -> PutReply:
         raise Rejection(ErrorCode.LEASE_NOT_FOUND, f"lease {op.lease}")
     before = space.current(key)
     revision = space.history.revision + 1
+    value = space.large_values.wrap(op.value)
     if before is None:
         if op.ignore_value or op.ignore_lease:
             option = "ignore_value" if op.ignore_value else "ignore_lease"
             raise Rejection(ErrorCode.KEY_NOT_FOUND, f"{option} keeps what the key has")
-        kv = KeyValue(key, op.value, revision, revision, 1, op.lease)
+        kv = KeyValue(key, value, revision, revision, 1, op.lease)
     else:
         kv = KeyValue(
             before.key,
-            before.value if op.ignore_value else op.value,
+            before.value if op.ignore_value else value,
             before.create_revision,
             revision,
             before.version + 1,

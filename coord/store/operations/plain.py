@@ -1,14 +1,15 @@
 """The fast path for simple puts.
 
 It is an inlined copy of `Keyspace.write` and `commit` for a put without options on a key without a
-lease: one revision, one record, one reply each. All other operations take the general path. Both
-must have the same effect, which a property test checks.
+lease, where neither value is large: one revision, one record, one reply each. All other operations
+take the general path. Both must have the same effect, which a property test checks.
 """
 
 from collections.abc import Iterator
 
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Put, PutReply, Reply, WriteOp
+from coord.store.large import values
 from coord.store.mvcc.history import CHUNK_REVISIONS, TALLY_BYTES, Tally
 from coord.store.mvcc.keyspace import Keyspace
 
@@ -33,12 +34,13 @@ def put_plainly(
     records, befores = history.records[-1], history.befores[-1]
     revision = first = history.revision
     replaced_bytes = made_bytes = 0
+    inline_bytes_max = values.INLINE_BYTES_MAX
     other: WriteOp | None = None
     for op in ops:
         if (
             type(op) is not Put
             or op.lease or op.prev_kv or op.ignore_value or op.ignore_lease or op.sequence
-            or op.same_sequence
+            or op.same_sequence or len(op.value) > inline_bytes_max
         ):  # fmt: skip
             other = op
             break
@@ -53,7 +55,7 @@ def put_plainly(
                 before = space.tombstone_in_run(key)
             fresh.add(key)
             made_bytes += len(key) + len(op.value)
-        elif before.lease:
+        elif before.lease or type(before.value) is not bytes:
             other = op
             break
         else:

@@ -7,6 +7,7 @@ than a byte per key, and only reads are answered here, never entries.
 from operator import attrgetter
 
 from coord.protocol.requests import Range, SizeReply
+from coord.store.large.locations import values_bytes
 from coord.store.mvcc.keyspace import Keyspace
 from coord.store.packed.block import KEYS_MAX
 from coord.store.packed.table import PackedKeys
@@ -42,7 +43,8 @@ def _packed_bytes(packed: PackedKeys, low: bytes, high: bytes | None) -> tuple[i
         if work >= PAGE_KEYS:
             return size_bytes, block.first
         if not block.gone and low <= block.first and (high is None or block.last < high):
-            size_bytes, work = size_bytes + block.count * block.key_bytes, work + 1
+            size_bytes += block.count * block.key_bytes + values_bytes(block.large)
+            work += 1
         else:
             size_bytes += kvs_bytes(packed.rows(block, low, high))
             work += 4 * KEYS_MAX

@@ -19,6 +19,7 @@ from coord.protocol.requests import (
     SizeReply,
     Txn,
 )
+from coord.store.large.values import load_value
 from coord.store.mvcc.by_number import wants_an_end
 from coord.store.mvcc.keyspace import Keyspace
 from coord.store.operations.folders import read_folders
@@ -48,7 +49,7 @@ def answer_get(state: State, op: Range) -> RangeReply | None:
         return None
     kv = state.space.current(op.key)
     revision = state.space.history.revision
-    return RangeReply(revision) if kv is None else RangeReply(revision, (kv,), False, 1)
+    return RangeReply(revision) if kv is None else RangeReply(revision, (load_value(kv),), False, 1)
 
 
 def answer_read(state: State, op: ReadOp) -> Reply:

@@ -1,6 +1,6 @@
 """A block: some neighbouring keys in two compressed parts, with a summary of what is inside.
 
-Blocks are written to snapshots as they are, so their fields are part of snapshot formats 2 and 3.
+Blocks are written to snapshots as they are, so their fields are part of snapshot formats 2 to 5.
 """
 
 import zlib
@@ -11,6 +11,8 @@ from struct import Struct
 import msgspec
 
 from coord.protocol.model import KeyValue
+from coord.store.large.locations import Locations, decode_locations, encode_locations, without_rows
+from coord.store.large.values import LargeValues, location_of, with_head
 from coord.store.meter import Meter
 from coord.store.part import Part, bytes_of
 
@@ -58,7 +60,7 @@ class PackedBlock(Summary, frozen=True, array_like=True, gc=False):
     gone: int
     """A bit for each row whose key was unpacked or removed."""
     key_bytes: int
-    """The mean size of a key with its value."""
+    """The mean size of a key with its value; a large value counts as empty."""
     leases: bytes
     """The different leases, as LEASE."""
     key_hashes: bytes
@@ -66,6 +68,14 @@ class PackedBlock(Summary, frozen=True, array_like=True, gc=False):
     names: bytes | Part
     rest: bytes | Part
     """Both are in memory, or both on disk."""
+    large: Locations = ()
+    """The large values of the rows that are not gone. Always empty before format 5."""
+
+    def with_gone(self, gone: int) -> "PackedBlock":
+        """Return the block with more rows marked as gone; `gone` includes the earlier ones."""
+        count = self.count + self.gone.bit_count() - gone.bit_count()
+        large = without_rows(self.large, gone)
+        return msgspec.structs.replace(self, count=count, gone=gone, large=large)
 
     def in_memory(self) -> "PackedBlock":
         """Return the block with its bytes."""
@@ -93,11 +103,16 @@ def joined_prefixes(value_prefixes: Iterable[bytes]) -> bytes | None:
 
 
 def pack_block(rows: list[KeyValue]) -> PackedBlock:
-    """Make a block of current keys in ascending order."""
+    """Make a block of current keys in ascending order, whose large values are on disk."""
     assert 0 < len(rows) <= KEYS_MAX
     columns = zip(*map(msgspec.structs.astuple, rows), strict=True)
     keys, values, creates, mods, versions, leases, claims = columns
-    key_bytes = (sum(map(len, keys)) + sum(map(len, values))) // len(keys)
+    parts: dict[int, Part] = {}
+    if set(map(type, values)) != {bytes}:
+        parts = {row: part for row, part in enumerate(map(location_of, rows)) if part is not None}
+        values = tuple((with_head(kv) if row in parts else kv).value for row, kv in enumerate(rows))
+    heads_bytes = sum([len(values[row]) for row in parts])
+    key_bytes = (sum(map(len, keys)) + sum(map(len, values)) - heads_bytes) // len(keys)
     level = _LEVEL if key_bytes < _LARGE_KEY_BYTES else _level_of_large(values)
     return PackedBlock(
         first=keys[0],
@@ -116,6 +131,7 @@ def pack_block(rows: list[KeyValue]) -> PackedBlock:
         key_hashes=b"".join(map(key_hash, keys)),
         names=_compressed((keys, leases)),
         rest=_compressed((values, creates, mods, versions, claims), level),
+        large=encode_locations(parts),
     )
 
 
@@ -134,6 +150,8 @@ class BlockCache:
 
     def __init__(self) -> None:
         self.meter = Meter()
+        self.large_values = LargeValues(self.meter)
+        self._locations = lru_cache(_CACHED_LARGE_BLOCKS)(decode_locations)
         self.names = lru_cache(_CACHED_BLOCKS)(_open_names)
         self.rest = lru_cache(_CACHED_BLOCKS)(_open_rest)
         self._large_rest = lru_cache(_CACHED_LARGE_BLOCKS)(_open_rest)
@@ -143,6 +161,7 @@ class BlockCache:
         self.names.cache_clear()
         self.rest.cache_clear()
         self._large_rest.cache_clear()
+        self._locations.cache_clear()
 
     def rows(self, block: PackedBlock, places: Sequence[int]) -> list[KeyValue]:
         """Return the keys in some rows of a block."""
@@ -150,11 +169,18 @@ class BlockCache:
         keys, leases = self.names(block.names)
         rest = self.rest if block.key_bytes < _LARGE_KEY_BYTES else self._large_rest
         values, creates, mods, versions, claims = rest(block.rest)
-        return [
+        rows = [
             KeyValue(
                 keys[at], values[at], creates[at], mods[at], versions[at], leases[at], claims[at]
             )
             for at in places
+        ]
+        if not block.large:
+            return rows
+        parts = self._locations(block.large)
+        return [
+            self.large_values.refer(kv, parts[at]) if at in parts else kv
+            for at, kv in zip(places, rows, strict=True)
         ]
 
 

@@ -15,6 +15,8 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from coord.protocol.model import KeyValue
+from coord.store.large.locations import locations_bytes, values_bytes
+from coord.store.large.values import inline_bytes_of
 from coord.store.packed.block import LEASE, BlockCache, PackedBlock, Summary, key_hash, pack_block
 from coord.store.packed.page import Page, pages_of
 from coord.store.scan import next_bytes
@@ -51,15 +53,17 @@ class PackedKeys:
     """The packed keys. Reads return new objects each time."""
 
     __slots__ = (
-        "_dirty", "cache", "count", "lease_counts", "names_bytes", "pages", "plain_bytes",
-        "saved_bytes", "stored_bytes", "unsaved_bytes",
+        "_dirty", "cache", "count", "large_bytes", "lease_counts", "names_bytes", "pages",
+        "plain_bytes", "saved_bytes", "stored_bytes", "unsaved_bytes",
     )  # fmt: skip
 
     def __init__(self, cache: BlockCache | None = None) -> None:
         self.pages: list[Page] = []
         self.count = 0
         self.plain_bytes = 0
-        """Estimated size of the keys and values."""
+        """Estimated size of the keys and values, without large values."""
+        self.large_bytes = 0
+        """Size of the large values, all of which are on disk."""
         self.stored_bytes = 0
         """Estimated size of the blocks in memory."""
         self.saved_bytes = self.unsaved_bytes = 0
@@ -294,7 +298,7 @@ class PackedKeys:
         self._count_leases(map(leases.__getitem__, places), 1)
         gone = left.gone if left else (1 << len(leases)) - 1
         gone -= sum([1 << place for place in places])
-        block = replace(block, count=len(leases) - gone.bit_count(), gone=gone)
+        block = block.with_gone(gone)
         self._account([left] if left else [], -1)
         self._account([block], 1)
         if gone:
@@ -312,7 +316,7 @@ class PackedKeys:
         left: list[PackedBlock] = []
         if len(places) < block.count:
             gone = block.gone | sum([1 << place for place in places])
-            left = [replace(block, count=block.count - len(places), gone=gone)]
+            left = [block.with_gone(gone)]
             self._dirty[block.last] = None
         else:
             self._dirty.pop(block.last, None)
@@ -344,7 +348,7 @@ class PackedKeys:
         parts, rows = islice(divided(rows, block_keys), _ADDED_BLOCKS), []
         for part in parts:
             rows += part
-            if sum([len(kv.value) for kv in part]) >= 2 * BLOCK_BYTES:
+            if sum(map(inline_bytes_of, part)) >= 2 * BLOCK_BYTES:
                 break
         self._rewrite(at_page, at, at + is_inside, rows, block_keys)
         self._count_leases([kv.lease for kv in rows], 1)
@@ -395,6 +399,9 @@ class PackedKeys:
             self.count += sign * block.count
             self.plain_bytes += sign * block.count * block.key_bytes
             self.names_bytes += sign * block.count * (len(block.last) + _NAME_BYTES)
+            if block.large:
+                self.large_bytes += sign * values_bytes(block.large)
+                self.stored_bytes += sign * locations_bytes(block.large)
             if isinstance(block.rest, bytes):
                 self.unsaved_bytes += sign * block.body_bytes
                 self.stored_bytes += sign * (block.body_bytes + _OVERHEAD_BYTES)
@@ -426,7 +433,7 @@ def divided(
     """Yield the rows of each block. After an insertion they are small, as more will follow."""
     start = size_bytes = 0
     for stop, kv in enumerate(rows, 1):
-        size_bytes += len(kv.key) + len(kv.value)
+        size_bytes += len(kv.key) + inline_bytes_of(kv)
         most_bytes = BLOCK_BYTES if is_insertion or stop - start >= _FULL_KEYS else _LARGE_BYTES
         if stop - start == block_keys or size_bytes >= most_bytes or stop == len(rows):
             yield rows[start:stop]

@@ -3,6 +3,7 @@
 blocks, blockstream  the format, and its checked reading and writing
 snapshot             a whole snapshot at one revision
 incremental, ledger  snapshots that reuse unchanged parts, and the record of those parts
+value_writer         writes each large value once
 restart              converts a snapshot for a new cluster
 salvage              recovers keys from damaged parts
 """

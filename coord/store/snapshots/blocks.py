@@ -16,6 +16,8 @@ snapshot files of members. Its end block hashes only the block headers, with the
 Format 3 is like format 2, but has only the places of keys and history, which are in part files:
 PageParts for PackedRows, KeyParts for KeyRows, and HistoryParts with one HistorySizes for UndoRows.
 Format 4 has the same blocks, and a lean archive (coord.store.mvcc.archive).
+In format 5, large values are parts of their own, to which keys and history refer
+(coord.store.large). A snapshot without such a value has format 4.
 """
 
 from struct import Struct
@@ -24,6 +26,7 @@ import msgspec
 
 from coord.protocol.model import KeyValue
 from coord.store.dedup import WriterState
+from coord.store.large.locations import Locations
 from coord.store.mvcc.archive import Segment
 from coord.store.mvcc.leases import LeaseState
 from coord.store.packed.block import PackedBlock
@@ -34,6 +37,7 @@ MAGIC = b"coordsnp" + bytes((VERSION,))
 PACKED_MAGIC = MAGIC[:-1] + b"\x02"
 PARTS_MAGIC = MAGIC[:-1] + b"\x03"
 LEAN_MAGIC = MAGIC[:-1] + b"\x04"
+LARGE_MAGIC = MAGIC[:-1] + b"\x05"
 BLOCK_HEADER = Struct("<II")
 BLOCK_BYTES_MAX = 256 * 1024 * 1024  # a longer length means that the file is damaged
 
@@ -121,6 +125,13 @@ class KeyParts(msgspec.Struct, frozen=True, array_like=True, tag=11):
     """Groups of unpacked keys: a hash of their names and revisions, and a list of KeyValue."""
 
     rows: list[tuple[bytes, Part]]
+
+
+class LargeKeyGroup(msgspec.Struct, frozen=True):
+    """Replaces the list of KeyValue in the part of a group that has large values."""
+
+    rows: list[KeyValue]
+    large: Locations
 
 
 class HistoryParts(msgspec.Struct, frozen=True, array_like=True, tag=12):

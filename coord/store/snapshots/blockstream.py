@@ -16,6 +16,7 @@ from coord.store.part import PartFile, decoder, encode
 from coord.store.snapshots.blocks import (
     BLOCK_BYTES_MAX,
     BLOCK_HEADER,
+    LARGE_MAGIC,
     LEAN_MAGIC,
     MAGIC,
     PACKED_MAGIC,
@@ -41,6 +42,7 @@ _FOREIGN_BLOCKS: dict[bytes, tuple[type, ...]] = {
     PACKED_MAGIC: _OF_PARTS,
     PARTS_MAGIC: (PackedRows, KeyRows, UndoRows),
     LEAN_MAGIC: (PackedRows, KeyRows, UndoRows),
+    LARGE_MAGIC: (PackedRows, KeyRows, UndoRows),
 }
 _PIECE_BYTES = 4 * 1024 * 1024  # a block of stored answers can exceed what files and messages take
 

@@ -1,10 +1,11 @@
-"""Writes a snapshot of format 3 or 4: the parts that are new, and a list of all that are in use.
+"""Writes a snapshot of format 3, 4 or 5: the parts that are new, and a list of all that are in use.
 
 History, packed blocks and the rest each go to files of their own, because they live for different
-times. The store is unchanged until `adopt`, so a snapshot that fails leaves no trace in it.
+times. A large value goes with whichever of them refers to it first. The store uses none of the new
+files until `adopt`, so a snapshot that fails does not harm it.
 """
 
-from collections.abc import Callable, Container, Generator, Iterator
+from collections.abc import Callable, Container, Generator, Iterable, Iterator
 from hashlib import blake2b
 from itertools import islice
 from typing import TypeVar
@@ -16,6 +17,14 @@ from coord.protocol import limits
 from coord.protocol.model import KeyValue
 from coord.protocol.parts import PartReaders, SnapshotChunk, UsedFiles
 from coord.store.footprint import Footprint
+from coord.store.large.locations import Locations, stored_fields, without_rows
+from coord.store.large.values import (
+    has_large,
+    inline_bytes_of,
+    load_value,
+    move_to_memory,
+    with_head,
+)
 from coord.store.mvcc import archive
 from coord.store.mvcc.archive import Archive, Chunk, ChunkEncoder, Position, Segment
 from coord.store.mvcc.history import Change
@@ -23,17 +32,20 @@ from coord.store.packed.block import PackedBlock
 from coord.store.packed.page import Page
 from coord.store.part import Part, PartWriter, encode
 from coord.store.snapshots.blocks import (
+    LARGE_MAGIC,
     LEAN_MAGIC,
     PARTS_MAGIC,
     Block,
     HistoryParts,
     HistorySizes,
     KeyParts,
+    LargeKeyGroup,
     PageParts,
 )
 from coord.store.snapshots.blockstream import BlockWriter
 from coord.store.snapshots.ledger import Ledger, SavedPage, block_bytes
 from coord.store.snapshots.snapshot import Contents
+from coord.store.snapshots.value_writer import ValueWriter
 from coord.store.state import State
 
 GROUP_BYTES = 32 * limits.KIB  # mean size of a group of unpacked keys
@@ -57,6 +69,8 @@ class IncrementalSnapshot:
         first_id: new files count up from this random number.
         chunk_bytes: target size of a chunk.
         is_lean: whether to write format 4, as it must if the archive is lean already.
+        separates_values: whether large values get parts of their own, as they must if packed keys
+            have any. Otherwise, the large values of current keys return to memory.
     """
 
     def __init__(
@@ -68,18 +82,25 @@ class IncrementalSnapshot:
         first_id: int,
         chunk_bytes: int,
         is_lean: bool = False,
+        separates_values: bool = False,
     ) -> None:
+        self.has_large_values = state.space.packed.large_bytes > 0
+        """After the last chunk: whether the snapshot has format 5."""
+        self._separates_values = separates_values or self.has_large_values
         self._is_lean = is_lean or state.space.archive.is_lean
         self._space, self._footprint = state.space, footprint
         self._contents = Contents(state, chunk_bytes)
         self._sizes = HistorySizes(footprint.steps(), state.space.history.bulky_revision)
-        self.disk_bytes = footprint.disk_bytes - state.space.archive.size_bytes
+        self.disk_bytes = footprint.disk_bytes - footprint.archive_bytes
         """After `adopt`: what the footprint would estimate if nothing had changed meanwhile."""
         self._totals = (footprint.changes, footprint.made_bytes)
         self._previous, self._ledger = previous, Ledger()
         self._kept_files = kept_files
         self._chunk_bytes = chunk_bytes
         self._writer = PartWriter(first_id)
+        self._values = ValueWriter(self._writer, kept_files)
+        self._added_large_bytes = state.space.large_values.added_bytes
+        self._encoder = ChunkEncoder()
         self._segments: list[Segment] = []
         # By the identity of the originals, which the contents keep alive.
         self._pages: dict[int, Page] = {}
@@ -97,11 +118,16 @@ class IncrementalSnapshot:
                 work = 0
                 yield b""
         yield from writer.take()
-        yield UsedFiles(tuple(sorted(self._ledger.used_bytes)), self._is_lean)
-        yield from BlockWriter(magic=LEAN_MAGIC if self._is_lean else PARTS_MAGIC).pieces(
-            self._list()
-        )
+        files = tuple(sorted(self._ledger.used_bytes))
+        yield UsedFiles(files, self._is_lean, self.has_large_values)
+        yield from BlockWriter(magic=self._magic).pieces(self._list())
         self._contents.close()
+
+    @property
+    def _magic(self) -> bytes:
+        if self.has_large_values:
+            return LARGE_MAGIC
+        return LEAN_MAGIC if self._is_lean else PARTS_MAGIC
 
     def __del__(self) -> None:
         self._contents.close()
@@ -111,6 +137,9 @@ class IncrementalSnapshot:
         space, revision = self._space, self._contents.head.revision
         for file in self._writer.files:
             file.reader = files[file.id]
+        self._values.adopt()
+        if self._separates_values:
+            self._footprint.saved_large_bytes = self._added_large_bytes
         for at, page in enumerate(space.packed.pages):
             if id(page) not in self._ledger.pages:
                 space.packed.relocate(at, self._pages.get(id(page)) or self._relocated(page))
@@ -118,7 +147,7 @@ class IncrementalSnapshot:
         space.archive = Archive(
             space.archive.cache, self._segments, revision, is_lean=self._is_lean
         )
-        self.disk_bytes += space.archive.size_bytes
+        self.disk_bytes += space.archive.size_bytes + space.archive.large_bytes
         space.archive.cache.expire()
         self._footprint.evict_history(revision, hot_history_bytes)
         self._footprint.saved_totals = self._totals
@@ -127,7 +156,12 @@ class IncrementalSnapshot:
     def _relocated(self, page: Page) -> Page:
         """Return a page that has changed meanwhile, with the new places of its old blocks."""
         blocks = [
-            replace(block, names=saved.names, rest=saved.rest)
+            replace(
+                block,
+                names=saved.names,
+                rest=saved.rest,
+                large=without_rows(saved.large, block.gone),
+            )
             if (saved := self._blocks.get(id(block.rest)))
             else block
             for block in page.blocks
@@ -140,7 +174,7 @@ class IncrementalSnapshot:
         yield from _listed(PageParts, [each.part for each in ledger.pages.values()], _LISTED_PAGES)
         yield from self._contents.packed_leases()
         yield from _listed(KeyParts, list(ledger.groups.items()), _LISTED_ROWS)
-        yield from _listed(HistoryParts, self._segments, _LISTED_ROWS)
+        yield from _listed(_history_block, self._segments, _LISTED_ROWS)
         yield self._sizes
 
     # --- the parts; each generator yields the work of a step ----------------------------------
@@ -162,27 +196,63 @@ class IncrementalSnapshot:
             return data
         return self._writer.add(data)
 
+    def _use_values(self, locations: Locations) -> None:
+        self._ledger.add_values(locations)
+        self.has_large_values |= bool(locations)
+
+    def _write_values(self, rows: Iterable[KeyValue | None]) -> Generator[int, None, Locations]:
+        locations = yield from self._values.write(rows)
+        self._use_values(locations)
+        return locations
+
     def _keep_history(self) -> Iterator[int]:
         for segment in self._contents.archive.since(self._contents.head.compact_revision):
-            chunks = []
+            chunks: list[Chunk] = []
             for chunk in segment.chunks:
-                chunks.append(Chunk(chunk.start, self._ledger.add(self._placed(chunk.part))))
-                yield 1
+                chunks += yield from self._keep_chunk(chunk)
             self._segments.append(Segment(chunks, segment.last))
 
+    def _keep_chunk(self, chunk: Chunk) -> Generator[int, None, list[Chunk]]:
+        """Return an archived chunk in the files of this snapshot, or those that replace it."""
+        compacted = self._contents.head.compact_revision
+        # A segment is dropped only as a whole, and could keep a gigabyte of compacted values.
+        if chunk.large and (chunk.start[0] <= compacted or not self._separates_values):
+            archived = self._contents.archive.cache.open(chunk)
+            kept = (archive.without_compacted_values(change, compacted) for change in archived)
+            chunks = []
+            for start, changes, size_bytes in _chunked(kept, self._separates_values, chunk.start):
+                chunks.append((yield from self._write_chunk(start, changes, size_bytes)))
+            return chunks
+        part = self._ledger.add(self._placed(chunk.part))
+        large = yield from self._values.keep(chunk.large)
+        self._use_values(large)
+        yield 1
+        return [Chunk(chunk.start, part, large)]
+
     def _write_history(self) -> Iterator[int]:
-        encoder, chunks, last = ChunkEncoder(), list[Chunk](), 0
-        for start, changes, size_bytes in _chunked(
-            self._contents.unarchived_changes(self._is_lean)
-        ):
+        chunks: list[Chunk] = []
+        last = 0
+        unarchived = self._contents.unarchived_changes(self._is_lean)
+        for start, changes, size_bytes in _chunked(unarchived, self._separates_values):
             if len(chunks) == archive.SEGMENT_CHUNKS:
                 self._segments.append(Segment(chunks, last))
                 chunks = []
-            chunks.append(Chunk(start, self._ledger.add(self._placed(encoder.encode(changes)))))
+            chunks.append((yield from self._write_chunk(start, changes, size_bytes)))
             last = changes[-1].kv.mod_revision
-            yield len(changes) + size_bytes // _BYTES_PER_WORK
         if chunks:
             self._segments.append(Segment(chunks, last))
+
+    def _write_chunk(
+        self, start: Position, changes: list[Change], size_bytes: int
+    ) -> Generator[int, None, Chunk]:
+        large: Locations = ()
+        if self._space.large_values.count and has_large(rows := archive.versions_of(changes)):
+            if self._separates_values:
+                large = yield from self._write_values(rows)
+            changes = archive.map_versions(with_head if large else load_value, changes)
+        part = self._ledger.add(self._placed(self._encoder.encode(changes)))
+        yield len(changes) + size_bytes // _BYTES_PER_WORK
+        return Chunk(start, part, large)
 
     def _write_blocks(self, page: Page) -> Generator[int, None, Page]:
         """Return the page with all its blocks in files of this snapshot."""
@@ -191,8 +261,9 @@ class IncrementalSnapshot:
             return page
         for block in page.blocks:
             names, rest = self._placed(block.names), self._placed(block.rest)
-            if names is not block.names or rest is not block.rest:
-                self._blocks[id(block.rest)] = replace(block, names=names, rest=rest)
+            large = yield from self._values.keep(block.large)
+            if names is not block.names or rest is not block.rest or large is not block.large:
+                self._blocks[id(block.rest)] = replace(block, names=names, rest=rest, large=large)
             yield 2
         made = self._pages[id(page)] = self._relocated(page)
         return made
@@ -200,34 +271,66 @@ class IncrementalSnapshot:
     def _write_page(self, page: Page) -> int:
         saved, work = self._previous.pages.get(id(page)), 2
         if saved is None or saved.part.file.id not in self._kept_files:
-            saved = SavedPage(page, self._placed(encode(page.blocks)), block_bytes(page))
+            summaries = encode(list(map(stored_fields, page.blocks)))
+            saved = SavedPage(page, self._placed(summaries), block_bytes(page))
             work *= len(page.blocks)
         self._ledger.add_page(saved)
         return work
 
     def _write_keys(self) -> Iterator[int]:
-        for rows in _grouped(self._contents.unpacked_slices()):
-            versions = ([kv.key for kv in rows], [kv.mod_revision for kv in rows])
-            name = blake2b(encode(versions), digest_size=16).digest()
+        for rows in _grouped(self._contents.unpacked_slices(), self._separates_values):
+            group: list[KeyValue] | LargeKeyGroup = rows
+            identity: list[object] = [[kv.key for kv in rows], [kv.mod_revision for kv in rows]]
+            if self._space.large_values.count and has_large(rows):
+                group = yield from self._large_group(rows)
+            if isinstance(group, LargeKeyGroup):
+                identity.append(group.large)
+            name = blake2b(encode(identity), digest_size=16).digest()
             part = self._previous.groups.get(name)
             if part is None or part.file.id not in self._kept_files:
-                part = self._placed(encode(rows))
+                part = self._placed(encode(group))
             self._ledger.groups[name] = self._ledger.add(part)
             yield len(rows)
+
+    def _large_group(
+        self, rows: list[KeyValue]
+    ) -> Generator[int, None, list[KeyValue] | LargeKeyGroup]:
+        """Return what is encoded for a group of keys that has large values."""
+        if self._separates_values:
+            large = yield from self._write_values(rows)
+            return LargeKeyGroup(list(map(with_head, rows)), large)
+        for kv in rows:
+            move_to_memory(kv)  # otherwise it would keep a removed file open
+        return list(map(load_value, rows))
 
 
 def _listed(kind: Callable[[list[T]], Block], rows: list[T], count: int) -> Iterator[Block]:
     return (kind(rows[at : at + count]) for at in range(0, len(rows), count))
 
 
-def _chunked(changes: Iterator[Change]) -> Iterator[tuple[Position, list[Change], int]]:
-    """Divide the changes of whole revisions into chunks; yield start, changes and size of each."""
-    following = (0, 0)  # the position after the last chunk
+def _history_block(segments: list[Segment]) -> Block:
+    return HistoryParts(
+        [Segment(list(map(stored_fields, segment.chunks)), segment.last) for segment in segments]
+    )
+
+
+def _value_bytes(kv: KeyValue) -> int:
+    return len(kv.value)
+
+
+def _chunked(
+    changes: Iterator[Change], separates_values: bool, following: Position = (0, 0)
+) -> Iterator[tuple[Position, list[Change], int]]:
+    """Divide changes into chunks; yield start, changes and size of each.
+
+    `following` is the position of the first change, if that does not begin its revision.
+    """
+    size_of = inline_bytes_of if separates_values else _value_bytes
     while True:
         rows, size_bytes = [], 0
         for change in islice(changes, archive.CHUNK_CHANGES):
             rows.append(change)
-            size_bytes += len(change.kv.value) + (len(change.before.value) if change.before else 0)
+            size_bytes += size_of(change.kv) + (size_of(change.before) if change.before else 0)
             if size_bytes >= archive.CHUNK_BYTES:
                 break
         if not rows:
@@ -239,14 +342,15 @@ def _chunked(changes: Iterator[Change]) -> Iterator[tuple[Position, list[Change]
         following = (last, revisions.count(last) + (start[1] if first == last else 0))
 
 
-def _grouped(slices: Iterator[list[KeyValue]]) -> Iterator[list[KeyValue]]:
+def _grouped(slices: Iterator[list[KeyValue]], separates_values: bool) -> Iterator[list[KeyValue]]:
     """Divide keys into groups that end by a key's hash, so that a change moves no other group."""
+    size_of = inline_bytes_of if separates_values else _value_bytes
     rows: list[KeyValue] = []
     size_bytes, most_bytes = 0, 4 * GROUP_BYTES
     for kvs in slices:
         for kv in kvs:
             rows.append(kv)
-            row_bytes = len(kv.key) + len(kv.value) + _ROW_BYTES
+            row_bytes = len(kv.key) + size_of(kv) + _ROW_BYTES
             size_bytes += row_bytes
             if crc32(kv.key) % GROUP_BYTES < row_bytes or size_bytes >= most_bytes:
                 yield rows

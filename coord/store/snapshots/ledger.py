@@ -11,6 +11,7 @@ import attrs
 
 from coord.protocol.parts import PartReaders
 from coord.store import part
+from coord.store.large.locations import Locations
 from coord.store.packed.page import Page
 from coord.store.part import Part
 
@@ -29,12 +30,14 @@ class SavedPage:
 
 
 def block_bytes(page: Page) -> Counter[int]:
-    """Return the size of a page's blocks in each file; all must be on disk."""
+    """Return the size of a page's blocks and large values in each file; all must be on disk."""
     sizes: Counter[int] = Counter()
     for block in page.blocks:
         for each in (block.names, block.rest):
             assert isinstance(each, Part)
             sizes[each.file.id] += each.size_bytes
+        for in_file in block.large:
+            sizes[in_file.file.id] += in_file.size_bytes
     return sizes
 
 
@@ -53,6 +56,11 @@ class Ledger:
         """Count a part as used, and return it."""
         self.used_bytes[used.file.id] += used.size_bytes
         return used
+
+    def add_values(self, locations: Locations) -> None:
+        """Count large values as used. A value that several versions share counts for each."""
+        for in_file in locations:
+            self.used_bytes[in_file.file.id] += in_file.size_bytes
 
     def add_page(self, saved: SavedPage) -> None:
         """Count a page and its blocks as used."""

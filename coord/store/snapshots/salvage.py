@@ -10,12 +10,13 @@ from collections.abc import Iterable, Iterator, Sequence
 import attrs
 
 from coord.protocol.expansion import expand
+from coord.protocol.model import Cause, KeyValue
 from coord.protocol.parts import DamagedPart
 from coord.protocol.requests import Claim, Compare, DeleteRange, ForEach, GiveBack, Put, Range, Txn
+from coord.store.large.values import location_of
 from coord.store.mvcc.keyspace import Keyspace
-from coord.store.packed.block import PackedBlock
 from coord.store.packed.table import PackedKeys
-from coord.store.part import bytes_of
+from coord.store.part import Part, bytes_of
 from coord.store.spans import high_of, prefix_end
 
 
@@ -31,19 +32,37 @@ class LostKeys:
 
 
 def drop_damaged(space: Keyspace) -> list[LostKeys]:
-    """Remove the blocks that cannot be read. The store can then only be saved without history."""
-    sound: list[PackedBlock] = []
+    """Remove the keys that cannot be read. The store can then only be saved without history."""
     lost: list[LostKeys] = []
+    damaged_blocks: set[bytes] = set()
+    damaged_keys = [key for rows in space.unpacked_slices(b"", None) for key in _damaged_keys(rows)]
     for block in space.packed.blocks(b"", None):
-        try:
-            bytes_of(block.names), bytes_of(block.rest)
-        except DamagedPart:
+        if not (_is_readable(block.names) and _is_readable(block.rest)):
             lost.append(LostKeys(block.first, block.last, block.count))
-        else:
-            sound.append(block)
-    if lost:
+            damaged_blocks.add(block.last)
+        elif block.large:
+            damaged_keys += _damaged_keys(space.packed.rows(block, b"", None))
+    for key in sorted(damaged_keys):
+        space.remove(key, Cause.DELETED)  # not committed, so that the revision stays the same
+        lost.append(LostKeys(key, key, 1))
+    if damaged_blocks:
+        blocks = space.packed.blocks(b"", None)
+        sound = [block for block in blocks if block.last not in damaged_blocks]
         space.packed = PackedKeys.restored(sound, space.packed.lease_counts, space.packed.cache)
     return lost
+
+
+def _damaged_keys(rows: list[KeyValue]) -> list[bytes]:
+    """Return the keys whose large value cannot be read."""
+    return [kv.key for kv in rows if (part := location_of(kv)) and not _is_readable(part)]
+
+
+def _is_readable(part: bytes | Part) -> bool:
+    try:
+        bytes_of(part)
+    except DamagedPart:
+        return False
+    return True
 
 
 def may_touch(ops: Iterable[object], lost: Sequence[LostKeys]) -> bool:

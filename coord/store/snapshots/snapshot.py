@@ -15,6 +15,8 @@ from msgspec.structs import replace
 
 from coord.protocol.model import Cause, KeyValue
 from coord.store.dedup import WriterState
+from coord.store.large.locations import stored_fields
+from coord.store.large.values import load_value
 from coord.store.mvcc import archive
 from coord.store.mvcc.archive import lean
 from coord.store.mvcc.history import (
@@ -70,8 +72,8 @@ class Snapshot(Iterator[bytes]):
         self.revision = state.space.revision
         self.applied_index = state.applied_index
         self._contents = Contents(state, chunk_bytes)
-        # Format 2 has no packed key that is newer than the compacted revision.
-        is_packed = is_packed and not state.space.history.has_evicted
+        # No packed key of format 2 is newer than the compacted revision, or has a large value.
+        is_packed &= not (state.space.history.has_evicted or state.space.packed.large_bytes)
         writer = BlockWriter(magic=PACKED_MAGIC if is_packed else MAGIC)
         if has_history or self.revision < 2:
             self._pieces = writer.pieces(self._contents.blocks(is_packed))
@@ -144,7 +146,7 @@ class Contents:
         yield from self._as_they_are() if is_packed else self._plain_keys()
         links = yield from self._find_links()
         slices = chain(self._undo_slices(), self._evicted_undo_slices(links))
-        yield from map(UndoRows, self._grouped(slices, _undo_sizes))
+        yield from map(self._undo_block, self._grouped(slices, _undo_sizes))
         self.close()
 
     def blocks_without_history(self, unused_key: bytes) -> Iterator[Block]:
@@ -165,14 +167,24 @@ class Contents:
         for origins in self._grouped(_slices(self._origins), _origin_sizes):
             yield OriginRows(origins)
 
+    def _key_block(self, rows: list[KeyValue]) -> Block:
+        has_large = self._state.space.large_values.count
+        return KeyRows(list(map(load_value, rows)) if has_large else rows)
+
+    def _undo_block(self, rows: list[Undo | bytes]) -> Block:
+        has_large = self._state.space.large_values.count
+        return UndoRows(list(map(_load_undo, rows)) if has_large else rows)
+
     def _plain_keys(self) -> Iterator[Block]:
-        return map(KeyRows, self._grouped(self.packed.beside(_slices(self._keys)), _key_sizes))
+        return map(
+            self._key_block, self._grouped(self.packed.beside(_slices(self._keys)), _key_sizes)
+        )
 
     def _as_they_are(self) -> Iterator[Block]:
         for blocks in self._grouped((page.blocks for page in self.packed.pages), _block_sizes):
-            yield PackedRows([block.in_memory() for block in blocks])
+            yield PackedRows([stored_fields(block.in_memory()) for block in blocks])
         yield from self.packed_leases()
-        yield from map(KeyRows, self._grouped(self.unpacked_slices(), _key_sizes))
+        yield from map(self._key_block, self._grouped(self.unpacked_slices(), _key_sizes))
 
     def packed_leases(self) -> Iterator[Block]:
         """Yield the numbers of packed keys of the leases."""
@@ -346,6 +358,12 @@ def _lean_changes(changes: list[Change], revision: int) -> Iterable[Change]:
     befores = [change.before for change in changes]
     again = {kv.key for kv in befores if kv is not None and kv.mod_revision == revision}
     return (change if change.kv.key in again else lean(change) for change in changes)
+
+
+def _load_undo(row: Undo | bytes) -> Undo | bytes:
+    if isinstance(row, bytes) or isinstance(row.before, bytes):
+        return row
+    return Undo(load_value(row.before), row.what)
 
 
 def _slices(scan: FrozenScan[K, T, V]) -> Iterator[list[V]]:

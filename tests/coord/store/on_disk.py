@@ -54,7 +54,14 @@ def pack_all(store: Store, block_keys: int = 64) -> None:
 
 
 class OnDisk:
-    def __init__(self, disk: SimulatedDisk | None = None, *, is_lean: bool = False) -> None:
+    def __init__(
+        self,
+        disk: SimulatedDisk | None = None,
+        *,
+        is_lean: bool = False,
+        separates_values: bool = False,
+    ) -> None:
+        self.separates_values = separates_values
         self.is_lean = is_lean
         self.disk = disk or SimulatedDisk()
         self.storage = SimulatedStorage(self.disk, OWNER, lambda: None)
@@ -77,7 +84,13 @@ class OnDisk:
         """Save step by step; the last step tells whether it has succeeded."""
         storage, meta = self.storage, meta_of(store)
         kept = store.ledger.files_to_keep(storage.open_parts(), 2**40)
-        begun = store.incremental_snapshot(kept, storage.token(), size_bytes, is_lean=self.is_lean)
+        begun = store.incremental_snapshot(
+            kept,
+            storage.token(),
+            size_bytes,
+            is_lean=self.is_lean,
+            separates_values=self.separates_values,
+        )
         for chunk in filter(None, begun.chunks()):
             self.written_bytes += chunk_bytes(chunk)
             storage.save_chunk(meta, chunk, last=False)

@@ -176,8 +176,8 @@ def test_rows_that_do_not_fit_together_are_refused_even_under_a_right_seal(
 
 def test_another_format_version_is_named_in_the_refusal() -> None:
     whole = b"".join(Store().snapshot())
-    newer = MAGIC[:-1] + bytes((MAGIC[-1] + 4,)) + whole[len(MAGIC) :]
-    with pytest.raises(CoordError, match="snapshot format 5") as refused:
+    newer = MAGIC[:-1] + bytes((MAGIC[-1] + 5,)) + whole[len(MAGIC) :]
+    with pytest.raises(CoordError, match="snapshot format 6") as refused:
         load(newer)
     assert refused.value.code == ErrorCode.WRONG_VERSION
 
