@@ -49,9 +49,13 @@ class HeldBytes:
         """Whether outcomes must be stored before another job may start."""
         return self._outcomes.total_bytes > UNCOMMITTED_BYTES_MAX
 
-    def room(self) -> int | None:
-        """Return how many more jobs like the recent ones fit; None if those were all small."""
+    def room(self, unfinished_jobs: int) -> int | None:
+        """Return how many more jobs like the recent ones fit; None if those were all small.
+
+        Space is reserved for the outcomes of the held jobs that have not finished.
+        """
         free_bytes = HELD_BYTES_MAX - self._jobs.total_bytes - self._outcomes.total_bytes
+        free_bytes -= unfinished_jobs * self._outcomes.recent_bytes
         if free_bytes <= 0:
             return 0
         job_bytes = self._jobs.recent_bytes + self._outcomes.recent_bytes

@@ -130,7 +130,7 @@ class Room:
 
     def _limit_by_bytes(self, wanted: int, empty_slots: int) -> int:
         """Return how many of the wanted jobs fit. An empty slot always gets a job of any size."""
-        fitting = self._held.sizes.room()
+        fitting = self._held.sizes.room(len(self._held.by_claim) - self._held.settling)
         return wanted if fitting is None else min(wanted, max(fitting, empty_slots))
 
     @property
