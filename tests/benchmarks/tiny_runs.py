@@ -165,6 +165,10 @@ RUNS = (
     ),
     Run("jobs.job_cpu --rounds 1", "client # us .* member # us .* children # us .* all # us"),
     Run("console.reports --queues 3 --schedules 3 --jobs 9 --base-port PORT", "search in them # s"),
+    Run(
+        "jobs.large_results --size-kb 100 --stored-mb 1 --base-port PORT",
+        "100 coord # # # # # # 100 celery #", needs=(*CELERY, "import redis", "redis-server"),
+    ),
     Run("jobs.job_results --jobs 10 --base-port PORT", "results /s 10 # # #"),
     Run("jobs.limits --base-port PORT cost --jobs 10", "(# jobs/s, # us .*){3}"),
     Run(

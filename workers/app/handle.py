@@ -38,6 +38,7 @@ from coord.workers.jobs.states import State
 # What needs the job store is imported on first use, so that declaring jobs is quick.
 if TYPE_CHECKING:
     from coord.recipes.progress import Progress
+    from coord.workers.app.job_log import AttemptLog
     from coord.workers.app.publications import StreamItem
     from coord.workers.jobs.queries.lookup import JobStatus
     from coord.workers.jobs.queries.waits import Told
@@ -268,6 +269,35 @@ class AsyncJobHandle(Generic[R]):
                     value = await self._published(name, item.value, kind)
                     yield StreamItem(value, item.offset, item.step, item.index)
 
+    async def logs(self) -> list["AttemptLog"]:
+        """Return the log of each attempt, oldest first, including one that is still running.
+
+        Each item has the stored output as `text`, and the attempt's number and error in `attempt`.
+
+        Raises:
+            UnknownJob: the job does not exist, or its result has expired.
+            Refused: the job is running, and the user may not follow its log.
+        """
+        from coord.workers.app.job_log import LogReader
+
+        refuse_in_body("logs")
+        return await LogReader(await self._reached(), await self.status(), self.codecs).read_all()
+
+    async def follow_logs(self) -> AsyncGenerator[str, None]:
+        """Yield the output of all attempts as it is written, until the job has finished.
+
+        The texts are parts of the output, and need not be whole lines. See `logs` for the errors.
+        """
+        from coord.workers.app.driven import driven
+        from coord.workers.app.job_log import LogReader
+
+        refuse_in_body("follow_logs")
+        store = await self._reached()
+        reader = LogReader(store, await self.status(), self.codecs)
+        async with aclosing(driven(store, reader.follow_text())) as texts:
+            async for text in texts:
+                yield text
+
     async def progress(self) -> "Progress | None":
         """Return `done`, `total` and `message` from the job's last `ctx.progress` call.
 
@@ -496,9 +526,22 @@ class JobHandle(Generic[R]):
         """
         refuse_in_body("stream")
         self._refuse_to_stop_loop("stream")
-        items = self._handle.stream(name, kind, offset=offset)
+        yield from self._iterate(self._handle.stream(name, kind, offset=offset))
 
-        async def next_item() -> "StreamItem[Any] | None":
+    def logs(self) -> list["AttemptLog"]:
+        """See AsyncJobHandle.logs."""
+        refuse_in_body("logs")
+        logs: list[AttemptLog] = self._wait(self._handle.logs())
+        return logs
+
+    def follow_logs(self) -> Generator[str, None, None]:
+        """See AsyncJobHandle.follow_logs. Do not call this from a running event loop."""
+        refuse_in_body("follow_logs")
+        self._refuse_to_stop_loop("follow_logs")
+        yield from self._iterate(self._handle.follow_logs())
+
+    def _iterate(self, items: AsyncGenerator[T, None]) -> Generator[T, None, None]:
+        async def next_item() -> T | None:
             return await anext(items, None)
 
         async def close() -> None:

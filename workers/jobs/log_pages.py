@@ -62,12 +62,14 @@ class LogEntry(msgspec.Struct, frozen=True):
         function: the name of the job function.
         size_bytes: the total size of the pages.
         result_ttl_ms: how long the job is kept after it has finished.
+        group: the group of the job, which may keep its outcome for longer; "" for none.
     """
 
     since: ClassVar[int] = LEVEL
     function: str
     size_bytes: int
     result_ttl_ms: int
+    group: str = ""
 
 
 @frozen

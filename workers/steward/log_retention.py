@@ -140,16 +140,16 @@ class _Retention:
         due.sort(key=lambda tracked: tracked.check_unix_ms)
         for first in range(0, min(len(due), _CHECKS_PER_ROUND), _CHECKS_PER_READ):
             batch = due[first : first + _CHECKS_PER_READ]
-            existing = await self._existing_jobs({tracked.log.job_id for tracked in batch})
+            existing = await self._existing_jobs([tracked.log for tracked in batch])
             for tracked in batch:
                 tracked.check_unix_ms = now_unix_ms + _check_interval_ms(tracked.log)
             await self._delete(
                 [tracked.log for tracked in batch if tracked.log.job_id not in existing]
             )
 
-    async def _existing_jobs(self, job_ids: set[JobId]) -> set[JobId]:
+    async def _existing_jobs(self, logs: Sequence[StoredLog]) -> set[JobId]:
         places = self._tenure.places
-        reads = [(job_id, read) for job_id in sorted(job_ids) for read in _reads(places, job_id)]
+        reads = [(log.job_id, read) for log in logs for read in _reads(places, log)]
         reply = await self._client.txn(success=[read for _, read in reads])
         return {
             job_id
@@ -174,10 +174,12 @@ def _check_interval_ms(log: StoredLog) -> int:
     return min(max(log.entry.result_ttl_ms // 4, IDLE_INTERVAL_MS), CHECK_INTERVAL_MS_MAX)
 
 
-def _reads(places: Places, job_id: JobId) -> list[Range]:
+def _reads(places: Places, log: StoredLog) -> list[Range]:
     """Return reads of every key that a job can have, without its arguments or result."""
-    queue = places.queue(job_id.queue)
-    item = job_id.item.encode()
+    queue = places.queue(log.job_id.queue)
+    item = log.job_id.item.encode()
     prefixes = (queue.ready, queue.later, queue.parked, queue.dead, queue.done)
-    reads = (*held_reads(queue, item), *(ops.get(prefix + item) for prefix in prefixes))
+    reads = [*held_reads(queue, item), *(ops.get(prefix + item) for prefix in prefixes)]
+    if log.entry.group:
+        reads.append(ops.get(places.group_ended(log.entry.group) + log.job_id.encode()))
     return [replace(read, keys_only=True) for read in reads]

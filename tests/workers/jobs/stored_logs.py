@@ -12,5 +12,5 @@ async def store_log(jobs, job_id, started_unix_ms, output, *, attempt=1, is_comp
             attempt, start, output[start:end], is_last=is_complete and end >= len(output)
         )
         await jobs.client.put(keys.page(job_id, started_unix_ms, start), encode(page))
-    entry = LogEntry("convert", len(output), result_ttl_ms=60_000)
+    entry = LogEntry("convert", len(output), result_ttl_ms=60_000, group="films")
     await jobs.client.put(keys.entry(job_id, started_unix_ms), encode(entry))

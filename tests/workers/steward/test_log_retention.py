@@ -68,6 +68,15 @@ async def test_a_log_is_kept_as_long_as_its_job(state):
 
 
 @in_loop
+async def test_a_log_is_kept_while_a_pipeline_keeps_the_outcome_of_its_job():
+    async with at_work(JobWorld(), LogRetentionChore) as world:
+        (job_id,) = job_ids = await add_jobs(world, 1)
+        await world.client.put(Places().group_ended("films") + job_id.encode())
+        await world.client.delete(QUEUE.prefix, prefix=True)
+        assert await have_logs(world, job_ids) == [True]
+
+
+@in_loop
 async def test_a_new_steward_deletes_the_oldest_logs_above_the_budget():
     world = JobWorld()
     job_ids = await add_jobs(world, 4)

@@ -10,6 +10,7 @@ from starlette.requests import Request
 from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import only
+from coord.workers.app.job_log import LogReader
 from coord.workers.app.json_form import as_json
 from coord.workers.console.api.jobs import JOB_ROW, job_row, running_since
 from coord.workers.console.console import Console, console_of
@@ -73,6 +74,21 @@ async def show_job(request: Request, id: str, stage: str, job: str) -> dict[str,
         "result": found.ending and redacted(plain_result(found.ending)),
         "attempts": as_json(attempts_of(found)),
     }
+
+
+@operation("GET /pipelines/{id}/stages/{stage}/jobs/{job}/log/full", answer={"text": str | None})
+async def full_stage_log(
+    request: Request, id: str, stage: str, job: str, index: int
+) -> dict[str, str | None]:
+    """Return the same as `/jobs/{id}/log/full`, for as long as the pipeline is kept."""
+    console = console_of(request)
+    job_id = JobId.parse(job)
+    status = await _find(console, group_of(id, stage), job_id)
+    if status is None:
+        raise UnknownJob(job_id)
+    reader = LogReader(console.jobs, status)
+    is_known = 0 <= index < len(reader.attempts)
+    return {"text": (await reader.read_finished(index)).text if is_known else None}
 
 
 def _id_of(kv: KeyValue) -> JobId:

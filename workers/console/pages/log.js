@@ -22,10 +22,10 @@ const searches = new Map(); // what is typed, by the name of the log
 let whole = null; // {key, text, problem}: the one whole log that is loaded; `text` is null until it arrives
 
 /** Where the whole log of an attempt is; null if `end` is all of it. Without `index`, the attempt is running. */
-export function logSource(job, end, index) {
+export function logSource(job, end, index, parent = "/api/v1") {
   const isCut = !end || end.startsWith("…") || [...end].length === SNOOZE_LOG_CHARS;
   if (index === undefined ? new Blob([end]).size < CUT_BYTES_MIN : !isCut) return null;
-  const path = `/api/v1/jobs/${encodeURIComponent(job.id)}/log/full`;
+  const path = `${parent}/jobs/${encodeURIComponent(job.id)}/log/full`;
   if (index === undefined) return { path, key: `${path} ${job.attempt}` };
   return { path: `${path}?index=${index}`, key: `${path} ${index} ${job.attempts[index].ended_unix_ms}` };
 }

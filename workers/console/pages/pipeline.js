@@ -256,7 +256,12 @@ function stageRow(data, stage, refresh) {
     ...row,
     details: !job && details(data, stage, refresh),
     children: [...jobs.values()].map((each) =>
-      jobRow(each, pathTo(data, stage, { after, job: each.id }), each === job),
+      jobRow(
+        each,
+        pathTo(data, stage, { after, job: each.id }),
+        each === job,
+        `/api/v1/pipelines/${data.id}/stages/${encodeURIComponent(stage.name)}`,
+      ),
     ),
     footer: (after || page.after) && [
       after && link(row.path, "← First jobs"),

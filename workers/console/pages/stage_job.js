@@ -6,7 +6,7 @@ import { logSource, logText, searchableLog } from "./log.js";
 import { detail } from "./time_axis.js";
 
 /** The row of a job; with `isSelected`, the job has its arguments, result and attempts. */
-export function jobRow(job, path, isSelected) {
+export function jobRow(job, path, isSelected, stageApiPath) {
   return {
     key: job.id,
     path,
@@ -14,7 +14,7 @@ export function jobRow(job, path, isSelected) {
     state: job.state,
     note: [job.attempt > 1 && `${job.attempt} attempts`, job.args].filter(Boolean).join(" · "),
     spans: spansOf(job),
-    details: isSelected && details(job),
+    details: isSelected && details(job, stageApiPath),
   };
 }
 
@@ -40,7 +40,7 @@ function spansOf(job) {
   return waits ? [...spans, waitUntil(job.ended_unix_ms || Date.now(), attempts.at(-1))] : spans;
 }
 
-function details(job) {
+function details(job, stageApiPath) {
   return [
     h("h3", null, job.name, " ", badge(job.state)),
     facts(
@@ -59,7 +59,7 @@ function details(job) {
         detail(`Error of attempt ${number}`, cause && logText(cause)),
         detail(
           `Log of attempt ${number}`,
-          log && searchableLog(log, `${job.id} attempt ${number}`, logSource(job, log, index)),
+          log && searchableLog(log, `${job.id} attempt ${number}`, logSource(job, log, index, stageApiPath)),
         ),
       ])
       .toReversed(),

@@ -123,7 +123,8 @@ class LogWriter:
         entries = {}
         for key, page in zip(keys, batch, strict=True):
             sizes[key] += len(page.put.value)
-            entries[key] = LogEntry(page.held.job.name, sizes[key], page.held.job.result_ttl_ms)
+            job = page.held.job
+            entries[key] = LogEntry(job.name, sizes[key], job.result_ttl_ms, job.group)
         return [ops.put(key, encode(entry)) for key, entry in entries.items()]
 
     def _release(self, batch: Sequence[_Page]) -> None:
