@@ -253,7 +253,7 @@ def _dead(about: str, queue: QueueFacts, groups: list[ErrorGroup]) -> Iterator[F
         text += f"; {queue.replay_risk}. Delete superseded jobs, because a retry could overwrite"
         text += f" newer data{SEE}errors"
     else:
-        text += f"{SEE}errors{FIX}queue replay {queue.view.name} --all"
+        text += f"{SEE}errors{FIX}errors --retry ID"
     yield warning(about, text, "\n".join(lines)).named("dead", *extent)
 
 

@@ -185,7 +185,8 @@ async def retry(
     A durable function continues at the step that failed; its finished steps are not repeated,
     unless they were undone. Deploy the fix first.
 
-    To retry all dead jobs in a queue, use `coord queue replay`.
+    To retry all jobs with the same error, use `coord errors --retry`. For all dead jobs in a queue,
+    use `coord queue replay`.
 
     \b
     Example:

@@ -211,7 +211,7 @@ async def test_dead_jobs_are_told_without_what_they_say() -> None:
     (held,) = await worker.take("q")
     await worker.bury(held, "ValueError: s3cret")
     (finding,) = findings(await patient.facts())
-    assert finding.text == "1 job is dead (f); see coord errors; to fix: coord queue replay q --all"
+    assert finding.text == "1 job is dead (f); see coord errors; to fix: coord errors --retry ID"
     assert finding.detail == "1 x ValueError: #"
 
 

@@ -149,11 +149,11 @@ def test_without_the_option_the_doctor_does_not_advise_replaying_a_superseded_jo
         uploads.send_dead(5, "south")
         old = uploads.send_dead(999)
         (finding,) = doctor(uploads.kit, "queue uploads")
-        assert "queue replay uploads --all" in finding.text
+        assert "errors --retry ID" in finding.text
         uploads.send(1)
         (finding,) = doctor(uploads.kit, "queue uploads")
         assert f"{old} is superseded" in finding.text
-        assert "replay" not in finding.text
+        assert "--retry" not in finding.text
         uploads.app.jobs.replay(old)  # the jobs of a partition may be independent parts
         uploads.kit.run()
         assert uploads.written == [1, 999]

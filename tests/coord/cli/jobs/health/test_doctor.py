@@ -39,7 +39,7 @@ def test_findings_end_with_1_and_tell_no_values(coord_command: JobCommands) -> N
     assert told.exit_code == 1
     assert told.output == (
         "warning  queue q: 1 job is dead (f); see coord errors; "
-        "to fix: coord queue replay q --all\n"
+        "to fix: coord errors --retry ID\n"
         "note     queue other: is closed by pause; 0 jobs are ready\n"
         "2 findings\n"
     )
