@@ -129,6 +129,8 @@ def test_a_stage_and_its_jobs_lead_to_each_other_in_every_state(browser: Browser
     browser.call(lambda: bury(browser.jobs, "no customer_id"))
     browser.post("/api/jobs/delete", ids=[job := check("dead")])
     assert browser.get(f"{path}/stages/load/jobs/{job}")["why"] == "no customer_id"
+    log_path = f"{path}/stages/load/jobs/{job}/log/full".replace("/api/", "/api/v1/")
+    assert browser.get(f"{log_path}?index=9") == {"text": None}
 
 
 def test_pipelines_are_filtered_and_listed_newest_first(browser: Browser) -> None:
