@@ -26,6 +26,8 @@ from coord.process.private_apis import foreign
 _SEED_BITS_MAX = 96  # numpy takes 128 bits from the system, and does not record that it has
 _THREAD_EXIT_S = 0.5  # the system still lists a thread for a moment after it was joined
 _THREAD_CHECK_S = 0.01
+# pyarrow's allocator returns unused memory in this thread. It handles forks, and works without it.
+_OPTIONAL_THREAD = "jemalloc_bg_thd"
 
 
 class Inheritance:
@@ -129,11 +131,12 @@ def _threads_after_fork() -> list[str]:
 
 
 def _native_threads() -> Iterator[str]:
-    """Yield the names of the other threads of this process, as the system knows them."""
+    """Yield the names of the other threads that a fork would miss, as the system knows them."""
     for task in sorted(Path("/proc/self/task").iterdir()):
         with suppress(OSError):  # it has just ended
-            if task.name != str(os.getpid()):
-                yield (task / "comm").read_text(errors="replace").strip()
+            name = (task / "comm").read_text(errors="replace").strip()
+            if task.name != str(os.getpid()) and name != _OPTIONAL_THREAD:
+                yield name
 
 
 def _instances(module: str, name: str) -> list[Any]:

@@ -28,6 +28,11 @@ elif os.environ.get("AT_IMPORT") == "folder":
 elif os.environ.get("AT_IMPORT") == "native":  # without a name of its own, like those of OpenMP
     libc = ctypes.CDLL(None)
     libc.pthread_create(ctypes.byref(ctypes.c_ulong()), None, libc.pause, None)
+elif os.environ.get("AT_IMPORT") == "allocator":  # the thread that pyarrow starts
+    libc = ctypes.CDLL(None)
+    thread = ctypes.c_ulong()
+    libc.pthread_create(ctypes.byref(thread), None, libc.pause, None)
+    libc.pthread_setname_np(thread, b"jemalloc_bg_thd")
 with contextlib.suppress(KeyError, FileNotFoundError):
     os.unlink(os.environ["KILLED_ONCE_IF"])
     os.kill(IMPORTED_IN, signal.SIGKILL)

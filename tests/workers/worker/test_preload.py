@@ -160,3 +160,11 @@ async def test_a_release_may_add_the_first_job_of_another_kind(
         worker.restart_children()
         assert result(await ended(store, Job("lend"))) == 1
         assert result(await ended(store, Job("remind"))) == 2
+
+
+@in_loop
+async def test_the_background_thread_of_jemalloc_does_not_prevent_forks(store, monkeypatch):
+    monkeypatch.setenv("AT_IMPORT", "allocator")
+    async with working(store.client, APP, crew=PRELOAD):
+        importer, child, _ = await origin(store)
+    assert importer != child
