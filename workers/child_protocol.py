@@ -10,6 +10,7 @@ import struct
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextvars import ContextVar
+from enum import IntEnum
 from typing import Protocol
 
 import msgspec
@@ -50,6 +51,7 @@ class Configure(msgspec.Struct, frozen=True, array_like=True, tag=1):
         tell_rss: whether to report the memory use after each job.
         log_bytes: how much of the output of an attempt is kept.
         grace_ms: how long the work that an attempt has started may continue after it.
+        kill_leftovers: see `PoolSettings`.
         log_head_bytes: how much of the beginning of a longer output is sent in pages.
     """
 
@@ -59,6 +61,7 @@ class Configure(msgspec.Struct, frozen=True, array_like=True, tag=1):
     log_bytes: int = LOG_BYTES_MAX
     grace_ms: int = 5_000
     log_head_bytes: int = 0
+    kill_leftovers: bool = False
 
 
 class RunJob(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -121,6 +124,12 @@ class RequestStack(msgspec.Struct, frozen=True, array_like=True, tag=50):
     run: int
 
 
+class ReleaseWork(msgspec.Struct, frozen=True, array_like=True, tag=70):
+    """Stop waiting for the leftover work of an attempt, which then belongs to the process."""
+
+    run: int
+
+
 class ToFlow(msgspec.Struct, frozen=True, array_like=True, tag=9):
     """A message to a durable function; see `flows.messages`."""
 
@@ -177,6 +186,7 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
         outboxes: those that name their database, as their relays report them.
         undeclared_limits: limits that may be misspelt, each with the warning if it has no rule.
         progress_timeouts_ms: the `progress_timeout` of each function that has one.
+        uses_index: whether the import or a hook has called `process_index`.
     """
 
     functions: dict[str, str]
@@ -199,6 +209,7 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
     outboxes: tuple[str, ...] = ()
     undeclared_limits: tuple[tuple[str, str], ...] = ()
     progress_timeouts_ms: dict[str, int] = {}
+    uses_index: bool = False
 
 
 class NotLoaded(msgspec.Struct, frozen=True, array_like=True, tag=18):
@@ -280,6 +291,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
         is_shared: whether other jobs ran in that process, and may be the cause.
         reported_by: see `Context.reported_by`.
         got_term: whether its process got TERM meanwhile, as its programs then probably did.
+        is_requested: whether the job has raised `Retry`.
     """
 
     run: int
@@ -297,6 +309,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
     is_shared: bool = False
     reported_by: frozenset[str] = frozenset()
     got_term: bool = False
+    is_requested: bool = False
 
 
 class Snoozed(msgspec.Struct, frozen=True, array_like=True, tag=15):
@@ -321,12 +334,30 @@ class Stopped(msgspec.Struct, frozen=True, array_like=True, tag=19):
     rss_bytes: int = 0
 
 
+class Leftover(IntEnum):
+    """A kind of work that outlives its attempt. If there are several, the highest decides."""
+
+    SURVIVOR = 1  #: a thread or task after `Snooze`; the child releases it after the grace period
+    SERVER = 2  #: a program whose input the child holds open, so that it is not expected to end
+    CALL = 3  #: a pool call or a part of a `gather`, which is expected to end
+    OTHER = 4  #: a thread, task or program, which may or may not end
+    POLLED = 5  #: work whose result the job comes back for, after `Snooze` or `Retry`
+
+
 class Lingering(msgspec.Struct, frozen=True, array_like=True, tag=52):
-    """An attempt has left work running. Its outcome is sent again when that work has ended."""
+    """An attempt has left work running. Its outcome is sent again when that work has ended.
+
+    Attributes:
+        outcome: the outcome of the attempt.
+        kind: the kind of the work. The message is repeated whenever the work changes.
+        description: the work, for people.
+        step_error: the type of the exception, if a failed durable step has left the work.
+    """
 
     outcome: Finished | Failed | Snoozed | Stopped
-    kill_after_ms: int | None
-    """When the worker must kill the child; None if the child limits the wait itself."""
+    kind: Leftover
+    description: str
+    step_error: str = ""
 
 
 class ProgramMark(msgspec.Struct, frozen=True, array_like=True, tag=53):
@@ -421,6 +452,7 @@ ToChild = (
     | Interrupt
     | Probe
     | RequestStack
+    | ReleaseWork
     | ToFlow
     | Lost
     | OutcomeStored
@@ -523,8 +555,8 @@ class OwnedWork(Protocol):
         """Wait until the outcome may be sent; `members` are the outcomes within a batch call."""
         ...
 
-    def wait_for_grace(self, *, is_snooze: bool) -> Iterator[float]:
-        """Wait until the work has ended, but no longer than the grace period."""
+    def wait_for_grace(self, error: Exception | None) -> Iterator[float]:
+        """Wait up to the grace period for the work of a step that raised, or was cancelled."""
         ...
 
     def kill_programs(self) -> None:

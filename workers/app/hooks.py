@@ -7,6 +7,7 @@ go.
 import asyncio
 import inspect
 import os
+import threading
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
 from contextlib import (
     AbstractAsyncContextManager,
@@ -173,12 +174,18 @@ class Hooks:
         """
 
 
+process_index_was_read = threading.Event()
+"""Set once the application has asked for its number, under which it may hold a device."""
+
+
 def process_index() -> int:
     """Return the number of this process among the children of its worker, from 0.
 
-    A replacement process reuses the number of the old process. Two processes with the same number
-    are never inside `around_process` at the same time. Outside a worker, this returns 0.
+    A replacement process reuses the number of the old process. If the import or a hook calls this
+    function, two processes with the same number are never inside `around_process` at the same time.
+    Outside a worker, this returns 0.
     """
+    process_index_was_read.set()
     return int(os.environ.get("COORD_PROCESS_INDEX", "0"))
 
 

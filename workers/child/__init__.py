@@ -12,5 +12,8 @@ paged_log               sends long logs to the worker in pages
 process, programs       the state of the process, and the programs that jobs start
 work_tracking           records the threads, tasks, pool calls and programs of each attempt
 started_work            waits for that work when an attempt does not succeed
+started_programs        the programs among that work
+installed_code          tells the work of libraries from that of the application
+patching, foreign_loop  replace standard functions; tolerate a library's suspended event loop
 loggers                 the settings of its loggers, which are part of its state
 """

@@ -32,7 +32,7 @@ import coord.workers.app.driven
 import coord.workers.app.publications
 import coord.workers.pipelines.results  # noqa: F401
 from coord.process.parent_death import die_with_parent
-from coord.workers.app.hooks import Hooks, enter_process, process_index
+from coord.workers.app.hooks import Hooks, enter_process, process_index_was_read
 from coord.workers.child.attempt import loaded
 from coord.workers.child.breakpoints import explain_breakpoints
 from coord.workers.child.capture import JobLogs, StandardStreams
@@ -59,7 +59,13 @@ from coord.workers.child.sequential import ReusedLoop, SequentialRunner
 from coord.workers.child.started_work import Host
 from coord.workers.child.template import serve_as_template
 from coord.workers.child.work_tracking import WorkTracker
-from coord.workers.child_protocol import PROGRAM_INDEX, Configure, NotLoaded, sendable
+from coord.workers.child_protocol import (
+    PROCESS_INDEX,
+    PROGRAM_INDEX,
+    Configure,
+    NotLoaded,
+    sendable,
+)
 from coord.workers.facade.app import App
 from coord.workers.facade.load import load_app
 
@@ -104,14 +110,20 @@ def main(arguments: list[str]) -> None:
         found = loaded(functions)
         gc.collect()
         gc.freeze()  # imported modules stay, so the garbage collector need not scan them
-        channel.send(msgspec.structs.replace(found, rss_bytes=rss_bytes()))
+        uses_index = process_index_was_read.is_set()
+        channel.send(msgspec.structs.replace(found, rss_bytes=rss_bytes(), uses_index=uses_index))
         wanted = channel.first()
         if isinstance(wanted, Configure):
             state = ProcessState(logs, streams)
             state.keep_what_imports_do()
             capture_programs(logs)
             note_terminated_programs(logs)
-            host = Host(channel.send, wanted.grace_ms, lambda: len(logs.running()) == 1)
+            host = Host(
+                channel.send,
+                wanted.grace_ms,
+                lambda: len(logs.running()) == 1,
+                wanted.kill_leftovers,
+            )
             tracker = WorkTracker(app.partition(":")[0], host)
             tracker.install()
             loop.prepare = tracker.track_tasks
@@ -139,7 +151,7 @@ def _continue_in_forks(channel: Channel, streams: StandardStreams, inherited: In
     for fd in pipes:
         os.close(fd)
     inherited.separate()
-    if process_index() == PROGRAM_INDEX:
+    if int(os.environ[PROCESS_INDEX]) == PROGRAM_INDEX:
         run_program(os.dup(channel.fileno()))
 
 

@@ -662,7 +662,8 @@ class Execution:
             if after_ms is not None:
                 return msgspec.structs.replace(self.put_off(after_ms), pause=error.pause)
         if isinstance(error, Retry):
-            return self.failed(_with_what_led_to_it(error), after_ms=_wait_ms(error))
+            failure = self.failed(_with_what_led_to_it(error), after_ms=_wait_ms(error))
+            return msgspec.structs.replace(failure, is_requested=True)
         again = not self.context.is_hopeless(error)
         if isinstance(error, NoRetry):
             return self.failed(_with_what_led_to_it(error), again=again)

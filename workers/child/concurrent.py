@@ -36,7 +36,9 @@ from coord.workers.child.attempt import (
 from coord.workers.child.batch import begin_any
 from coord.workers.child.capture import JobLogs, current
 from coord.workers.child.channel import Channel
+from coord.workers.child.foreign_loop import hide_foreign_loop
 from coord.workers.child.losses import await_loss_hooks, report_loss, report_outcome
+from coord.workers.child.patching import wrap
 from coord.workers.child.process import ProcessState
 from coord.workers.child_protocol import (
     Cancel,
@@ -49,6 +51,7 @@ from coord.workers.child_protocol import (
     Probed,
     Recall,
     Recalled,
+    ReleaseWork,
     RequestLog,
     RequestStack,
     RunJob,
@@ -59,6 +62,7 @@ from coord.workers.child_protocol import (
     ToFlow,
     sendable,
 )
+from coord.workers.flows.step_threads import use_separate_pool
 
 BLOCKED_S = 0.9  # two intervals of the worker's probes, which may arrive a little early
 _CALLBACK = asyncio.Handle._run.__code__
@@ -151,6 +155,8 @@ class ConcurrentRunner:
                     self._channel.send(Stack(message.run, self._stack(message.run, loop, thread)))
                 elif isinstance(message, Stopping):
                     self._stopping.set()
+                elif isinstance(message, ReleaseWork):
+                    self._release_work(message.run)
             caller.call_soon(self._take, messages)
 
         self._channel.listen(take)
@@ -160,6 +166,11 @@ class ConcurrentRunner:
         await asyncio.gather(*running, *self._telling, return_exceptions=True)
         # Only the thread of a cancelled task can still run, and it may be waiting for this loop.
         self._threads.shutdown(wait=False)
+
+    def _release_work(self, run: int) -> None:
+        if (running := self._running.get(run)) is not None:
+            attempt, _ = running
+            attempt.tail.release_work()
 
     def _probed(self, probe: LoopProbe, loop: asyncio.AbstractEventLoop) -> Probed:
         frames = probe.blocking_frames()
@@ -343,6 +354,7 @@ class ConcurrentRunner:
         return next((each for each in running if each[0].tail is log), None)
 
 
+@hide_foreign_loop()
 def serve_concurrently(
     functions: Functions,
     channel: Channel,
@@ -354,6 +366,7 @@ def serve_concurrently(
     loop = loop or asyncio.new_event_loop()
     host = ConcurrentRunner(functions, channel, wanted, state.logs, state.restore)
     _announce_exits(host)
+    use_separate_pool(loop)
     serving = loop.create_task(host.serve())
     while not serving.done():
         try:
@@ -365,14 +378,14 @@ def serve_concurrently(
 
 def _announce_exits(host: ConcurrentRunner) -> None:
     """Let `os._exit` report the job that called it; forked processes end as usual."""
-    own_pid, end_process = os.getpid(), os._exit
+    own_pid = os.getpid()
 
-    def leave(status: int) -> NoReturn:
+    def leave(end_process: Callable[[int], NoReturn], status: int) -> NoReturn:
         if os.getpid() == own_pid:
             host.leave(status)
         end_process(status)
 
-    os._exit = leave
+    wrap(os, "_exit", leave)
 
 
 add_old_names(__name__)

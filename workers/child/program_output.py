@@ -13,6 +13,7 @@ from collections.abc import Callable
 from typing import Any
 
 from coord.workers.child.capture import JobLogs, JobOutput, current
+from coord.workers.child.patching import wrap
 from coord.workers.child_protocol import Tail
 
 _READ_BYTES = 64 * 1024
@@ -65,7 +66,8 @@ class _Pipe:
 
 def capture_programs(logs: JobLogs) -> None:
     """Give programs that `subprocess`, `asyncio` or `os.system` start the pipe of their job."""
-    own_pid, opening, system = os.getpid(), threading.Lock(), os.system
+    own_pid = os.getpid()
+    opening = threading.Lock()
     get_handles: Callable[..., object] = subprocess.Popen._get_handles  # type: ignore[attr-defined]
 
     def pipe_or(stream: Any, fd: int) -> Any:
@@ -83,12 +85,12 @@ def capture_programs(logs: JobLogs) -> None:
     def handles(popen: object, stdin: object, stdout: object, stderr: object) -> object:
         return get_handles(popen, stdin, pipe_or(stdout, 1), pipe_or(stderr, 2))
 
-    def shell(command: Any) -> int:
+    def shell(system: Callable[[Any], int], command: Any) -> int:
         if logs.of_caller() is None:
             return system(command)
         code = subprocess.call(os.fspath(command), shell=True, close_fds=False)
         return -code if code < 0 else code << 8  # as wait(2) tells it
 
     subprocess.Popen._get_handles = handles  # type: ignore[attr-defined]
-    os.system = shell
+    wrap(os, "system", shell)
     os.register_at_fork(after_in_child=logs.forget_programs)

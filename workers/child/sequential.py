@@ -32,6 +32,7 @@ from coord.workers.child.attempt import (
 from coord.workers.child.batch import begin_any
 from coord.workers.child.capture import current
 from coord.workers.child.channel import Channel, Listener
+from coord.workers.child.foreign_loop import hide_foreign_loop
 from coord.workers.child.losses import await_loss_hooks, report_loss, report_outcome
 from coord.workers.child.process import INTERRUPT, ProcessState
 from coord.workers.child_protocol import (
@@ -349,6 +350,7 @@ class ReusedLoop:
         else:
             time.sleep(seconds)
 
+    @hide_foreign_loop()
     def run(self, work: Coroutine[Any, Any, T], variables: contextvars.Context | None = None) -> T:
         """Run a coroutine until it ends, or until the soft limit, which cancels it."""
         loop = self.get()
@@ -362,6 +364,7 @@ class ReusedLoop:
                 task.cancel()
                 loop.run_until_complete(asyncio.wait((task,)))
 
+    @hide_foreign_loop()
     def close(self) -> None:
         """Cancel the remaining tasks and close the loop, if it was ever used."""
         self._runner.close()

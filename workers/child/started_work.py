@@ -1,41 +1,61 @@
 """The work that an attempt has started, and the wait for that work when the attempt ends.
 
-An attempt of a job or step that does not succeed keeps its claim until its work has ended. The
-worker kills this process if that takes longer than the grace period. `work_tracking` records the
-work, which is of three kinds:
-
-    calls        calls in pools, and the parts of a `gather`. They are expected to end.
-    background   threads and other tasks. They may be servers, so they can survive a snooze.
-    programs     other processes. They get TERM after a failure, and survive a snooze.
+An attempt of a job or step that does not succeed keeps its claim until its work has ended.
+`work_tracking` records the work. This module reports what is left to the worker, whose
+`leftover_policy` decides how long the wait may take.
 
 Calls and tasks are never cancelled, because other jobs may depend on them.
 """
 
+import asyncio
 import os
-import signal
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any
+from enum import Enum, auto
+from typing import Any, NamedTuple
 from weakref import ref
 
 from attrs import frozen
 
-from coord.process.process_table import Process, find_marked, kill_marked, read_process
+from coord.workers.app.context import Retry, Snooze
+from coord.workers.child.started_programs import StartedPrograms
 from coord.workers.child_protocol import (
     TERM_CHECK_S,
+    Failed,
     Finished,
     FromChild,
+    Leftover,
     Lingering,
     Outcome,
-    ProgramMark,
     Snoozed,
-    Spoiled,
+    sendable,
 )
 
-_PROGRAMS_PRUNED_FROM = 64
+_PAUSE_S_MAX = 1.0
+_PAUSE_SHARE = 0.02  # of the time waited so far, so that long waits cost little CPU time
+_NAMES_MAX = 3
 
 IsRunning = Callable[[Any], bool]
+
+
+class Activity(Enum):
+    """Work that is not a program."""
+
+    POOL_CALL = auto()
+    GATHERED = auto()  #: a part of a `gather`
+    BACKGROUND = auto()  #: a thread, or any other task
+
+
+class _Ending(Enum):
+    ERROR = auto()  #: also a cancellation or an interruption
+    RETRY = auto()
+    SNOOZE = auto()
+
+
+class _Running(NamedTuple):
+    kind: Leftover
+    name: str
 
 
 @frozen
@@ -46,11 +66,13 @@ class Host:
         send: sends a message to the worker, from any thread.
         grace_ms: how long work may continue after its attempt.
         has_one_job: returns whether only one job is running.
+        kill_leftovers: see `PoolSettings`.
     """
 
     send: Callable[[FromChild], None]
     grace_ms: int
     has_one_job: Callable[[], bool]
+    kill_leftovers: bool = False
 
 
 class StartedWork:
@@ -58,43 +80,24 @@ class StartedWork:
 
     def __init__(self, host: Host, job: "StartedWork | None" = None) -> None:
         """Create an empty record; for the attempt of a step, `job` is the record of its job."""
+        self.programs = StartedPrograms(host.send)
         self._host = host
         self._job = job
         self._unfinished_steps: set[StartedWork] = set()
         # The references are weak, so that results are not kept. Python refers to running work.
-        self._calls: dict[ref[Any], IsRunning] = {}
-        self._background: dict[ref[Any], IsRunning] = {}
+        self._activities: dict[ref[Any], tuple[IsRunning, Activity]] = {}
         self._additions = 0
-        self._mark = ""
-        self._programs: list[Process] = []
-        self._programs_max = _PROGRAMS_PRUNED_FROM
-        self._programs_lock = threading.RLock()
-        self._has_sent_term = False
+        self._ending = _Ending.ERROR
+        self._ended_s = 0.0
+        self._step_error = ""
+        self._is_released = False
         if job is not None:
             job._unfinished_steps.add(self)
 
-    def add(self, work: object, is_running: IsRunning, *, is_call: bool) -> None:
+    def add(self, work: object, is_running: IsRunning, activity: Activity) -> None:
         """Record a call, a thread or a task."""
-        records = self._calls if is_call else self._background
-        records[ref(work, records.pop)] = is_running
+        self._activities[ref(work, self._activities.pop)] = (is_running, activity)
         self._additions += 1
-
-    def mark(self) -> str:
-        """Return the mark for a new program. The worker learns it before the program starts."""
-        with self._programs_lock:
-            if not self._mark:
-                self._mark = os.urandom(12).hex()
-                self._host.send(ProgramMark(self._mark, is_owned=True))
-            return self._mark
-
-    def add_program(self, pid: int) -> None:
-        """Record a process by its ID too, because its environment may not show the mark."""
-        with self._programs_lock:
-            if len(self._programs) >= self._programs_max:
-                self._programs = list(filter(Process.is_running, self._programs))
-                self._programs_max = _PROGRAMS_PRUNED_FROM + 2 * len(self._programs)
-            if (process := read_process(pid)) is not None:
-                self._programs.append(process)
 
     def release(self) -> None:
         """See OwnedWork."""
@@ -102,80 +105,134 @@ class StartedWork:
             step.release()
         if self._job is not None:
             self._job._unfinished_steps.discard(self)
-        self._release_programs()
+        self.programs.release()
+        self._is_released = True
 
     def kill_programs(self) -> None:
         """See OwnedWork."""
-        for work in (self, *self._unfinished_steps.copy()):
-            if work._mark:
-                kill_marked({work._mark}, work._programs)
+        for work in self._with_steps():
+            work.programs.kill()
 
     def wait_after_job(self, outcome: Outcome, members: Sequence[Outcome]) -> Iterator[float]:
         """See OwnedWork."""
-        kinds = set(map(type, (outcome, *members))) - {Finished}
-        if not kinds:
+        endings = {_ending_of(own) for own in (outcome, *members) if type(own) is not Finished}
+        if not endings:
             return
-        grace_ms = self._host.grace_ms
-        if kinds == {Snoozed}:
-            self._release_programs()
-            if self.is_running():
-                self._host.send(Lingering(outcome, kill_after_ms=None))
-                yield from self.wait_for_grace(is_snooze=True)
-                grace_ms = 0
-        if self.is_running():
-            self._host.send(Lingering(outcome, grace_ms))
-            yield from self._wait()
+        self._end(next(ending for ending in _Ending if ending in endings))
+        step_error = max(work._step_error for work in self._with_steps())
+        reported = None
+        for running, pause_s in self._poll():
+            report = Lingering(outcome, max(running).kind, _describe(running), step_error)
+            if report != reported:
+                self._host.send(report)
+                reported = report
+            yield pause_s
 
-    def wait_for_grace(self, *, is_snooze: bool) -> Iterator[float]:
+    def wait_for_grace(self, error: Exception | None) -> Iterator[float]:
         """See OwnedWork."""
-        if is_snooze:
-            self._release_programs()
-        deadline_s = time.monotonic() + self._host.grace_ms / 1000
-        for pause_s in self._wait():
-            if time.monotonic() >= deadline_s:
+        if isinstance(error, Snooze):
+            self._end(_Ending.SNOOZE)
+        else:
+            self._end(_Ending.RETRY if isinstance(error, Retry) else _Ending.ERROR)
+            self._step_error = "" if error is None else type(error).__name__
+        for _, pause_s in self._poll():
+            if self._is_grace_over():
                 break
             yield pause_s
-        if is_snooze:
-            self._background = {}
 
     def is_running(self) -> bool:
         """See OwnedWork."""
-        additions = self._additions
-        for reference, is_running in (self._calls.copy() | self._background.copy()).items():
-            work = reference()
-            if work is not None and is_running(work):
-                return True
-        if additions != self._additions:  # a thread has started more work just before it ended
-            return True
-        if any(step.is_running() for step in self._unfinished_steps.copy()):
-            return True
-        return any(map(Process.is_running, self._programs)) or bool(self._find_programs())
+        return bool(self._list_running())
 
-    def _wait(self) -> Iterator[float]:
-        # This polls, because there is no way to wait for a process that is not our own child.
-        while self.is_running():
-            yield TERM_CHECK_S
-            if self._host.has_one_job():  # other jobs may be using a program, such as a browser
-                for work in (self, *self._unfinished_steps.copy()):
-                    work._terminate_programs()
+    def _end(self, ending: _Ending) -> None:
+        self._ending = ending
+        self._ended_s = time.monotonic()
+        if ending is _Ending.SNOOZE:
+            self.programs.release()
 
-    def _terminate_programs(self) -> None:
-        if self._has_sent_term:  # only once, so that their cleanup is not disturbed
+    def _is_grace_over(self) -> bool:
+        return time.monotonic() - self._ended_s >= self._host.grace_ms / 1000
+
+    def _with_steps(self) -> tuple["StartedWork", ...]:
+        return (self, *self._unfinished_steps.copy())
+
+    def _poll(self) -> Iterator[tuple[list[_Running], float]]:
+        """Yield the running work and the seconds to sleep, until no work is left."""
+        # There is no way to wait for a process that is not our own child.
+        if not (running := self._list_running()):
             return
-        self._has_sent_term = True
-        if programs := self._find_programs():
-            self._host.send(Spoiled())  # a module may have kept one of them for later jobs
-            for program in programs:
-                program.send_signal(signal.SIGTERM)
+        yield running, TERM_CHECK_S
+        self.programs.search()  # a program that had just started has detached itself by now
+        while running := self._list_running():
+            # Other jobs may be using a program, such as a browser, and so may polled work.
+            if self._host.has_one_job() and max(running).kind is not Leftover.POLLED:
+                for work in self._with_steps():
+                    work.programs.terminate()
+            waited_s = time.monotonic() - self._ended_s
+            yield running, min(max(TERM_CHECK_S, waited_s * _PAUSE_SHARE), _PAUSE_S_MAX)
 
-    def _find_programs(self) -> list[Process]:
-        with self._programs_lock:
-            self._programs = find_marked({self._mark}, self._programs) if self._mark else []
-            return list(self._programs)
+    def _list_running(self) -> list[_Running]:
+        if self._is_released:
+            return []
+        records = self._with_steps()
+        running = [item for work in records for item in work._running_activities()]
+        if not running:
+            for work in records:
+                if not work.programs.list_running():  # there may be one whose ID is not known
+                    work.programs.search()
+        return running + [item for work in records for item in work._running_programs()]
 
-    def _release_programs(self) -> None:
-        with self._programs_lock:
-            if self._mark:
-                self._host.send(ProgramMark(self._mark, is_owned=False))
-            self._mark = ""
-            self._programs = []
+    def _running_activities(self) -> list[_Running]:
+        running: list[_Running] = []
+        additions = None
+        # A thread may start more work just before it ends.
+        while not running and additions != self._additions:
+            additions = self._additions
+            for reference, (is_running, activity) in self._activities.copy().items():
+                work = reference()
+                if work is not None and is_running(work) and (kind := self._kind_of(activity)):
+                    running.append(_Running(kind, _name_of(work)))
+        return running
+
+    def _kind_of(self, activity: Activity) -> Leftover | None:
+        """Return None for work that is no longer awaited."""
+        if activity is Activity.BACKGROUND:
+            if self._ending is not _Ending.SNOOZE:
+                return Leftover.OTHER
+            return None if self._is_grace_over() else Leftover.SURVIVOR
+        is_polled = activity is Activity.POOL_CALL and self._may_poll()
+        return Leftover.POLLED if is_polled else Leftover.CALL
+
+    def _running_programs(self) -> Iterator[_Running]:
+        programs = self.programs.list_running()
+        servers = self.programs.find_servers()
+        for program in programs:
+            kind = Leftover.OTHER
+            if program.pid in servers:
+                kind = Leftover.SERVER
+            elif self._may_poll() and program.group != os.getpgrp():
+                kind = Leftover.POLLED
+            yield _Running(kind, f"process {program.pid}")
+
+    def _may_poll(self) -> bool:
+        return self._ending is not _Ending.ERROR and not self._host.kill_leftovers
+
+
+def _ending_of(outcome: Outcome) -> _Ending:
+    if isinstance(outcome, Snoozed):
+        return _Ending.SNOOZE
+    return _Ending.RETRY if isinstance(outcome, Failed) and outcome.is_requested else _Ending.ERROR
+
+
+def _name_of(work: object) -> str:
+    if isinstance(work, threading.Thread):
+        return f"thread {work.name}"
+    if isinstance(work, asyncio.Task):
+        return f"task {getattr(work.get_coro(), '__name__', work.get_name())}"
+    return "a call in a thread pool or process pool"
+
+
+def _describe(running: Sequence[_Running]) -> str:
+    names = list(dict.fromkeys(item.name for item in running))
+    more = " and more" if len(names) > _NAMES_MAX else ""
+    return sendable(", ".join(f"{name:.100}" for name in names[:_NAMES_MAX]) + more)

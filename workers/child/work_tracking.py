@@ -27,9 +27,10 @@ from weakref import WeakSet
 from coord.client.config import embedded
 from coord.process.process_table import MARK_VARIABLE
 from coord.workers.child.capture import current
-from coord.workers.child.started_work import Host, StartedWork
+from coord.workers.child.installed_code import is_installed
+from coord.workers.child.patching import wrap
+from coord.workers.child.started_work import Activity, Host, StartedWork
 from coord.workers.child_protocol import Tail, step_log
-from coord.workers.flows.source import is_library
 
 _INTERMEDIARIES = ("asyncio.", "coord.workers.flows.asyncio_hooks", "sentry_sdk.integrations.")
 """The modules that start threads and tasks on behalf of their callers."""
@@ -55,20 +56,20 @@ class WorkTracker:
 
     def install(self) -> None:
         """Track everything except tasks from now on."""
-        _wrap(threading.Thread, "start", self._start_thread)
-        _wrap(ThreadPoolExecutor, "submit", self._submit)
-        _wrap(ProcessPoolExecutor, "submit", self._submit)
-        _wrap(multiprocessing.pool.ApplyResult, "__init__", self._create_pool_result)
-        _wrap(multiprocessing.pool.IMapIterator, "__init__", self._create_pool_result)
-        _wrap(subprocess.Popen, "__init__", self._start_program)
-        _wrap(BaseProcess, "start", self._start_process)
+        wrap(threading.Thread, "start", self._start_thread)
+        wrap(ThreadPoolExecutor, "submit", self._submit)
+        wrap(ProcessPoolExecutor, "submit", self._submit)
+        wrap(multiprocessing.pool.ApplyResult, "__init__", self._create_pool_result)
+        wrap(multiprocessing.pool.IMapIterator, "__init__", self._create_pool_result)
+        wrap(subprocess.Popen, "__init__", self._start_program)
+        wrap(BaseProcess, "start", self._start_process)
         for name in ("posix_spawn", "posix_spawnp"):
-            _wrap(os, name, self._spawn)
+            wrap(os, name, self._spawn)
         for name in ("fork", "forkpty"):
-            _wrap(os, name, self._fork)
+            wrap(os, name, self._fork)
         if (uvloop := sys.modules.get("uvloop")) is not None:  # it does not use `subprocess`
             for name in ("subprocess_exec", "subprocess_shell"):
-                _wrap(uvloop.Loop, name, self._start_uvloop_program)
+                wrap(uvloop.Loop, name, self._start_uvloop_program)
 
     def track_tasks(self, loop: asyncio.AbstractEventLoop) -> None:
         """Track the tasks of an event loop from now on."""
@@ -90,10 +91,10 @@ class WorkTracker:
     # --- threads, pools and tasks ---
 
     def _start_thread(self, start: Original, thread: Any, /, *args: Any, **kwargs: Any) -> None:
-        if not is_library(_call_chain(sys._getframe(2))[-1], self._module):
+        if not is_installed(_call_chain(sys._getframe(2))[-1], self._module):
             thread._coord_logs = _calling_logs()  # threads do not inherit context variables
             if not thread.daemon and (owner := self._owner()):
-                owner.add(thread, threading.Thread.is_alive, is_call=False)
+                owner.add(thread, threading.Thread.is_alive, Activity.BACKGROUND)
         start(thread, *args, **kwargs)
 
     def _submit(
@@ -104,7 +105,7 @@ class WorkTracker:
             call = functools.partial(_call_for, job, step, call)
         future = submit(pool, call, *args, **kwargs)
         if owner := self._owner():
-            owner.add(future, _is_pending, is_call=True)
+            owner.add(future, _is_pending, Activity.POOL_CALL)
         return future
 
     def _create_pool_result(
@@ -112,7 +113,7 @@ class WorkTracker:
     ) -> None:
         create(result, *args, **kwargs)
         if owner := self._owner():
-            owner.add(result, _is_pending_in_pool, is_call=True)
+            owner.add(result, _is_pending_in_pool, Activity.POOL_CALL)
 
     def _create_task(
         self, factory: Original | None, loop: Any, coroutine: Any, **options: Any
@@ -128,10 +129,10 @@ class WorkTracker:
             return task
         is_gathered = any(frame.f_code is _GATHER for frame in chain)
         is_awaited_by_job = is_gathered and asyncio.current_task(loop) not in self._library_tasks
-        if is_library(chain[-1], self._module) and not is_awaited_by_job:
+        if is_installed(chain[-1], self._module) and not is_awaited_by_job:
             self._library_tasks.add(task)
         elif owner := self._owner():
-            owner.add(task, _is_pending, is_call=is_gathered)
+            owner.add(task, _is_pending, Activity.GATHERED if is_gathered else Activity.BACKGROUND)
         return task
 
     # --- programs ---
@@ -146,7 +147,7 @@ class WorkTracker:
             kwargs["env"] = _marked(kwargs.get("env"), owner)
         create(program, *arguments, **kwargs)
         if owner:
-            owner.add_program(program.pid)
+            owner.programs.add(program.pid, program)
 
     def _start_uvloop_program(self, start: Original, /, *args: Any, **kwargs: Any) -> object:
         if owner := self._owner():
@@ -157,39 +158,28 @@ class WorkTracker:
         owner = self._owner()
         pid: int = spawn(path, argv, _marked(env, owner) if owner else env, **kwargs)
         if owner:
-            owner.add_program(pid)
+            owner.programs.add(pid)
         return pid
 
     def _start_process(self, start: Original, process: Any) -> None:
         start(process)
-        if not is_library(sys._getframe(2), self._module) and (owner := self._owner()):
-            owner.mark()
-            owner.add_program(process.pid)
+        if not is_installed(sys._getframe(2), self._module) and (owner := self._owner()):
+            owner.programs.mark()
+            owner.programs.add(process.pid)
 
     def _fork(self, fork: Original) -> object:
         caller = sys._getframe(2)
         starts_program = _module_of(caller) in ("os", "pty")
-        owner = self._owner() if starts_program or not is_library(caller, self._module) else None
+        owner = self._owner() if starts_program or not is_installed(caller, self._module) else None
         if owner is None:
             return fork()
-        mark = owner.mark()
+        mark = owner.programs.mark()
         result = fork()
         if os.getpid() == self._pid:
-            owner.add_program(result if isinstance(result, int) else result[0])
+            owner.programs.add(result if isinstance(result, int) else result[0])
         else:
             os.environ[MARK_VARIABLE] = mark
         return result
-
-
-def _wrap(owner: object, name: str, replacement: Callable[..., object]) -> None:
-    """Replace a function. The replacement gets the original first; its caller is two frames up."""
-    original = getattr(owner, name)
-
-    @functools.wraps(original)
-    def wrapper(*args: Any, **kwargs: Any) -> object:
-        return replacement(original, *args, **kwargs)
-
-    setattr(owner, name, wrapper)
 
 
 def _calling_logs() -> tuple[Tail | None, Tail | None]:
@@ -216,7 +206,7 @@ def _module_of(frame: FrameType) -> str:
 
 def _marked(environment: Mapping[Any, Any] | None, owner: StartedWork) -> dict[Any, Any]:
     variables = _inherited_environment() if environment is None else environment
-    return {**variables, MARK_VARIABLE: owner.mark()}
+    return {**variables, MARK_VARIABLE: owner.programs.mark()}
 
 
 def _inherited_environment() -> dict[str, str]:

@@ -47,6 +47,7 @@ from coord.workers.flows.replay.effects import (
 )
 from coord.workers.flows.replay.first import Winner
 from coord.workers.flows.scheduler import Scheduler
+from coord.workers.flows.step_threads import StepThreads
 from coord.workers.flows.step_work import wait_for_work
 from coord.workers.flows.steps import Step, StepChanges, StepOptions, step_options
 from coord.workers.flows.tasks import Activity, task_here
@@ -183,6 +184,7 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
         """See DurableContext."""
         self._open(declared, self._on_flow_message)
         self._event_loop = asyncio.get_running_loop()
+        self._step_threads = StepThreads()
         self._asked: dict[int, asyncio.Future[Answer]] = {}
         self._writing = 0
         """The number of the write that is under way; 0 if there is none."""
@@ -355,7 +357,7 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
         def run() -> object:  # it may have waited for a free thread
             return context.run(call) if is_wanted else None
 
-        thread = self._event_loop.run_in_executor(None, run)
+        thread = await self._step_threads.start(run)
         try:
             result = await asyncio.shield(thread)
         except asyncio.CancelledError:

@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator
 
-from coord.workers.app.context import Snooze
 from coord.workers.flows.replay.effects import Invoke
 
 
@@ -13,7 +12,7 @@ def wait_for_work(invoke: Invoke, error: Exception | None = None) -> Iterator[fl
     """
     work = invoke.log.work
     if work is not None:
-        yield from work.wait_for_grace(is_snooze=isinstance(error, Snooze))
+        yield from work.wait_for_grace(error)
         invoke.has_left_work = work.is_running()
     if not invoke.has_left_work:
         invoke.log.release_work()

@@ -88,6 +88,7 @@ if TYPE_CHECKING:
     @frozen(kw_only=True)
     class _PoolSettingsAliases:
         cancel_grace: Duration = ALIAS
+        leftover_wait: Duration = ALIAS
 else:
     _PoolSettingsAliases = object
 
@@ -117,6 +118,10 @@ class PoolSettings(_PoolSettingsAliases):
         job_log_bytes: how much of the end of an attempt's output is kept, 1 KiB to 256 KiB.
         overlap_hooks: in a reload, enter the new `around_process` hooks in an extra process, before
             any old child exits. The hooks must not need a fixed port, lock or device.
+        leftover_wait: how long a failed attempt waits for the work that it has started, while
+            other jobs run in the shared child. After that, the work can overlap the retry.
+        kill_leftovers: kill such work with its child after `cancel_grace` instead. This also
+            applies to pool calls after `Snooze` or `Retry`, and detached programs after `Retry`.
         job_log_head_bytes: how much of the beginning of a longer output is also kept, up to 32 MiB;
             0 to keep only the end.
     """
@@ -136,6 +141,8 @@ class PoolSettings(_PoolSettingsAliases):
         default=LOG_BYTES_MAX, validator=and_(ge(1024), le(JOB_LOG_BYTES_MAX))
     )
     overlap_hooks: bool = False
+    leftover_wait_ms: int = field(default=600_000, validator=ge(0))
+    kill_leftovers: bool = False
     job_log_head_bytes: int = field(
         default=LOG_HEAD_BYTES, validator=and_(ge(0), le(JOB_LOG_HEAD_BYTES_MAX))
     )

@@ -11,7 +11,7 @@ import threading
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from pathlib import Path
 
-from coord.workers import App, AsyncFlow, Context, Flow, NoRetry, Snooze
+from coord.workers import App, AsyncFlow, Context, Flow, NoRetry, Retry, Snooze
 from tests.waiting import until, until_async
 
 app = App()
@@ -21,7 +21,7 @@ PROGRAM = f"""
 import fcntl, os, sys, time
 fcntl.flock(os.open(sys.argv[1], os.O_RDONLY), fcntl.LOCK_EX)
 for _ in range({10 * LONG_S}):
-    if os.path.exists(sys.argv[1]):
+    if os.path.exists(sys.argv[1]) and not os.path.exists(sys.argv[1] + ".finish"):
         time.sleep(0.1)
 """
 kept = []
@@ -39,12 +39,14 @@ def is_working(path):
 def work(path):
     with open(path) as file:
         fcntl.flock(file, fcntl.LOCK_EX)
-        threading.Event().wait(LONG_S)
+        until(Path(f"{path}.finish").exists)
 
 
 async def work_async(path):
-    fcntl.flock(os.open(path, os.O_RDONLY), fcntl.LOCK_EX)
-    await asyncio.Event().wait()
+    fd = os.open(path, os.O_RDONLY)
+    fcntl.flock(fd, fcntl.LOCK_EX)
+    await until_async(Path(f"{path}.finish").exists)
+    os.close(fd)
 
 
 def keep(value):
@@ -83,6 +85,9 @@ SERVERS = {
     "own session": detach,
     "program of thread": lambda path: threading.Thread(target=detach, args=[path]).start(),
     "daemonized": daemonize,
+    "browser": lambda path: subprocess.Popen(
+        command(path), stdin=subprocess.PIPE, start_new_session=True
+    ),
 }
 KINDS = CALLS | SERVERS
 
@@ -99,6 +104,8 @@ def end(path, ending):
         raise ConnectionError
     if ending == "snooze":
         raise Snooze(after=0)
+    if ending == "retry":
+        raise Retry(after=0)
     if ending == "crash":
         os.kill(os.getpid(), signal.SIGKILL)
 
@@ -122,6 +129,17 @@ async def coroutine(path: str, kind: str, ending: str) -> bool:
         if ending != "success":
             await asyncio.Event().wait()
     return is_working(path)
+
+
+@app.job(exclusive=True)
+async def exclusive(path: str, kind: str, ending: str) -> bool:
+    return await coroutine.function(path, kind, ending)
+
+
+@app.job
+async def neighbour(ctx: Context, path: str) -> None:
+    ctx.progress(0, 0, "running")
+    await until_async(Path(f"{path}.leave").exists)
 
 
 @app.job

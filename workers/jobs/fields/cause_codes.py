@@ -17,6 +17,7 @@ PIPELINE_STOPPED = "pipeline_stopped"
 WITHOUT_UNDO = "without_undo"
 REPLACED = "replaced"
 WAITING_FOR_JOB = "waiting_for_job"
+WAITING_FOR_WORK = "waiting_for_work"  # that an attempt has left running
 OTHER = "other"
 
 LOSSES = (WORKER_LOST, WORKER_LOST_UNCOUNTED)

@@ -25,6 +25,10 @@ class CandidatePool(Protocol):
     def is_retrying_start(self) -> bool:
         """Whether a child has failed to start, and the pool is about to try again."""
 
+    @property
+    def is_settled(self) -> bool:
+        """Whether no child is starting, failing to start, or exiting."""
+
     def reserve_index(self, lowest: int = 0) -> AbstractContextManager[int]:
         """Reserve the lowest unused process index while a child starts."""
 

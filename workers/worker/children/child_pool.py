@@ -24,7 +24,7 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.child_protocol import (
     Configure,
     Failed,
-    Finished,
+    Lingering,
     Loaded,
     LogChunk,
     Outcome,
@@ -40,11 +40,11 @@ from coord.workers.jobs.job import Job
 from coord.workers.worker.children.child_process import IN_CHILD as IN_CHILD
 from coord.workers.worker.children.child_process import ChildProcess, find_child, last_output
 from coord.workers.worker.children.edit_gate import EditGate
-from coord.workers.worker.children.failure_streaks import ReplacementBackoff
 from coord.workers.worker.children.hook_reports import HookReports
 from coord.workers.worker.children.launcher import Launcher
 from coord.workers.worker.children.placement import STUCK_S, Placement, is_used_up, place
 from coord.workers.worker.children.reloads import RELOADED, Reloads
+from coord.workers.worker.children.replacements import Replacements
 from coord.workers.worker.children.run_times import RunTimes as RunTimes
 from coord.workers.worker.children.stop_outcomes import final_outcome, outcomes_after_death
 from coord.workers.worker.children.stopper import STOPPED, AttemptStopper
@@ -113,7 +113,6 @@ class ChildPool:
         self.has_progress_timeouts = asyncio.Event()
         """Set once a child has reported a function with a progress timeout."""
         self.mark_guard = MarkGuard()
-        self._backoffs: defaultdict[str, ReplacementBackoff] = defaultdict(ReplacementBackoff)
         self._starts_failing_since_s = 0.0
         self._failed_starts: dict[bool, str] = {}
         """Why the last child of a kind, concurrent or not, has ended before it was ready."""
@@ -133,10 +132,9 @@ class ChildPool:
         self._is_started = False
         self._not_loaded = ""
         self._memory_warning = ""
-        self.stopper = AttemptStopper(
-            self._children, settings.cancel_grace_ms / 1000, self.on_spoiled
-        )
+        self.stopper = AttemptStopper(self._children, settings, self.on_spoiled, self.on_progress)
         self.hooks = HookReports(self._children, lambda: self.application, self._now_unix_ms)
+        self.replacements = Replacements(self, self._children, self._launcher)
         self._reloads = Reloads(self, self._children, self._launcher)
 
     # --- lifetime ---
@@ -176,6 +174,7 @@ class ChildPool:
         """Let idle children run their hooks and exit; wait at most so long. Then call `stop`."""
         await self.hooks.flush()
         self._stopping = True
+        await self.replacements.cancel()
         started = [child for child in self._children if child.functions is not None]
         for child in started:
             child.retire()
@@ -189,6 +188,7 @@ class ChildPool:
     async def stop(self) -> None:
         """Kill all children and wait until they have ended."""
         self._stopping = True
+        await self.replacements.cancel()
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -227,6 +227,7 @@ class ChildPool:
         Raises:
             AppNotLoaded: the import or a hook has failed in the new child.
         """
+        await self.replacements.cancel()
         if not self.application.has_process_hook:
             await self._reloads.switch(prepare, index=0)
         elif self._settings.overlap_hooks:
@@ -249,6 +250,13 @@ class ChildPool:
     def is_retrying_start(self) -> bool:
         """See CandidatePool."""
         return bool(self._failed_starts and self._tasks)
+
+    @property
+    def is_settled(self) -> bool:
+        """See CandidatePool."""
+        if self._stopping or self._starting_indexes or self._failed_starts:
+            return False
+        return all(child.is_ready or child.assigned for child in self._children)
 
     def resize(self, slots: int) -> None:
         """Run so many jobs at a time from now on; running ones are not disturbed."""
@@ -344,7 +352,8 @@ class ChildPool:
     def warnings(self) -> tuple[str, ...]:
         """What is wrong with the children now, for people."""
         blocked = (child.loop_watch.trouble for child in self._children if child.assigned)
-        return tuple(filter(None, (self.fault, *blocked, self._memory_warning)))
+        waiting = self.stopper.leftovers.warning
+        return tuple(filter(None, (self.fault, *blocked, waiting, self._memory_warning)))
 
     @property
     def fault(self) -> str:
@@ -466,7 +475,11 @@ class ChildPool:
         free = self._settings.slots - self.running
         concurrent = not self.needs_process(job)
         ready = [
-            child for child in self._children if child.concurrent is concurrent and child.is_ready
+            child
+            for child in self._children
+            if child.concurrent is concurrent
+            and child.is_ready
+            and self.replacements.allows(child, job.name)
         ]
         if concurrent:
             return repeat(ready[0], free) if ready else iter(())
@@ -548,9 +561,7 @@ class ChildPool:
                 child.is_spoiled |= outcome.replace
                 if outcome.is_misfit and self._is_outdated(child, held.job):
                     outdated.append(held)
-            has_failed = _has_failed(held, outcome)
-            if has_failed is not None and child.record.add(held.job.name, has_failed=has_failed):
-                self._replace_failing(child, held.job.name)
+        self.replacements.record(child, answers)
         self._pace.record_all(answers)
         self._reloads.make_room(child)
         is_finished = is_used_up(child, self._settings) and not child.assigned
@@ -565,18 +576,6 @@ class ChildPool:
             self._return(outdated)
         else:
             self._notify_ended(answers)
-
-    def _replace_failing(self, child: ChildProcess, function: str) -> None:
-        """Replace a child in which a function keeps failing, unless it is too early for that."""
-        if child.retiring or child.pid is None:  # the test kit has no process to replace
-            return
-        # One at a time: if a hook fails during an outage, the other children keep working.
-        is_replacing = any(not (other.is_ready or other.assigned) for other in self._children)
-        if is_replacing or self._starting_indexes or self._failed_starts:
-            return
-        if self._backoffs[function].request(child.record, asyncio.get_running_loop().time()):
-            log.warning("replacing a child in which a function keeps failing", name=function)
-            self.on_spoiled(child)
 
     def on_spoiled(self, child: ChildProcess) -> None:
         """See ChildOwner."""
@@ -612,9 +611,9 @@ class ChildPool:
             for each in jobs_of(held):
                 self.owner.on_progress(each, report)
 
-    def on_lingering(self, held: HeldJob, kill_after_ms: int) -> None:
-        """See `AttemptStopper.on_lingering`."""
-        self.stopper.on_lingering(held, kill_after_ms)
+    def on_lingering(self, child: ChildProcess, held: HeldJob, report: Lingering) -> None:
+        """See ChildOwner."""
+        self.stopper.leftovers.update(child, held, report)
 
     def on_advanced(self, held: HeldJob) -> None:
         """See ChildOwner."""
@@ -727,6 +726,7 @@ class ChildPool:
             settings.job_log_bytes,
             settings.cancel_grace_ms,
             settings.job_log_head_bytes,
+            kill_leftovers=settings.kill_leftovers,
         )
 
     def _spawn_child(
@@ -780,20 +780,6 @@ class ChildPool:
     def _notify_capacity(self) -> None:
         if self.owner is not None:
             self.owner.on_capacity()
-
-
-def _has_failed(held: HeldJob, outcome: Outcome) -> bool | None:
-    """Return whether an attempt has failed; None if it says nothing about its process."""
-    if type(outcome) is Finished:
-        if type(held) is HeldCall:
-            return all(type(own) is Failed and own.again for own in held.outcomes.values())
-        return False
-    if held.flow is not None and held.flow.left.sleep is not None:
-        return held.flow.left.sleep.failed_step is not None
-    was_stopped = held.stop.is_interrupted or held.cancel_reason is not None
-    if type(outcome) is Failed and outcome.again and not was_stopped:
-        return True
-    return None
 
 
 def _task_name(concurrent: bool) -> str:

@@ -114,7 +114,7 @@ class ChildOwner(Protocol):
         """Attempts have ended, in this order."""
         ...
 
-    def on_lingering(self, held: HeldJob, kill_after_ms: int) -> None:
+    def on_lingering(self, child: "ChildProcess", held: HeldJob, report: Lingering) -> None:
         """An attempt has not succeeded, and the work that it has started is still running."""
         ...
 
@@ -186,7 +186,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
         self.cause_of_death = ""
         self.is_overgrown = False
         """Whether it was killed for its memory, which any of its jobs may have taken."""
-        self.record = ChildRecord()
+        self.record = ChildRecord(started_s=asyncio.get_running_loop().time())
         self.output = Tail()
         """The last output since its last answer."""
         self.loop_watch = LoopWatch()
@@ -516,9 +516,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
     def _on_lingering(self, message: Lingering) -> None:
         held = self.assigned.get(message.outcome.run)
         if held is not None and not held.stop.kill_cause:
-            held.stop.lingering = message
-            if message.kill_after_ms is not None:
-                self._owner.on_lingering(held, message.kill_after_ms)
+            self._owner.on_lingering(self, held, message)
 
     def _on_job_event(self, held: HeldJob, event: JobEvent) -> None:
         if isinstance(event, Waiting):

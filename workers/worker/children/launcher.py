@@ -58,14 +58,20 @@ class Launcher:
                 template.kill()
                 await outlasting(template.over)
 
-    async def start(self, *, concurrent: bool, index: int = 0) -> ChildProcess:
-        """Start a child; `owner.on_loaded` is called once it is ready."""
+    async def start(
+        self, *, concurrent: bool, index: int = 0, is_candidate: bool = False
+    ) -> ChildProcess:
+        """Start a child; `owner.on_loaded` is called once it is ready, except for a candidate."""
         async with self._forking:
             if (server := await self._server()) is not None:
-                child = ChildProcess(self._owner, self._echo, concurrent=concurrent)
+                child = ChildProcess(
+                    self._owner, self._echo, concurrent=concurrent, is_candidate=is_candidate
+                )
                 if await server.fork(child, index):
                     return child
-        return await self._start_program(concurrent=concurrent, index=index)
+        return await self._start_program(
+            concurrent=concurrent, index=index, is_candidate=is_candidate
+        )
 
     async def check_import(self) -> None:
         """Import the code on disk in a temporary process, without entering its hooks.

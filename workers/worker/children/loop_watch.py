@@ -26,10 +26,12 @@ class LoopWatch:
 
     Attributes:
         trouble: what blocks the loop, for people; "" if nothing does.
+        blocker: the job that blocks it, if that is known.
     """
 
     def __init__(self) -> None:
         self.trouble = ""
+        self.blocker: HeldJob | None = None
         self._due_s = 0.0
         self._unanswered = 0
 
@@ -51,6 +53,7 @@ class LoopWatch:
     def answered(self, held: HeldJob | None, line: str) -> None:
         """Take the answer to a probe: the job and the line that block the loop, if any."""
         self._unanswered = 0
+        self.blocker = held
         who = f"job {held.job.name} ({held.id})" if held else "a task"
         start = f"{who} blocks the event loop"
         if line and not self.trouble.startswith(start):

@@ -13,13 +13,15 @@ import structlog
 from coord.workers.child_protocol import (
     Cancel,
     Interrupt,
+    ProgressReport,
     Recall,
     Stopping,
 )
 from coord.workers.worker.children.child_process import ChildProcess, find_child
+from coord.workers.worker.children.leftover_watch import LeftoverWatch
 from coord.workers.worker.held_call import HeldCall, jobs_of
 from coord.workers.worker.held_job import WORKER_STOPPED, HeldJob
-from coord.workers.worker.settings import CLEANUP_S
+from coord.workers.worker.settings import CLEANUP_S, PoolSettings
 
 RETIRE_S_MAX = 600.0  # how long a job that is to be killed waits for its neighbours
 STOPPED = "the worker stopped"
@@ -32,18 +34,21 @@ class AttemptStopper:
 
     Attributes:
         cleanup_s: how long an interrupted job may clean up before it is killed.
+        leftovers: the attempts that are waiting for work that they have started.
     """
 
     def __init__(
         self,
         children: Sequence[ChildProcess],
-        grace_s: float,
+        settings: PoolSettings,
         replace: Callable[[ChildProcess], None],
+        show: Callable[[HeldJob, ProgressReport], None],
     ) -> None:
         """Prepare; `children` is the pool's own list, and `replace` retires one of them."""
         self.cleanup_s = CLEANUP_S
+        self.leftovers = LeftoverWatch(settings, self.kill_for, show)
         self._children = children
-        self._grace_s = grace_s
+        self._grace_s = settings.cancel_grace_ms / 1000
         self._replace = replace
         self._children_in_doubt: list[ChildProcess] = []
 
@@ -201,15 +206,6 @@ class AttemptStopper:
         if (child := find_child(self._children, held)) is not None:
             self._kill_for(child, held, cause)
 
-    def on_lingering(self, held: HeldJob, kill_after_ms: int) -> None:
-        """See ChildOwner."""
-
-        def kill(child: ChildProcess) -> None:
-            log.warning("an attempt has left work running, so its child is killed", job=held.id)
-            self._kill_for(child, held, "work started by the job did not end")
-
-        self._later(kill_after_ms / 1000, held, kill)
-
     def _kill_after_grace(self, held: HeldJob, cause: str) -> None:
         self._later(self._grace_s, held, partial(self._kill_hung, held, cause))
 
@@ -219,6 +215,8 @@ class AttemptStopper:
                 log.warning("a job hangs", job=held.id, cause=cause, exception=held.stop.stack)
             self._kill_for(child, held, cause)
 
+        if self.leftovers.waits_for_server(held):
+            return
         if child.concurrent or child.head is held:
             child.note_stack(held, kill)
 
@@ -247,7 +245,7 @@ class AttemptStopper:
         """Kill a child for its doomed jobs, unless others make progress in it."""
         doomed = [held for held in child.assigned.values() if held.stop.kill_cause]
         has_neighbours = child.concurrent and len(child.assigned) > len(doomed)
-        is_due = bool(doomed) and not (has_neighbours and not child.loop_watch.trouble)
+        is_due = bool(doomed) and (not has_neighbours or _is_stuck(child, doomed))
         if is_due:
             self._kill_doomed(child)
         return is_due
@@ -277,3 +275,12 @@ class AttemptStopper:
                 do(child)
 
         held.clocks.append(asyncio.get_running_loop().call_later(delay_s, if_still_running))
+
+
+def _is_stuck(child: ChildProcess, doomed: Sequence[HeldJob]) -> bool:
+    """Return whether a blocked event loop is a reason not to wait for the other jobs."""
+    blocker = child.loop_watch.blocker
+    if blocker is not None and blocker not in doomed:
+        # Mere leftover work is no reason to repeat jobs because one of them blocks for a moment.
+        return not all(held.stop.lingering for held in doomed)
+    return bool(child.loop_watch.trouble)

@@ -168,6 +168,8 @@ class Dispatcher:
             return
         if self.suspects.waiting:
             self.add(list(self.suspects.admit_waiting(self._pool.slots)))
+        if paused := self._pool.replacements.paused_function:
+            self._defer_function(paused)
         if self._gatherer.calls and not self._dispatch_calls():
             return  # a call needs an idle child, which short jobs behind it would never leave it
         if self.backlog:
@@ -294,6 +296,21 @@ class Dispatcher:
                 overdue.append(held)
         self.add(admitted)
         for held in overdue:
+            self._defer(held)
+
+    def _defer_function(self, name: str) -> None:
+        """Postpone the jobs of a function that cannot run now, so that they hold up no others."""
+        jobs = [
+            held
+            for held in self.backlog
+            if held.job.name == name and not self._is_being_recorded(held)
+        ]
+        for held in jobs:
+            self.backlog.remove(held)
+        jobs += self._gatherer.take_calls(
+            lambda call: call.job.name == name and not self._is_being_recorded(call)
+        )
+        for held in jobs:
             self._defer(held)
 
     def _defer(self, held: HeldJob) -> None:

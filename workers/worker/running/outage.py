@@ -53,6 +53,7 @@ class OutageGuard:
         # A healthy lease is sure for two thirds of its time to live.
         self._doubt_s = self._kill_s + min(settings.cleanup_s, ttl_s / 4)
         self._is_exclusive_by_limit: dict[str, bool] = {}
+        pool.stopper.leftovers.is_exclusive = self.is_exclusive
 
     @property
     def is_in_doubt(self) -> bool:

@@ -230,7 +230,23 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     show_default=True,
     callback=_in_ms,
     help="Seconds for a cancelled job to stop before it is interrupted, and for the work that "
-    "a failed attempt has started to end before it is killed.",
+    "a failed `def` job has started to end before it is killed.",
+)
+@click.option(
+    "--leftover-wait",
+    "leftover_wait_ms",
+    type=click.FloatRange(0, SECONDS_MAX),
+    default=600.0,
+    show_default=True,
+    callback=_in_ms,
+    help="Maximum seconds that the retry of an async or thread job waits for the tasks, threads "
+    "and programs of its failed attempt.",
+)
+@click.option(
+    "--kill-leftovers",
+    cls=OlderOption,
+    is_flag=True,
+    help="Kill leftover work after --cancel-grace, even after Snooze or Retry.",
 )
 @click.option(
     "--jobs-per-child-max",
@@ -456,6 +472,8 @@ def _settings(
         child_memory_bytes_max=options["child_memory_max"],
         child_memory_bytes_hard=_hard_memory(options["child_memory_hard"]),
         cancel_grace_ms=options["cancel_grace_ms"],
+        leftover_wait_ms=options["leftover_wait_ms"],
+        kill_leftovers=options["kill_leftovers"],
         include=_listed(include),
         logs_json=options["log_format"] == "json",
         child_memory_bytes_kill=options["child_memory_kill"],

@@ -21,7 +21,10 @@ APP = "owning_app:app"
 CREW = {"cancel_grace_ms": 100}
 NO_WAIT = Backoff(base_ms=0)
 FUNCTIONS = ("plain", "coroutine", "decorated", "plain_step", "async_step", "batch")
-ENDINGS = ("error", "snooze", "success", "crash", "kill", "stall", "cancel", "stop")
+ENDINGS = ("error", "retry", "snooze", "success", "crash", "kill", "stall", "cancel", "stop")
+POOLS = ("thread pool", "process pool", "Pool.apply", "Pool.imap")
+DETACHED = ("posix_spawn", "own session", "program of thread", "daemonized")
+POLLED = {"snooze": POOLS, "retry": POOLS + DETACHED}
 TABLE = [
     (function, kind, ending)
     for function in FUNCTIONS
@@ -45,6 +48,10 @@ async def check(store, path, function, kind, ending):
         elif ending in ("kill", "stall"):  # as at the time limits, but without racing a timer
             stop = pool.kill_for if ending == "kill" else pool.stop_stalled
             stop((pool.calls or pool.assigned)[0], "too long")
+        elif kind in POLLED.get(ending, ()):  # such work is never killed, so it has to finish
+            await until_async(lambda: any(held.last_report for held in pool.calls or pool.assigned))
+            assert is_working(path)
+            path.with_suffix(".finish").touch()
         tally = worker.tally
         await until_async(lambda: tally.done or tally.cancelled or tally.dead or tally.handed_back)
         overlaps = result(await store.wait(job_id)) if tally.done else is_working(path)

@@ -1,0 +1,161 @@
+"""An attempt waits for its leftover work without disturbing the other jobs in its child."""
+
+import asyncio
+
+import pytest
+from structlog.testing import CapturingLogger
+
+from coord.testing.local import in_loop
+from coord.workers import Backoff, Job, State
+from coord.workers.child_protocol import Leftover
+from coord.workers.testing.running_worker import result, shows, working
+from coord.workers.worker.children import leftover_watch
+from coord.workers.worker.children.leftover_policy import Action, Situation, decide
+from coord.workers.worker.settings import PoolSettings
+from tests.waiting import TIMEOUT_S, until_async
+from tests.workers.worker.owning_app import is_working
+
+APP = "owning_app:app"
+ALONE = {"is_shared": True}
+BUSY = {"is_shared": True, "has_neighbours": True}
+EXCLUSIVE = {**BUSY, "is_exclusive": True}
+CREW = {"cancel_grace_ms": 0, "processes": 1}
+
+
+@pytest.mark.parametrize(
+    ("kind", "facts", "action", "after_s"),
+    [
+        (Leftover.CALL, {}, Action.KILL, 5),
+        (Leftover.CALL, ALONE, Action.KILL, 60),
+        (Leftover.CALL, BUSY, Action.RELEASE, 600),
+        (Leftover.CALL, EXCLUSIVE, Action.KILL, 60),
+        (Leftover.OTHER, BUSY, Action.RELEASE, 600),
+        (Leftover.OTHER, EXCLUSIVE, Action.KILL, 5),
+        (Leftover.SERVER, BUSY, Action.RELEASE, 5),
+        (Leftover.SERVER, EXCLUSIVE, Action.KILL, 5),
+        (Leftover.POLLED, EXCLUSIVE, Action.WAIT, 86_400),
+        (Leftover.POLLED, {"is_past_limit": True}, Action.KILL, 5),
+    ],
+)
+def test_how_long_each_kind_of_work_is_awaited(kind, facts, action, after_s):
+    situations = (
+        Situation(kind=kind, waited_ms=1000 * after_s - early_ms, **facts) for early_ms in (1, 0)
+    )
+    assert [decide(situation, PoolSettings(APP)) for situation in situations] == [
+        Action.WAIT,
+        action,
+    ]
+
+
+@pytest.fixture
+def path(tmp_path, app):
+    yield tmp_path / "lock"
+    (tmp_path / "lock").unlink(missing_ok=True)
+
+
+@pytest.fixture
+def logged(monkeypatch):
+    logger = CapturingLogger()
+    monkeypatch.setattr(leftover_watch, "log", logger)
+    return lambda text: any(text in call.args[0] for call in logger.calls)
+
+
+async def leave_work(store, path, function, kind, ending="error", **options):
+    arguments = {"path": str(path), "kind": kind, "ending": ending}
+    return await store.enqueue(
+        "default", Job(function, arguments, backoff=Backoff(base_ms=0), **options)
+    )
+
+
+async def start_neighbour(store, path):
+    job_id = await store.enqueue("default", Job("neighbour", {"path": str(path)}))
+    await shows(store, "running")
+    return job_id
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("function", "kind", "shown"),
+    [("coroutine", "gather", "the attempt"), ("async_step", "task", "a step")],
+)
+@in_loop
+async def test_a_retry_waits_while_the_shared_child_keeps_running(
+    store, path, function, kind, shown
+):
+    async with working(store.client, APP, slots=2, crew=CREW) as worker:
+        await start_neighbour(store, path)
+        pids = worker.pids
+        job_id = await leave_work(store, path, function, kind)
+        await shows(
+            store,
+            f"{shown} failed (ConnectionError); waiting for work that it started: task work_async",
+        )
+        path.with_suffix(".finish").touch()
+        assert result(await store.wait(job_id)) is False
+        assert worker.pids == pids
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(("kind", "wait_ms"), [("task", 0), ("browser", 600_000)])
+@in_loop
+async def test_endless_work_is_released_with_a_warning(store, path, logged, kind, wait_ms):
+    async with working(
+        store.client, APP, slots=2, crew={**CREW, "leftover_wait_ms": wait_ms}
+    ) as worker:
+        await start_neighbour(store, path)
+        pids = worker.pids
+        assert result(await store.wait(await leave_work(store, path, "coroutine", kind))) is True
+        assert worker.pids == pids
+    assert logged("may overlap a retry")
+
+
+@pytest.mark.integration
+@in_loop
+async def test_the_work_of_an_exclusive_job_is_never_released(store, path, logged):
+    async with working(store.client, APP, slots=2, crew={**CREW, "leftover_wait_ms": 0}):
+        neighbour = await start_neighbour(store, path)
+        job_id = await leave_work(store, path, "exclusive", "browser")
+        await until_async(lambda: logged("its child is killed"))
+        path.with_suffix(".leave").touch()
+        assert result(await store.wait(job_id)) is False
+        assert (await store.wait(neighbour)).state is State.DONE
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("function", "kind", "ending"),
+    [
+        ("plain", "process pool", "snooze"),
+        ("plain", "own session", "retry"),
+        ("plain_step", "thread pool", "retry"),
+    ],
+)
+@in_loop
+async def test_polled_work_finishes_before_the_next_run(
+    store, path, logged, function, kind, ending
+):
+    async with working(store.client, APP, crew=CREW) as worker:
+        job_id = await leave_work(store, path, function, kind, ending)
+        await until_async(lambda: logged("keeps its slot"))
+        pids = worker.pids
+        path.with_suffix(".finish").touch()
+        assert result(await store.wait(job_id)) is False
+        assert worker.pids == pids
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("reason", ["option", "soft limit", "cancel"])
+@in_loop
+async def test_polled_work_is_still_killed_on_request(store, path, logged, reason):
+    crew = {**CREW, "kill_leftovers": reason == "option"}
+    limit_ms = 1000 if reason == "soft limit" else 0
+    async with working(store.client, APP, crew=crew, cleanup=0.1):
+        job_id = await leave_work(
+            store, path, "plain", "thread pool", "snooze", soft_limit_ms=limit_ms
+        )
+        if reason == "cancel":
+            await until_async(lambda: logged("keeps its slot"))
+            await store.cancel(job_id)
+        ending = await asyncio.wait_for(store.wait(job_id), TIMEOUT_S)
+        assert ending.state is (State.CANCELLED if reason == "cancel" else State.DONE)
+        assert not is_working(path)

@@ -1,0 +1,69 @@
+"""Jobs that fail next to healthy ones. Files in the folder SWITCHES control the process hook."""
+
+import asyncio
+import fcntl
+import multiprocessing
+import os
+import threading
+from contextlib import contextmanager
+from pathlib import Path
+
+from coord.workers import App, AsyncFlow, Hooks, Retry
+
+STEPS = 40
+connection_is_lost = threading.Event()
+all_steps_run = threading.Barrier(STEPS)
+
+
+class Database(Hooks):
+    @contextmanager
+    def around_process(self):
+        switches = Path(os.environ["SWITCHES"])
+        if (switches / "down").exists():
+            (switches / "refused").touch()
+            raise RuntimeError("the database is down")
+        if (switches / "foreign loop").exists():  # as synchronous Playwright does
+            asyncio._set_running_loop(asyncio.new_event_loop())
+        with (switches / "device").open("w") as device:
+            if (switches / "exclusive").exists():
+                fcntl.flock(device, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            yield
+
+
+def query(then: str = "") -> int:
+    if connection_is_lost.is_set():
+        raise ConnectionResetError
+    if then == "disconnect":
+        connection_is_lost.set()
+    if then == "retry":
+        raise Retry("the connection is closed")
+    if then == "reject":
+        raise ValueError("bad input")
+    return os.getpid()
+
+
+def pid() -> int:
+    return os.getpid()
+
+
+plain = App(hooks=[Database()])
+shared = App(hooks=[Database()])
+for function in (query, pid):
+    plain.job(function)
+    shared.job(run_in="thread")(function)
+
+
+@plain.job
+def run_commands() -> list[int]:
+    with multiprocessing.get_context("fork").Pool(1) as pool:
+        return pool.map(os.system, ["true", "exit 1"])
+
+
+def meet() -> str:
+    all_steps_run.wait(60)
+    return threading.current_thread().name
+
+
+@shared.job
+async def agent(flow: AsyncFlow) -> str:
+    return await flow.step(meet)

@@ -1,0 +1,93 @@
+"""The programs that one attempt has started, with their descendants; see `started_work`."""
+
+import os
+import signal
+import subprocess
+import threading
+from collections.abc import Callable
+from typing import Any
+from weakref import WeakValueDictionary
+
+from coord.process.process_table import Process, find_marked, kill_marked, read_process
+from coord.workers.child_protocol import FromChild, ProgramMark, Spoiled
+
+_PRUNED_FROM = 64
+
+
+class StartedPrograms:
+    """Finds programs by a mark in their environment, and by their IDs. Any thread may use it."""
+
+    def __init__(self, send: Callable[[FromChild], None]) -> None:
+        self._send = send
+        self._mark = ""
+        self._known: list[Process] = []
+        self._known_max = _PRUNED_FROM
+        self._handles: WeakValueDictionary[int, subprocess.Popen[Any]] = WeakValueDictionary()
+        self._lock = threading.RLock()
+        self._has_sent_term = False
+
+    def mark(self) -> str:
+        """Return the mark for a new program. The worker learns it before the program starts."""
+        with self._lock:
+            if not self._mark:
+                self._mark = os.urandom(12).hex()
+                self._send(ProgramMark(self._mark, is_owned=True))
+            return self._mark
+
+    def add(self, pid: int, handle: "subprocess.Popen[Any] | None" = None) -> None:
+        """Record a process by its ID too, because its environment may not show the mark."""
+        with self._lock:
+            if len(self._known) >= self._known_max:
+                self._known = list(filter(Process.is_running, self._known))
+                self._known_max = _PRUNED_FROM + 2 * len(self._known)
+            if (process := read_process(pid)) is not None:
+                self._known.append(process)
+            if handle is not None:
+                self._handles[pid] = handle
+
+    def search(self) -> list[Process]:
+        """Return all running programs. This reads the system's whole process table."""
+        with self._lock:
+            self._known = find_marked({self._mark}, self._known) if self._mark else []
+            return list(self._known)
+
+    def list_running(self) -> list[Process]:
+        """Return the known programs; search again only if one of them has exited."""
+        known = list(self._known)
+        return known if all(map(Process.is_running, known)) else self.search()
+
+    def find_servers(self) -> set[int]:
+        """Return the IDs of the programs that wait for our input, and of their descendants."""
+        servers: set[int] = set()
+        for program in sorted(self._known, key=lambda process: (process.started, process.pid)):
+            handle = self._handles.get(program.pid)
+            if handle is not None:
+                is_server = handle.stdin is not None and not handle.stdin.closed
+            else:  # a browser detaches its helpers, so their parent says nothing
+                is_server = bool(servers) and program.parent != os.getpid()
+            if is_server:
+                servers.add(program.pid)
+        return servers
+
+    def terminate(self) -> None:
+        """Send TERM, but only once, so that their cleanup is not disturbed."""
+        if self._has_sent_term:
+            return
+        self._has_sent_term = True
+        if programs := self.search():
+            self._send(Spoiled())  # a module may have kept one of them for later jobs
+            for program in programs:
+                program.send_signal(signal.SIGTERM)
+
+    def kill(self) -> None:
+        """Kill the programs immediately."""
+        if self._mark:
+            kill_marked({self._mark}, self._known)
+
+    def release(self) -> None:
+        """Let the programs belong to the child instead of the attempt."""
+        with self._lock:
+            if self._mark:
+                self._send(ProgramMark(self._mark, is_owned=False))
+            self._mark = ""
+            self._known = []

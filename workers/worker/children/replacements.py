@@ -1,0 +1,187 @@
+"""Replaces a child that `failure_streaks` considers broken.
+
+The failures may come from an outage, in which a new child's hook cannot connect either. So the old
+child keeps running its other functions until the new child is ready.
+"""
+
+import asyncio
+import math
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+from contextlib import nullcontext
+
+import structlog
+
+from coord.workers.child_protocol import Failed, Finished, Outcome, Recall
+from coord.workers.worker.children.candidate import Candidate, CandidatePool
+from coord.workers.worker.children.child_process import ChildProcess
+from coord.workers.worker.children.error_signs import is_resource_taken, read_signs
+from coord.workers.worker.children.failure_streaks import (
+    Failure,
+    ReplacementBackoff,
+    ReplacementPolicy,
+)
+from coord.workers.worker.children.launcher import Launcher
+from coord.workers.worker.held_call import HeldCall
+from coord.workers.worker.held_job import Answer, HeldJob
+
+START_S_MIN = 30.0  # how long a new child may take to start
+START_FACTOR = 5  # or so many times as long as the old child took
+RETRY_S_MIN = 2.0  # after a new child has failed to start; the delay then doubles
+RETRY_S_MAX = 30.0
+
+log = structlog.get_logger("workers")
+
+
+class Replacements:
+    """Replaces the broken children of one pool, one at a time."""
+
+    def __init__(
+        self, pool: CandidatePool, children: Sequence[ChildProcess], launcher: Launcher
+    ) -> None:
+        self._pool = pool
+        self._children = children
+        self._launcher = launcher
+        self._policy = ReplacementPolicy()
+        self._backoffs: defaultdict[str, ReplacementBackoff] = defaultdict(ReplacementBackoff)
+        self._trial: asyncio.Task[None] | None = None
+        self._suspect: tuple[ChildProcess, str] | None = None
+        self._retry_delay_s = RETRY_S_MIN
+        self._retry_at_s = -math.inf
+
+    def allows(self, child: ChildProcess, function: str) -> bool:
+        """Return False while jobs of a function would only use up their attempts in a child."""
+        return self._suspect != (child, function)
+
+    @property
+    def paused_function(self) -> str:
+        """The function that no child can run until a replacement has started, or ""."""
+        if self._suspect is None:
+            return ""
+        suspect, function = self._suspect
+        others = (child for child in self._children if child.is_ready and child is not suspect)
+        return "" if any(child.concurrent == suspect.concurrent for child in others) else function
+
+    def record(self, child: ChildProcess, answers: Sequence[Answer]) -> None:
+        """Count the outcomes of attempts, and begin to replace their child if it seems broken."""
+        running: Counter[str] | None = None
+        for held, outcome in answers:
+            if _has_succeeded(held, outcome):
+                self._policy.add_success(child.record, held.job.name)
+            elif (failure := _find_failure(child, held, outcome)) is not None:
+                if running is None:
+                    others = child.assigned.values() if child.concurrent else ()
+                    running = Counter(other.job.name for other in others)
+                if self._policy.add_failure(child.record, failure, running[failure.function]):
+                    self._begin(child, failure.function, failure.ended_s)
+
+    async def cancel(self) -> None:
+        """Abandon the replacement that is starting, if there is one."""
+        if self._trial is not None:
+            self._trial.cancel()
+            await asyncio.wait([self._trial])
+
+    def _begin(self, child: ChildProcess, function: str, now_s: float) -> None:
+        if child.retiring or child.pid is None:  # the test kit has no process to replace
+            return
+        if self._suspect or not self._pool.is_settled or now_s < self._retry_at_s:
+            return
+        if not self._backoffs[function].request(child.record, now_s):
+            return
+        log.warning("replacing a child in which a function keeps failing", name=function)
+        if not child.concurrent:
+            child.send([Recall()])
+        holds_index = child.application.has_process_hook and child.application.uses_index
+        if holds_index and not _is_busy_shared(child):  # two processes must not share a device
+            self._pool.replace(child)
+            return
+        self._suspect = (child, function)
+        self._trial = asyncio.create_task(
+            self._try_successor(child, function), name="replace a child"
+        )
+        self._trial.add_done_callback(self._end_trial)
+
+    def _end_trial(self, trial: asyncio.Task[None]) -> None:
+        self._suspect = None
+        self._trial = None
+
+    async def _try_successor(self, old: ChildProcess, function: str) -> None:
+        candidate = Candidate()
+        needs_own_index = old.application.has_process_hook and _is_busy_shared(old)
+        timeout_s = max(START_S_MIN, START_FACTOR * (old.record.ready_s - old.record.started_s))
+        with self._pool.reserve_index() if needs_own_index else nullcontext(old.index) as index:
+            try:
+                new = await self._launcher.start(
+                    concurrent=old.concurrent, index=index, is_candidate=True
+                )
+                candidate.child = new
+                await asyncio.wait_for(new.imported(), timeout_s)
+            except TimeoutError:
+                # It may be waiting for a lock, or for a server that is down.
+                is_useless = not _has_working_function(old)
+                self._on_failed_start(
+                    old, f"not ready after {timeout_s:.0f} s", must_exit=is_useless
+                )
+            except OSError as error:
+                self._on_failed_start(old, str(error), must_exit=False)
+            else:
+                if not new.is_ready:
+                    may_exit = not (_is_busy_shared(old) and _has_working_function(old))
+                    must_exit = may_exit and is_resource_taken(new.cause_of_death)
+                    self._on_failed_start(old, new.cause_of_death, must_exit=must_exit)
+                elif old.is_ready and function in old.record.streaks:  # it has not recovered
+                    candidate.child = None
+                    self._retry_delay_s = RETRY_S_MIN
+                    old.retire()
+                    self._pool.adopt(new, index, concurrent=old.concurrent)
+            finally:
+                await candidate.discard()
+
+    def _on_failed_start(self, old: ChildProcess, cause: str, *, must_exit: bool) -> None:
+        if must_exit:
+            log.warning("the replacement cannot start until the old child has exited", cause=cause)
+            self._pool.replace(old)
+            return
+        log.warning("the replacement cannot start, so the old child keeps running", cause=cause)
+        self._retry_at_s = asyncio.get_running_loop().time() + self._retry_delay_s
+        self._retry_delay_s = min(2 * self._retry_delay_s, RETRY_S_MAX)
+
+
+def _is_busy_shared(child: ChildProcess) -> bool:
+    return child.concurrent and bool(child.assigned)
+
+
+def _has_working_function(child: ChildProcess) -> bool:
+    return bool(child.application.functions.keys() - child.record.streaks.keys())
+
+
+def _has_succeeded(held: HeldJob, outcome: Outcome) -> bool:
+    if type(outcome) is Finished:
+        if type(held) is HeldCall:
+            return not all(type(own) is Failed and own.again for own in held.outcomes.values())
+        return True
+    sleep = held.flow.left.sleep if held.flow else None
+    return sleep is not None and sleep.failed_step is None
+
+
+def _find_failure(child: ChildProcess, held: HeldJob, outcome: Outcome) -> Failure | None:
+    """Return the failure of an attempt, or None if it says nothing about its process."""
+    now_s = asyncio.get_running_loop().time()
+    started_s = now_s - outcome.took_us / 1e6 if child.concurrent else now_s
+    if isinstance(held, HeldCall) and isinstance(outcome, Finished):
+        outcome = next(iter(held.outcomes.values()), outcome)
+    if held.stop.is_interrupted or held.cancel_reason is not None:
+        return None
+    if held.flow and (sleep := held.flow.left.sleep) and (step := sleep.failed_step):
+        signs = read_signs(step.cause)
+        attempt = step.number
+        is_requested = signs.error_type.rpartition(".")[2] == "Retry"
+    elif isinstance(outcome, Failed) and outcome.again:
+        signs = read_signs(outcome.cause)
+        attempt = held.attempt
+        is_requested = outcome.is_requested
+    else:
+        return None
+    if is_requested:
+        return None
+    return Failure(held.job.name, held.id, attempt == 1, started_s, now_s, signs)
