@@ -11,11 +11,14 @@ from coord.errors import Refused
 from coord.workers.console.api.schedules import Name
 from coord.workers.console.console import console_of, schedules_with_app
 from coord.workers.console.operation import Body, JsonObject, operation
+from coord.workers.console.responses import catalog_of
 from coord.workers.schedules.many.action_work import Progress
 from coord.workers.schedules.sheets.cells import DateOrder
 from coord.workers.schedules.sheets.changes import BadRow, ChangePlan, RowChange, RowConflict
 from coord.workers.schedules.sheets.csv_file import ROWS_MAX, Separator
+from coord.workers.schedules.sheets.export import write_template
 from coord.workers.schedules.sheets.imported_rows import Choice
+from coord.workers.schedules.sheets.ownership import AbsentRow
 
 Stage = Literal["checking", "saving"]
 
@@ -43,6 +46,9 @@ class Import(Checked, frozen=True):
     cannot be detected. `sheet` is needed if several sheets contain schedules. `choices` says, by
     schedule name, which value to keep for the `conflicts` and `kept_edits` of a preview.
     With `overwrite`, the file's values replace edits in all other rows.
+
+    `source` names the sheet, and stays the same for all versions of the file. `remove` lists the
+    schedules to remove, from `absent` of a preview.
     """
 
     file: bytes
@@ -52,6 +58,8 @@ class Import(Checked, frozen=True):
     sheet: str = ""
     choices: dict[str, Choice] = {}  # noqa: RUF012  # msgspec copies it
     overwrite: bool = False
+    source: str = ""
+    remove: tuple[Name, ...] = ()
 
 
 class Replacement(Body, frozen=True):
@@ -74,6 +82,9 @@ class ChangePreview(msgspec.Struct):
 
     `warnings` begins with one line for each of the `conflicts`. `to_record` counts the unchanged
     rows that applying would record as the base for the next import.
+
+    `absent` lists the schedules whose rows have been deleted from the sheet. `starting`, `stopping`
+    and `continuing` tell which schedules will start, stop and keep sending.
     """
 
     changes: tuple[RowChange, ...]
@@ -84,6 +95,10 @@ class ChangePreview(msgspec.Struct):
     conflicts: tuple[RowConflict, ...]
     kept_edits: tuple[RowConflict, ...]
     to_record: int
+    absent: tuple[AbsentRow, ...]
+    starting: tuple[str, ...]
+    stopping: tuple[str, ...]
+    continuing: int
 
 
 class AppliedChanges(msgspec.Struct):
@@ -94,6 +109,15 @@ class AppliedChanges(msgspec.Struct):
     changed: int
     unchanged: int
     warnings: tuple[str, ...]
+    removed: int
+
+
+@operation("GET /schedule-template", answer={"file": bytes})
+async def show_sheet_template(
+    request: Request, job: str = "", zone: str = "UTC", separator: Separator = ","
+) -> JsonObject:
+    """Return a CSV file in base64 with the columns for a function, and a paused example row."""
+    return {"file": write_template(job, zone, await catalog_of(request), separator)}
 
 
 @operation("GET /schedule-export", answer={"file": bytes})
@@ -119,7 +143,7 @@ async def preview_import(request: Request, body: Import) -> ChangePreview:
 
 @operation("POST /schedule-changes/import")
 async def import_schedules(request: Request, body: Import) -> AppliedChanges:
-    """Create and change the schedules in a CSV or .xlsx file, all or none. Pauses are kept."""
+    """Apply a CSV or .xlsx file, all or none. Pauses that the sheet did not make are kept."""
     return await _apply(request, body)
 
 
@@ -163,6 +187,8 @@ async def _plan(request: Request, body: Import | EditOfMany) -> ChangePlan:
             sheet=body.sheet,
             choices=body.choices,
             overwrite=body.overwrite,
+            source=body.source,
+            remove=body.remove,
             by=console_of(request).user,
             next_period=next_period,
             progress=progress,
@@ -179,6 +205,10 @@ def _preview(plan: ChangePlan) -> ChangePreview:
         plan.conflicts,
         plan.kept_edits,
         len(plan.recorded),
+        plan.absent,
+        plan.starting,
+        plan.stopping,
+        plan.continuing,
     )
 
 
@@ -186,7 +216,7 @@ async def _apply(request: Request, body: Import | EditOfMany) -> AppliedChanges:
     plan = await _plan(request, body)
     # A repeated request may find nothing to do, but a previewed change may also be a conflict now.
     chosen = body.choices if isinstance(body, Import) else {}
-    has_work = plan.changes or any(conflict.name not in chosen for conflict in plan.conflicts)
+    has_work = plan.planned or any(conflict.name not in chosen for conflict in plan.conflicts)
     if has_work and body.fingerprint not in ("", plan.fingerprint):
         raise Refused("the schedules have changed since the preview; preview the changes again")
     with _reporting(request, body, "saving") as progress:
@@ -198,7 +228,9 @@ async def _apply(request: Request, body: Import | EditOfMany) -> AppliedChanges:
             stop_runs=body.stop_runs,
         )
     created, warnings = sum(it.is_new for it in plan.changes), (*plan.warnings, *result.warnings)
-    return AppliedChanges(result.id, created, len(plan.changes) - created, plan.unchanged, warnings)
+    return AppliedChanges(
+        result.id, created, len(plan.changes) - created, plan.unchanged, warnings, len(plan.removed)
+    )
 
 
 @contextmanager

@@ -48,6 +48,11 @@ class Pause(Version):
         return self.edit.is_declared
 
 
+def source_of(edit: Edit) -> str | None:
+    """Return the sheet whose import made an edit, or None. Sheets had no names in 0.8.0."""
+    return "" if edit.source is None and edit.is_import else edit.source
+
+
 async def read_history(client: KeyStore, places: SchedulePlaces, name: str) -> tuple[Version, ...]:
     """Return the edits of a schedule, oldest first; none if there is no such schedule."""
     kvs, _ = await read_all(client, places.history(name), prefix=True)

@@ -22,6 +22,7 @@ from coord.workers.schedules.changes.history import (
     pauses_in_force,
     read_history,
     restored,
+    source_of,
 )
 from coord.workers.schedules.changes.kind import ScheduleKind
 from coord.workers.schedules.changes.manual_runs import Day, known_schedule, span
@@ -58,6 +59,7 @@ class Planned:
         imported: for an import, what its row says, if that has to be recorded.
         occurrences: if its times change, what happens to each occurrence near the present.
         next_period, guards: as in `EditAuthor`.
+        source: for an import, the name of its sheet, if it has anything to record.
     """
 
     name: str
@@ -76,6 +78,7 @@ class Planned:
     occurrences: tuple[OccurrenceChange, ...] = ()
     next_period: bool | None = False
     guards: tuple[Compare, ...] = ()
+    source: str | None = None
 
     @property
     def is_change(self) -> bool:
@@ -129,7 +132,10 @@ class Planner:
     async def update(
         self, plan: Planned, change: Change, *, next_period: bool | None, keeps_stops: bool = True
     ) -> Planned:
-        """Decide a creation, edit or removal; with `keeps_stops`, it ends no pause or skip."""
+        """Decide a creation, edit or removal; with `keeps_stops`, it ends no pause or skip.
+
+        The exception is an import, which can end the pause that its own sheet has made.
+        """
         old, warnings = plan.before, list[str]()
         if (new := change(old)) is None:
             return evolve(plan, after=None, what="remove")
@@ -141,6 +147,9 @@ class Planner:
             warnings.append(f"{did(history[-1], 'removed')}; this brings it back")
             last = last_schedule(history)
         if last is not None and keeps_stops:
+            if last.paused and not new.paused and plan.source is not None:
+                last, withdrawn = await self._end_pauses_of_sheet(last, plan.source)
+                plan = evolve(plan, withdraws=withdrawn)
             if last.paused and not new.paused:
                 warnings.append("it stays paused until it is resumed")
             new = replace(stops.with_stops_of(new, last), paused=last.paused or new.paused)
@@ -148,6 +157,17 @@ class Planner:
         warnings += plan.warnings
         await self.context.check_storable(old, there(plan.after, plan.name), warnings.append)
         return evolve(plan, warnings=tuple(warnings))
+
+    async def _end_pauses_of_sheet(
+        self, schedule: Schedule, source: str
+    ) -> tuple[Schedule, tuple[int, ...]]:
+        """Return a schedule without the pauses of a sheet or an unnamed one, and their numbers."""
+        pauses = await self._pauses(await self._history(schedule.name))
+        own = tuple(pause.number for pause in pauses if source_of(pause.edit) in (source, ""))
+        if not own:
+            return schedule, ()
+        end = max((pause.end_unix_ms for pause in pauses if pause.number not in own), default=0)
+        return stops.with_pause(schedule, end, self._now), own
 
     async def act(self, plan: Planned, action: str, time: Day | None = None) -> Planned:
         """Decide a pause until a time, a skip of one, an "unskip", a removal or a run."""
@@ -246,7 +266,8 @@ class Planner:
         if present is None and made.edit.schedule is not None:
             return evolve(plan, left=did(history[-1], "removed")) if was else plan
         if made.edit.what not in ("pause", "resume", "skip", "unskip", "move", "restore"):
-            return await self._undo_edit(plan, history, at, next_period=next_period)
+            plan = await self._undo_edit(plan, history, at, next_period=next_period)
+            return self._restore_pause_of_sheet(plan, history[at:])
         if present is None or was is None:
             return plan
         if made.edit.what == "pause":
@@ -273,8 +294,19 @@ class Planner:
         if at < len(history) - 1:
             return await self.undo(plan, action)
         if at and (was := history[at - 1]).edit.schedule:
-            return evolve(plan, after=was.edit.schedule, what="undo", restores=was.number)
+            plan = evolve(plan, after=was.edit.schedule, what="undo", restores=was.number)
+            return self._restore_pause_of_sheet(plan, history[at:])
         return evolve(plan, after=None, what=history[at - 1].edit.what if at else "undo")
+
+    def _restore_pause_of_sheet(self, plan: Planned, since: Sequence[Version]) -> Planned:
+        """Extend the undo of the first of some edits, if that was an import that ended a pause."""
+        made, *later = (version.edit for version in since)
+        if made.source is None or not made.withdraws or plan.after is None or plan.left:
+            return plan
+        if any(edit.what == "resume" for edit in later):
+            return plan
+        paused = stops.with_pause(plan.after, FOR_GOOD, self._now)
+        return evolve(plan, after=paused, what="undo", source=made.source)
 
     async def _undo_edit(
         self, plan: Planned, history: Sequence[Version], at: int, *, next_period: bool | None

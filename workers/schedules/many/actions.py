@@ -151,7 +151,7 @@ class Actions:
             if plan.error is not None:
                 plan.error.args = (f"{name}: {plan.error}; no schedule was changed",)
                 raise plan.error
-        wanted = [name for name in names if plans[name].is_change or plans[name].imported]
+        wanted = [name for name in names if plans[name].is_change or plans[name].source is not None]
         if not wanted:
             return ActionResult(done=tuple(names), warnings=_warnings(plans))
         work = self._work(opened := await self._begin(wanted, is_whole=True), plans)

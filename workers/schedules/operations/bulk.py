@@ -178,6 +178,8 @@ class BulkActions(ScheduleReads):
         sheet: str = "",
         choices: Mapping[str, Choice] | None = None,
         overwrite: bool = False,
+        source: str = "",
+        remove: Iterable[str] = (),
         by: str = "",
         next_period: bool | None = None,
         progress: Progress | None = None,
@@ -196,14 +198,21 @@ class BulkActions(ScheduleReads):
             sheet: the sheet of a workbook; needed if several have the heading "name".
             choices: "file" or "current" by name, for rows in `conflicts` and `kept_edits`.
             overwrite: let every row without a choice replace all edits and removals.
+            source: a name for the sheet, which stays the same for all versions of the file. Each
+                sheet owns its rows and pauses. All imports without a name count as one sheet.
+            remove: the schedules to remove, from `absent` of an earlier plan. No other schedule is
+                ever removed.
             by, next_period: as for `edit`.
             progress: gets the number of checked rows, and that of all.
 
         Raises:
-            Misuse: the file as a whole cannot be read; the message names the cause.
+            Misuse: the file as a whole cannot be read, or `remove` names a schedule that is not
+                absent from this sheet. The message names the cause.
         """
         planner = await self._sheet_planner(next_period, progress, by)
-        options = ImportOptions(zone, encoding, dates, sheet, choices or {}, overwrite)
+        options = ImportOptions(
+            zone, encoding, dates, sheet, choices or {}, overwrite, source, _names(remove)
+        )
         return await planner.of_file(data, options)
 
     async def plan_edit(
@@ -253,7 +262,10 @@ class BulkActions(ScheduleReads):
         update = actions.updating(changes, next_period=plan.next_period)
 
         async def decide(stored: Planned) -> Planned:
-            return evolve(await update(stored), imported=rows[stored.name].imported)
+            row = rows[stored.name]
+            return await update(
+                evolve(stored, imported=row.imported, source=row.source, withdraws=row.withdraws)
+            )
 
         revisions = {name: row.revision for name, row in rows.items()}
         return await actions.update([*rows], expecting(revisions, decide), progress, stop=stop_runs)

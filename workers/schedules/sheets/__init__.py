@@ -6,6 +6,9 @@ cells       dates, times, days, numbers and truth values as spreadsheets write t
 workbook    finds the table in an .xlsx file (no I/O)
 times       the columns for the due times of a schedule (no I/O)
 rows        a schedule as a row, and what a row makes of a schedule (no I/O)
+headings    finds the column that a heading stands for (no I/O)
+rule_warnings  warns about rules that rarely do what is expected (no I/O)
+ownership   finds the schedules whose rows have been deleted from a sheet
 export      writes schedules as a file
 imported_rows  merges a row with what has changed since its last import (no I/O)
 exported_rows  merges a row with what has changed since its export (no I/O)

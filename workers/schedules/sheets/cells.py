@@ -30,6 +30,11 @@ _WEEKDAY_OF = {
     for line in _OTHER_WEEKDAYS
     for word, name in zip(line.split(), WEEKDAYS, strict=True)
 }
+_DAY_SETS = {
+    **dict.fromkeys((DAILY, "every day", "everyday", "all days", "täglich", "每天"), DAILY),
+    **dict.fromkeys(("weekdays", "weekday", "every weekday", "wochentags"), "Mon-Fri"),
+    **dict.fromkeys(("weekends", "weekend", "every weekend", "wochenende", "周末"), "Sat Sun"),
+}
 _MONTHS = "jan feb m(?:ar|är|rz) apr ma[yi] jun jul aug sep o[ck]t nov de[cz]".split()  # noqa: SIM905
 _TRUTH = {
     **dict.fromkeys(("true", "yes", "y", "1", "wahr", "ja", "是"), "true"),
@@ -128,10 +133,10 @@ def read_date_time(cell: str, order: DateOrder) -> str:
     return f"{read_date(found[1], order)}T{read_time(found[2])}"
 
 
-def check_unit(cell: str) -> None:
-    """Reject a duration whose unit is missing, as in "14", or ambiguous, as in "1M"."""
+def check_unit(cell: str, *, allows_seconds: bool) -> None:
+    """Reject a duration with an ambiguous unit, as in "1M", or without one if it needs one."""
     text = unicodedata.normalize("NFKC", cell).strip()
-    if re.fullmatch(r"[\d.,]+", text) and text.strip("0.,"):
+    if not allows_seconds and re.fullmatch(r"[\d.,]+", text) and text.strip("0.,"):
         raise _invalid(f"{text:.50} has no unit; add one, such as seconds, minutes, hours or days")
     if looks_like_months(text):
         raise _invalid(f"{text:.50} could mean minutes or months; write the unit in full")
@@ -145,8 +150,8 @@ def time_text(at: time) -> str:
 def read_days(cell: str) -> str:
     """Return days of the week such as "Mon-Wed Sat", or DAILY."""
     text = re.sub(r" ?(?:[-\u2013~至到]|\bto\b|\bbis\b) ?", "-", _plain(cell))
-    if text in (DAILY, "täglich", "每天"):
-        return DAILY
+    if text in _DAY_SETS:
+        return _DAY_SETS[text]
     spans = [each.split("-") for each in re.findall(r"[^ ,;/、]+", text)]
     if not spans or any(len(it) > 2 or {*it} - _WEEKDAY_OF.keys() for it in spans):
         raise _invalid(f"{cell!r:.50} is not a list of days; write {DAILY}, Mon-Fri or Sat Sun")

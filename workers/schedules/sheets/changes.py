@@ -2,11 +2,11 @@
 
 import hashlib
 import re
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Literal, get_args
 
-import msgspec
 from attrs import Factory, evolve, field, frozen
 
 from coord.errors import ERROR_TEXT, CoordError, ErrorCode, Misuse
@@ -37,23 +37,36 @@ from coord.workers.schedules.sheets.csv_file import (
 from coord.workers.schedules.sheets.encodings import decoded
 from coord.workers.schedules.sheets.excluded_days import EXCLUDE, exclude_cell, shared_days
 from coord.workers.schedules.sheets.exported_rows import Origin
+from coord.workers.schedules.sheets.headings import (
+    Parameters,
+    column_of,
+    find_parameters,
+    read_headings,
+    setting_of,
+)
 from coord.workers.schedules.sheets.imported_rows import Choice
+from coord.workers.schedules.sheets.ownership import AbsentRow, find_absent_rows
 from coord.workers.schedules.sheets.row_import import RowImporter, RowResult
 from coord.workers.schedules.sheets.rows import (
     ARGS,
     REVISION,
     Style,
     cells_of,
-    column_of,
     date_order_of,
     in_order,
     with_cells,
 )
+from coord.workers.schedules.sheets.rule_warnings import rule_warnings
 from coord.workers.schedules.sheets.workbook import is_workbook, read_workbook
 from coord.workers.timetable.times import find_zone, next_due, zone_name
 
 FILE_BYTES_MAX = 32 * 1024 * 1024
 NAMES_TOLD = 5
+SOURCE_CHARS_MAX = 300
+_EMPTY_REVISION = (
+    "an empty revision does not replace edits and removals; to replace them, choose the file's "
+    "side, or pass overwrite=True or --overwrite"
+)
 _LOST = "?? may stand for characters that were lost in saving; save the file as CSV UTF-8"
 
 
@@ -139,6 +152,8 @@ class ImportOptions:
     sheet: str
     choices: Mapping[str, Choice]
     overwrite: bool
+    source: str
+    remove: Collection[str]
 
 
 @frozen
@@ -156,6 +171,11 @@ class ChangePlan:
         conflicts: the rows that change something that was also edited elsewhere.
         kept_edits: the other rows that differ from an edit, in cells that the file has not changed.
         recorded: unchanged schedules whose rows it records, as the base for the next import.
+        absent: the schedules of this sheet that have no row in the file, and can still run.
+        starting: the names of the schedules that get an upcoming run, and had none.
+        stopping: the names of those that have an upcoming run, and will have none.
+        continuing: how many schedules have an upcoming run both before and after, including those
+            in `absent` that stay.
     """
 
     what: Literal["import", "edit"]
@@ -168,13 +188,22 @@ class ChangePlan:
     conflicts: tuple[RowConflict, ...] = ()
     kept_edits: tuple[RowConflict, ...] = ()
     recorded: tuple[Planned, ...] = field(default=(), repr=False)
+    absent: tuple[AbsentRow, ...] = ()
+    starting: tuple[str, ...] = ()
+    stopping: tuple[str, ...] = ()
+    continuing: int = 0
+
+    @property
+    def removed(self) -> tuple[str, ...]:
+        """The names of the schedules that it removes."""
+        return tuple(planned.name for planned in self.planned if planned.after is None)
 
     @property
     def fingerprint(self) -> str:
         """A hash of the previewed changes and of the revisions that they apply to."""
         shown = [(it.name, it.cells, it.warnings) for it in self.changes]
         return hashlib.sha256(
-            repr((shown, [it.revision for it in self.planned])).encode()
+            repr((shown, self.removed, [it.revision for it in self.planned])).encode()
         ).hexdigest()
 
     def check(self) -> None:
@@ -214,7 +243,9 @@ class SheetPlanner:
         """Return the plan for a CSV file or a workbook."""
         find_zone(zone := zone_name(options.zone))
         table, request = await _read_file(data, options)
-        rows = _rows(table, request)
+        stored = {schedule.name: schedule for schedule in await self.stored()}
+        rows = _rows(table, find_parameters(_functions(table, stored), self.catalog), request)
+        absent = await self._absent_rows(stored, rows, options)
         for name, choice in options.choices.items():
             if choice not in get_args(Choice):
                 raise _invalid(f"choice {choice!r:.50} for {name:.100}: use 'current' or 'file'")
@@ -230,31 +261,62 @@ class SheetPlanner:
             (signed.by, signed.user),
             options.choices,
             options.overwrite,
+            options.source,
         )
         results: dict[str, RowResult] = {}
 
         async def decide(plan: Planned) -> Planned:
+            plan = evolve(plan, source=options.source)
+            if plan.name not in rows:
+                return await self._updating({plan.name: lambda _: None})(plan)
             result = results[plan.name] = await importer.result(plan.name, plan.before)
             plan = await self._updating({plan.name: lambda _: result.schedule})(plan)
-            return evolve(plan, imported=result.base)
+            if plan.is_change or plan.withdraws or result.base or result.is_new_to_sheet:
+                return evolve(plan, imported=result.base)
+            return evolve(plan, source=None)
 
-        plan = await self._plan(request, [*rows], decide)
-        return await self._with_twins(self._with_conflicts(plan, results, request.rows), rows)
+        removed = [row.name for row in absent if row.is_removed]
+        plan = await self._plan(request, [*rows, *removed], decide)
+        plan = self._with_conflicts(plan, results, request.rows)
+        kept = (row for row in (*plan.conflicts, *plan.kept_edits) if row.choice == "current")
+        if any(rows[row.name].get(REVISION) == "" for row in kept):
+            plan = evolve(plan, warnings=(*plan.warnings, _EMPTY_REVISION))
+        staying = sum(row.next_unix_ms is not None and not row.is_removed for row in absent)
+        return evolve(plan, absent=tuple(absent), continuing=plan.continuing + staying)
+
+    async def _absent_rows(
+        self, stored: Mapping[str, Schedule], in_file: Collection[str], options: ImportOptions
+    ) -> list[AbsentRow]:
+        if len(options.source) > SOURCE_CHARS_MAX:
+            raise _invalid(f"the source has more than {SOURCE_CHARS_MAX} characters; shorten it")
+        # A repeated request finds its schedules removed already.
+        remove = {name for name in options.remove if name in stored or name in in_file}
+        context = self.actions.context
+        absent = await find_absent_rows(context, stored, options.source, in_file, remove)
+        if others := remove - {row.name for row in absent}:
+            raise _invalid(
+                f"cannot remove {min(others)}: an import removes only schedules whose rows have "
+                "been deleted from the sheet"
+            )
+        return absent
 
     async def of_edit(
         self, names: Collection[str], cells: Mapping[str, str], replace: tuple[str, str] | None
     ) -> ChangePlan:
         """Return the plan for setting some cells, and replacing a text, in each schedule."""
-        given = {column_of(heading): cell for heading, cell in cells.items()}
+        selected = set(names)
+        needs_stored = any(setting_of(heading) in ("", EXCLUDE) for heading in cells)
+        stored = await self.stored() if needs_stored else ()
+        schedules = [schedule for schedule in stored if schedule.name in selected]
+        parameters = find_parameters((schedule.job.name for schedule in schedules), self.catalog)
+        given = {column_of(heading, parameters): cell for heading, cell in cells.items()}
         if "name" in given:
             raise _invalid("a schedule cannot be renamed; duplicate it instead")
         if REVISION in given:
             raise _invalid("the column revision cannot be edited")
         if not (replace[0] if replace else given):
             raise _invalid("give a column with its new value, or a text to replace")
-        selected = set(names)
-        stored = await self.stored() if EXCLUDE in given else ()
-        shared = shared_days(schedule for schedule in stored if schedule.name in selected)
+        shared = shared_days(schedules)
 
         def change(name: str, old: Schedule | None) -> Schedule:
             schedule = there(old, name)
@@ -274,10 +336,13 @@ class SheetPlanner:
         changed: list[Planned] = []
         recorded: list[Planned] = []
         shown: list[RowChange] = []
+        by_activity = defaultdict[tuple[bool, bool], list[str]](list)  # sends before, and after
         bad_rows, warnings, unchanged = request.bad_rows, request.warnings, 0
         for first in range(0, len(names), AT_ONCE):
             for plan in await self.actions.plan(some := names[first : first + AT_ONCE], decide):
                 row, old = request.rows.get(plan.name, 0), plan.before
+                activity = (self._next_run(old) is not None, self._next_run(plan.after) is not None)
+                by_activity[activity].append(plan.name)
                 if action := self.unsettled.get(plan.name):
                     cause = (
                         f"action {action} is changing it, and may be rolled back; try again later"
@@ -294,10 +359,11 @@ class SheetPlanner:
                     bad_rows.append(BadRow(row, plan.name, _cause(plan.error)))
                 elif plan.is_change:
                     changed.append(plan)
-                    shown.append(self._shown(row, plan, is_lossy=request.is_lossy))
+                    if plan.after is not None:
+                        shown.append(self._shown(row, plan, is_lossy=request.is_lossy))
                 else:
                     unchanged += 1
-                    recorded += [plan] if plan.imported else []
+                    recorded += [plan] if plan.source is not None else []
                     warnings += (f"{_place(row, plan.name)}: {each}" for each in plan.warnings)
             if self.progress:
                 self.progress(first + len(some), len(names))
@@ -311,7 +377,15 @@ class SheetPlanner:
             self.next_period,
             tuple(changed),
             recorded=tuple(plan for plan in recorded if plan.name not in denied),
+            starting=tuple(by_activity[False, True]),
+            stopping=tuple(by_activity[True, False]),
+            continuing=len(by_activity[True, True]),
         )
+
+    def _next_run(self, schedule: Schedule | None) -> int | None:
+        if schedule is None or schedule.paused:
+            return None
+        return next_due(schedule.rule, self.now_unix_ms)
 
     def _with_conflicts(
         self, plan: ChangePlan, results: Mapping[str, RowResult], rows: Mapping[str, int]
@@ -345,33 +419,15 @@ class SheetPlanner:
             warnings=(*warnings, *plan.warnings),
         )
 
-    async def _with_twins(self, plan: ChangePlan, in_file: Collection[str]) -> ChangePlan:
-        """Warn of new rows that repeat a schedule outside the file, as a renamed row does."""
-        if not any(each.is_new for each in plan.changes):
-            return plan
-        others = {
-            _work(each): each.name
-            for each in await self.stored()
-            if each.name not in in_file and not each.paused
-        }
-
-        def warned(change: RowChange, new: Schedule | None) -> RowChange:
-            will_run = change.is_new and change.next_unix_ms is not None
-            if not (will_run and new and (twin := others.get(_work(new)))):
-                return change
-            text = f"{twin} has the same job and times; if you renamed that row, remove {twin}"
-            return evolve(change, warnings=(*change.warnings, text))
-
-        changes = map(warned, plan.changes, (each.after for each in plan.planned))
-        return evolve(plan, changes=tuple(changes))
-
     def _shown(self, row: int, plan: Planned, *, is_lossy: bool) -> RowChange:
         old, new = plan.before, plan.after
         assert new is not None
         cells = self._cell_changes(old, new)
         is_lost = is_lossy and any("??" in it.after and "??" not in it.before for it in cells)
-        due = None if new.paused else next_due(new.rule, self.now_unix_ms)
+        due = self._next_run(new)
         warnings = (*plan.warnings, _LOST) if is_lost else plan.warnings
+        if old is None or old.rule != new.rule:
+            warnings = (*warnings, *rule_warnings(new.rule, self.now_unix_ms))
         affected = tuple(change for change in plan.occurrences if change.effect != "unchanged")
         return RowChange(
             row,
@@ -408,25 +464,27 @@ async def _read_file(data: bytes, options: ImportOptions) -> tuple[Table, _Reque
     return read_table(text), _Request("import", warnings=warnings, is_lossy=bool(recognized))
 
 
-def _work(schedule: Schedule) -> bytes:
-    """Return a value that schedules share if they start the same call at the same times."""
-    call = schedule.job.name, schedule.job.args, schedule.pipeline, schedule.params
-    return msgspec.json.encode((repr(schedule.rule), call), order="sorted")
+def _functions(table: Table, stored: Mapping[str, Schedule]) -> set[str]:
+    """Return the functions that the rows name, or that their schedules already start."""
+    settings = [setting_of(heading) for heading in table.headings]
+    functions = set()
+    for cells in table.rows.values():
+        row = dict(zip(settings, cells, strict=False))
+        schedule = stored.get(cell_text(row.get("name", "")))
+        functions.add(cell_text(row.get("job", "")) or (schedule.job.name if schedule else ""))
+    if not table.rows:  # a sheet from which all rows were deleted still has their headings
+        functions = {schedule.job.name for schedule in stored.values()}
+    return functions - {""}
 
 
-def _rows(table: Table, request: _Request) -> dict[str, dict[str, str]]:
+def _rows(table: Table, parameters: Parameters, request: _Request) -> dict[str, dict[str, str]]:
     """Return the cells of each name by column, and note the rows that have no place.
 
     Raises:
         Misuse: a column is unknown, or is there twice.
     """
-    is_remark = [each.lower().startswith("x-") for each in table.headings]
-    columns = [
-        column_of(each) if each and not is_remark[at] else ""
-        for at, each in enumerate(table.headings)
-    ]
-    if twice := [each for each in columns if each and columns.count(each) > 1]:
-        raise _invalid(f"the column {twice[0]} appears twice; delete one of them")
+    columns, warnings = read_headings(table.headings, parameters)
+    request.warnings.extend(warnings)
     found = {}
     for number, cells in table.rows.items():
         row = {column: cell for column, cell in zip(columns, cells, strict=False) if column}

@@ -1,4 +1,4 @@
-"""Writes schedules as a CSV file, whose import changes nothing."""
+"""Writes schedules as a CSV file, whose import changes nothing, and the template."""
 
 import asyncio
 from collections.abc import Sequence
@@ -10,8 +10,14 @@ from coord.workers.app.catalog import Catalog
 from coord.workers.jobs.concurrently import AT_ONCE
 from coord.workers.schedules.pauses.gaps import LEFT_OUT, coming_stops
 from coord.workers.schedules.schedule import Schedule
-from coord.workers.schedules.sheets.csv_file import Separator, decimal_mark_of, write_table
+from coord.workers.schedules.sheets.csv_file import (
+    Separator,
+    decimal_mark_of,
+    text_cell,
+    write_table,
+)
 from coord.workers.schedules.sheets.exported_rows import Origin
+from coord.workers.schedules.sheets.headings import argument_heading
 from coord.workers.schedules.sheets.rows import FIRST_COLUMNS, REVISION, cells_of, in_order
 
 
@@ -37,3 +43,22 @@ async def exported(
             await asyncio.sleep(0)
     columns = {*FIRST_COLUMNS}.union(*rows)
     return write_table([*in_order(columns), *columns & {LEFT_OUT}], rows, separator)
+
+
+def write_template(function: str, zone: str, catalog: Catalog, separator: Separator) -> bytes:
+    """Return a file with the usual columns and a function's arguments, and a paused example row."""
+    signature = catalog.signature(function)
+    arguments = [parameter.name for parameter in signature.parameters] if signature else ["text"]
+    row = {
+        "Name": "example",
+        "Schedule title": "Example",
+        "Job function": text_cell(function) if function else "",
+        "Days": "Weekdays",
+        "Date": "",
+        "Time": "09:00",
+        "Time zone": text_cell(zone),
+        **{argument_heading(name): "Your message" if name == "text" else "" for name in arguments},
+        "Paused": "yes",
+        "Notes": "Fill in either Days or Date. Set Paused to no when the row is ready.",
+    }
+    return write_table([*row], [row], separator)

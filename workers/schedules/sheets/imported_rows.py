@@ -16,7 +16,7 @@ from coord.workers.reconcile.merge import ABSENT, Fields, changed_fields, field_
 from coord.workers.schedules.changes.history import Version
 from coord.workers.schedules.changes.kind import ScheduleKind
 from coord.workers.schedules.many.action_plans import did
-from coord.workers.schedules.schedule import Schedule
+from coord.workers.schedules.schedule import Edit, Schedule
 
 Choice: TypeAlias = Literal["current", "file"]
 """The side that wins where a row and the stored schedule disagree."""
@@ -45,9 +45,9 @@ class MergedRow:
 
 
 def last_imported(
-    kind: ScheduleKind, history: Sequence[Version], author: tuple[str, str]
-) -> Schedule | None:
-    """Return the schedule as its row last described it; None if no import is recorded.
+    kind: ScheduleKind, history: Sequence[Version], author: tuple[str, str], source: str
+) -> Edit | None:
+    """Return the last import of a row from a named sheet, or else its last import from any sheet.
 
     An import does not count if it was rolled back, or if `author` (`by` and `user`) has undone it.
     Somebody else's undo is a correction, which the next import keeps.
@@ -67,10 +67,9 @@ def last_imported(
                     del imports[index:]
                     break
         before = edit.schedule
-    if not imports:
-        return None
-    last = imports[-1][1].edit
-    return last.imported or last.schedule
+    edits = [version.edit for _, version in imports]
+    own = [edit for edit in edits if source and edit.source == source]
+    return (own or edits)[-1] if edits else None
 
 
 def merge_with_base(
@@ -148,7 +147,7 @@ def who_edited(kind: ScheduleKind, history: Sequence[Version], names: Collection
     """Say who last edited one of some fields, and why."""
     editors = last_editors(kind, history)
     last = next((editors[name] for name in sorted(names) if name in editors), history[-1])
-    return did(last, "edited")
+    return did(last, "edited") + (f" in the sheet {last.edit.source}" if last.edit.source else "")
 
 
 def labels(names: Collection[str]) -> str:
@@ -163,5 +162,7 @@ def _reverts(kind: ScheduleKind, undo: _Step, edit: _Step) -> bool:
     """Tell whether an undo restores every setting that an edit has changed."""
     undone, restored, old, new = (kind.fields(side) if side else {} for side in (*undo, *edit))
     changed = changed_fields(old, new) - kind.switches
+    if not changed and old.get("paused") and not new.get("paused"):
+        changed = {"paused"}
     is_restored = all(same(restored.get(name, ABSENT), old.get(name, ABSENT)) for name in changed)
     return is_restored and bool(changed & changed_fields(undone, restored))

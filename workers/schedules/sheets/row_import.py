@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from coord.errors import Misuse
 from coord.workers.reconcile.merge import changed_fields
-from coord.workers.schedules.changes.history import Version, read_history
+from coord.workers.schedules.changes.history import Version, read_history, source_of
 from coord.workers.schedules.changes.kind import ScheduleKind
 from coord.workers.schedules.checks import check_schedule
 from coord.workers.schedules.many.action_plans import did
@@ -18,11 +18,14 @@ from coord.workers.schedules.sheets.exported_rows import Origin, merge_with_expo
 from coord.workers.schedules.sheets.imported_rows import (
     Choice,
     MergedRow,
+    labels,
+    last_editors,
     last_imported,
     merge_with_base,
     merge_without_base,
     with_fields,
 )
+from coord.workers.schedules.sheets.ownership import Owners
 from coord.workers.schedules.sheets.rows import REVISION, Style, with_cells
 from coord.workers.timetable.calendar import as_stored
 
@@ -39,12 +42,14 @@ class RowResult:
         choice: the one that applies.
         base: what to record for the next import; None if there is nothing new to record.
         is_exported: whether the row was merged against its export.
+        is_new_to_sheet: whether a named sheet becomes an owner of the schedule.
     """
 
     merged: MergedRow
     choice: Choice
     base: Schedule | None = None
     is_exported: bool = False
+    is_new_to_sheet: bool = False
 
     @property
     def schedule(self) -> Schedule | None:
@@ -54,7 +59,7 @@ class RowResult:
 
 @frozen
 class RowImporter:
-    """Imports the rows of one file; `choices` and `overwrite` are as for `plan_import`."""
+    """Imports the rows of one file; see `plan_import` for `choices`, `overwrite` and `source`."""
 
     kind: ScheduleKind
     rows: Mapping[str, Mapping[str, str]]
@@ -63,6 +68,7 @@ class RowImporter:
     author: tuple[str, str]
     choices: Mapping[str, Choice]
     overwrite: bool
+    source: str
     _is_import: dict[str, bool] = Factory(dict)  # by action
 
     async def result(self, name: str, present: Schedule | None) -> RowResult:
@@ -74,15 +80,68 @@ class RowImporter:
         context = self.kind.context
         history = await read_history(context.client, context.places, name)
         if merged := await self._merge_exported(name, history, present):
-            return evolve(self._choose(name, merged), is_exported=True)
-        base = last_imported(self.kind, history, self.author)
+            result = evolve(self._choose(name, merged), is_exported=True)
+        else:
+            result = self._import_without_revision(name, history, present)
+        is_owner = self.source in Owners(version.edit for version in history).sources
+        return evolve(result, is_new_to_sheet=bool(self.source and present and not is_owner))
+
+    def _import_without_revision(
+        self, name: str, history: Sequence[Version], present: Schedule | None
+    ) -> RowResult:
+        last = last_imported(self.kind, history, self.author, self.source)
+        if present is None and history and history[-1].edit.source == self.source:
+            last = None  # this sheet removed the schedule, and now has its row again
+        base = (last.imported or last.schedule) if last else None
         merged, wanted = self._merge_imported(name, history, base, present)
+        is_base_own = last is None or source_of(last) == self.source
+        if present and last and not merged.conflict:
+            if is_base_own:
+                merged = self._keep_other_sheet(name, history, merged, wanted)
+            elif last.source:
+                merged = self._override_other_sheet(last.source, present, merged)
         result = self._choose(name, merged)
         is_open = merged.conflict and result.choice == "current" and name not in self.choices
         next_base = merged.open_base if is_open else wanted
-        if result.schedule is None or next_base is None or not self._differ(base, next_base):
+        if result.schedule is None or next_base is None:
             return result
-        return evolve(result, base=next_base)
+        if self._differ(base, next_base) or (self.source and not is_base_own):
+            return evolve(result, base=next_base)
+        return result
+
+    def _override_other_sheet(self, other: str, present: Schedule, merged: MergedRow) -> MergedRow:
+        """Report a row that is new to this sheet and contradicts another. The newer row wins."""
+        disputed = self._changed_settings(present, merged.current or present)
+        if not disputed:
+            return merged
+        conflict = _disagreement(other, disputed)
+        return MergedRow(present, merged.current, conflict, "file", has_edits=merged.has_edits)
+
+    def _keep_other_sheet(
+        self, name: str, history: Sequence[Version], merged: MergedRow, wanted: Schedule
+    ) -> MergedRow:
+        """Report unchanged cells that another sheet has overridden. The newer values stay."""
+        current = merged.current
+        if current is None or not merged.has_edits:
+            return merged
+        set_by = {
+            setting: source
+            for setting, version in last_editors(self.kind, history).items()
+            if (source := source_of(version.edit)) is not None and source != self.source
+        }
+        try:
+            row = self._apply(name, current)
+            disputed = self._changed_settings(current, row) & set_by.keys()
+            file = with_fields(self.kind, current, self.kind.fields(row), disputed)
+        except Misuse:  # the row no longer fits the edits, which stay
+            return merged
+        if not disputed:
+            return merged
+        conflict = _disagreement(set_by[min(disputed)], disputed)
+        return MergedRow(current, file, conflict, open_base=wanted, has_edits=True)
+
+    def _changed_settings(self, old: Schedule, new: Schedule) -> set[str]:
+        return changed_fields(self.kind.fields(old), self.kind.fields(new)) - self.kind.switches
 
     async def _merge_exported(
         self, name: str, history: Sequence[Version], present: Schedule | None
@@ -181,3 +240,8 @@ class RowImporter:
         if old is None or old.says_the_same(new):
             return old is None
         return bool(changed_fields(self.kind.fields(old), self.kind.fields(new)) - self.kind.untold)
+
+
+def _disagreement(source: str, settings: set[str]) -> str:
+    sheet = f"the sheet {source}" if source else "an unnamed sheet"
+    return f"{sheet} has a different value for {labels(settings)}"

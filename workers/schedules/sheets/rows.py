@@ -9,7 +9,6 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from datetime import datetime, time
-from difflib import get_close_matches
 from typing import Any, get_origin
 
 import msgspec
@@ -59,7 +58,7 @@ _DATE_TIME_COLUMNS = ("at", "anchor")
 FIRST_COLUMNS = ("name", "title", "job", "date", "days", "time", "zone", "paused")
 _NO_CELLS = ("args", "pipeline", "days_off", "gaps", "repeat", "start")
 _SETTINGS = {alias_of(each) or each: each for each in SETTING_TYPES if each not in _NO_CELLS}
-_COLUMNS = (
+COLUMNS = (
     *FIRST_COLUMNS,
     *(each for each in _SETTINGS if each not in FIRST_COLUMNS),
     RETRY_FOR,
@@ -69,6 +68,13 @@ _DURATION_COLUMNS = (
     *(column for column, setting in _SETTINGS.items() if unit_of(setting) == "ms"),
     *(RETRY_FOR, "start_by", "finish_by"),
 )
+_OVERLAP_LABELS = {  # as in the console's form
+    "skip the new run": "skip",
+    "run afterwards": "queue",
+    "run every occurrence, in order": "queue_all",
+    "cancel the previous run": "cancel_old",
+    "run both": "allow",
+}
 _FAILED_FORMULA = re.compile(r"#(NAME\?|(VALUE|WERT|REF|BEZUG|NUM|ZAHL|DIV/0)!|N/A|NV)|Err:\d{3}")
 _ROUNDED = re.compile(r"\d([.,]\d+)?E\+\d\d")
 
@@ -86,24 +92,6 @@ class Style:
     zone: str = "UTC"
     dates: DateOrder = ""
     decimal_mark: str = "."
-
-
-def column_of(heading: str) -> str:
-    """Return the column for a heading, in which case, spaces and hyphens do not matter.
-
-    Raises:
-        Misuse: there is none.
-    """
-    text = cell_text(heading.strip())
-    if text.lower().startswith(ARGS) and (argument := text[len(ARGS) :].strip()):
-        return ARGS + argument
-    if (column := re.sub(r"[\s-]+", "_", text.lower())) in _COLUMNS:
-        return column
-    like = "".join(f"{each}, or " for each in get_close_matches(column, _COLUMNS, 1, 0.75))
-    raise _invalid(
-        f"unknown column {text!r:.100}; write {like}{ARGS}{column:.100} for an argument of the "
-        f"job, or x-{column:.100} for remarks"
-    )
 
 
 def date_order_of(rows: Iterable[Mapping[str, str]]) -> DateOrder:
@@ -125,7 +113,7 @@ def _split_dates(text: str) -> list[str]:
 
 def in_order(columns: set[str]) -> list[str]:
     """Return columns as an export has them: the usual ones, the arguments, and then the others."""
-    ranked = (*FIRST_COLUMNS, *sorted(it for it in columns if it.startswith(ARGS)), *_COLUMNS)
+    ranked = (*FIRST_COLUMNS, *sorted(it for it in columns if it.startswith(ARGS)), *COLUMNS)
     return [each for each in dict.fromkeys(ranked) if each in columns]
 
 
@@ -136,7 +124,7 @@ def cells_of(schedule: Schedule, catalog: Catalog, decimal_mark: str = ".") -> d
         cells[column] = text_cell(cell) if column == "cron" else cell
     for name, value in stated_settings(schedule, catalog).items():
         column = alias_of(name) or name
-        if column in _COLUMNS and column not in (*WHEN_COLUMNS, "zone"):
+        if column in COLUMNS and column not in (*WHEN_COLUMNS, "zone"):
             if unit_of(name) == "ms" and value is not None:
                 cells[column] = exact_text(value)
             elif column in DATE_COLUMNS:
@@ -239,7 +227,10 @@ def _tidied(column: str, cell: str, style: Style) -> str:
     if column in _DATE_TIME_COLUMNS:
         return read_date_time(cell_text(cell), style.dates)
     if column in _DURATION_COLUMNS:
-        check_unit(cell_text(cell))
+        # A bare 14 in `every` probably means days, and would otherwise send every 14 seconds.
+        check_unit(cell_text(cell), allows_seconds=column != "every")
+    if column == "overlap":
+        return _OVERLAP_LABELS.get(cell.lower(), cell)
     if column in ("time", "days"):
         return (read_time if column == "time" else read_days)(cell_text(cell))
     if SETTING_TYPES.get(column) is bool:

@@ -24,6 +24,7 @@ from coord.workers.schedules.sheets.csv_file import (
     TITLE_ROWS_MAX,
     Table,
 )
+from coord.workers.schedules.sheets.headings import is_notes
 
 UNPACKED_BYTES_MAX = 64 * 1024 * 1024
 COLUMNS_MAX = 256
@@ -155,7 +156,7 @@ async def _read_sheet(sheet: Any, formulas: Any, is_calculated: bool) -> Table:
             row.pop()
         if number == first:
             headings = row
-            remarks = {index for index, text in enumerate(row) if text.lower().startswith("x-")}
+            remarks = {index for index, text in enumerate(row) if is_notes(text)}
         elif row and row != headings:
             # A workbook omits empty cells, but they mean "the default", unlike a missing column.
             rows[number] = row + [""] * (len(headings) - len(row))

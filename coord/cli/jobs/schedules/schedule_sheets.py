@@ -19,6 +19,11 @@ from coord.workers.schedules.sheets.imported_rows import Choice
 from coord.workers.schedules.store import ScheduleStore
 
 REPORTED_MIN = 200  # fewer schedules take no noticeable time
+_ABSENT_ROWS_SHOWN = 20
+_JSON_FIELDS = (
+    "changes", "bad_rows", "unchanged", "warnings", "conflicts", "kept_edits", "absent",
+    "starting", "stopping", "continuing",
+)  # fmt: skip
 
 
 def _plan_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -89,6 +94,15 @@ async def export(
 )
 @click.option("--keep-current", metavar="NAME", multiple=True, help="Keep the edit for this row.")
 @click.option("--overwrite", is_flag=True, help="Let all other rows replace edits and removals.")
+@click.option(
+    "--source",
+    metavar="NAME",
+    default="",
+    help="Name of this sheet, if you keep several. The console uses the file name.",
+)
+@click.option(
+    "--remove", metavar="NAME", multiple=True, help="Remove this schedule, whose row was deleted."
+)
 @_plan_options
 @with_schedules
 async def import_(
@@ -101,6 +115,8 @@ async def import_(
     use_file: tuple[str, ...],
     keep_current: tuple[str, ...],
     overwrite: bool,
+    source: str,
+    remove: tuple[str, ...],
     next_period: bool,
     **given: Any,
 ) -> None:
@@ -109,7 +125,10 @@ async def import_(
     The changes are applied together or not at all.
 
     The command shows the changes and asks for confirmation. If any rows are invalid, it lists them,
-    changes nothing, and exits with code 2. An import never removes or resumes a schedule.
+    changes nothing, and exits with code 2.
+
+    A schedule whose row has been deleted keeps sending, and the command lists it. To remove it, add
+    --remove NAME. An import ends only the pauses that its own sheet has made.
 
     Only what has changed in the file since its last import or its export is applied. If somebody
     has edited the same setting, the command keeps that edit, reports a conflict, and applies the
@@ -132,6 +151,8 @@ async def import_(
         sheet=sheet,
         choices=choices,
         overwrite=overwrite,
+        source=source,
+        remove=remove,
         by=given["by"],
         next_period=next_period,
         progress=_reporter("checked"),
@@ -191,8 +212,9 @@ async def _show_and_apply(
         click.echo(f"{created} to create, {changed} to change, {plan.unchanged} unchanged")
     try:
         plan.check()
-        if plan.changes and not dry_run:
-            confirm(f"create {created} and change {changed} schedules", yes)
+        if plan.planned and not dry_run:
+            removal = f", and remove {len(plan.removed)}" if plan.removed else ""
+            confirm(f"create {created} and change {changed} schedules{removal}", yes)
             result = await store.apply_plan(plan, **how, progress=_reporter("saved"))
             action, known = result.id, [*plan.warnings, *_warnings(plan)]
             for warning in sorted({*result.warnings} - {*known}):  # a run may have come in between
@@ -201,15 +223,33 @@ async def _show_and_apply(
             await store.apply_plan(plan, **how)
     finally:
         if form is Format.JSON:
-            shown = ("changes", "bad_rows", "unchanged", "warnings", "conflicts", "kept_edits")
             print_json(
-                {it: msgspec.to_builtins(getattr(plan, it)) for it in shown} | {"action": action}
+                {it: msgspec.to_builtins(getattr(plan, it)) for it in _JSON_FIELDS}
+                | {"action": action}
             )
     if action and form is not Format.JSON:
         click.echo(f"done; to undo it: coord schedule undo --action {action}")
 
 
+def _print_summary(plan: ChangePlan) -> None:
+    click.echo(
+        f"{len(plan.starting)} will start sending, {len(plan.stopping)} will stop, "
+        f"{plan.continuing} will keep sending",
+        err=True,
+    )
+    kept = [row.name for row in plan.absent if row.next_unix_ms and not row.is_removed]
+    for name in kept[:_ABSENT_ROWS_SHOWN]:
+        advice = f"to remove it, add --remove {name}"
+        click.echo(f"{name} is not in the file, and keeps sending; {advice}", err=True)
+    if more := kept[_ABSENT_ROWS_SHOWN:]:
+        click.echo(f"and {len(more)} more; -w json lists them all", err=True)
+    for name in plan.removed:
+        click.echo(f"remove {name}")
+
+
 def _print(plan: ChangePlan, form: Format) -> None:
+    if plan.what == "import" and not plan.bad_rows:
+        _print_summary(plan)
     for warning in plan.warnings:
         click.echo(f"warning: {warning}", err=True)
     for conflict in plan.conflicts:

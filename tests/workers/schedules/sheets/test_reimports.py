@@ -163,8 +163,11 @@ def test_every_with_a_date_repeats_in_local_time(store):
         assert store.find("c").schedule.rule == rule
 
 
-@pytest.mark.parametrize("column", ["every", "forget_after", "retry_for", "start_by"])
-@pytest.mark.parametrize("cell", ["1M", "14", "1.5"])
+@pytest.mark.parametrize(
+    ("column", "cell"),
+    [(column, "1M") for column in ("every", "forget_after", "retry_for", "start_by")]
+    + [("every", "14"), ("every", "1.5")],
+)
 def test_a_duration_needs_a_clear_unit(store, column, cell):
     (bad,) = store.plan_import(f"name,{column}\na,{cell}".encode()).bad_rows
     assert "unit" in bad.error

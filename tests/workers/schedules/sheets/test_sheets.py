@@ -381,20 +381,3 @@ def test_an_undo_warns_only_of_the_single_pushes_that_it_comes_too_late_for(kit,
     kit.advance(days=1)
     kit.schedules.undo_action(done.id)
     assert caplog.messages == ["schedule lost: its rule has no future due times"]
-
-
-def test_a_renamed_row_is_warned_of_while_its_old_schedule_would_send_too(kit):
-    def warnings(row):
-        (change,) = kit.schedules.plan_import(f"{HEAD}{row}\n".encode()).changes
-        return change.warnings
-
-    imported(kit, f"{HEAD}we,push,Sat Sun,10:00,Free delivery\n")
-    stage = Stage("send", listed(kit.push.call("Free delivery")))
-    kit.application.schedule("other", "0 10 * * SAT,SUN", Pipeline("other", (stage,)))
-    assert warnings("weekend,push,Sat Sun,10:00,Free delivery") == (
-        "we has the same job and times; if you renamed that row, remove we",
-    )
-    assert warnings("weekend,push,Sat Sun,11:00,Free delivery") == ()
-    assert warnings("weekend,push,Sat Sun,10:00,Free coffee") == ()
-    kit.schedules.pause("we")
-    assert warnings("weekend,push,Sat Sun,10:00,Free delivery") == ()

@@ -1,0 +1,151 @@
+"""Finds the column that a heading stands for. Pure functions.
+
+A heading can be the name of a setting, its label in the console's form, or the name of an argument
+of the job. Case, spaces and hyphens do not matter.
+"""
+
+import re
+from collections.abc import Collection, Iterable, Sequence
+from difflib import get_close_matches
+
+from attrs import frozen
+
+from coord.errors import ErrorCode, Misuse
+from coord.workers.app.catalog import Catalog
+from coord.workers.schedules.sheets.csv_file import cell_text
+from coord.workers.schedules.sheets.rows import ARGS, COLUMNS
+
+_FORM_LABELS = {
+    "schedule_title": "title",
+    "job_function": "job",
+    "function": "job",
+    "time_zone": "zone",
+    "timezone": "zone",
+    "times": "time",
+    "first_run": "date",
+    "date_and_time": "at",
+    "counted_from": "anchor",
+    "cron_expression": "cron",
+    "working_days_only": "working_days",
+    "skip_the_public_holidays_of": "holidays",
+    "skip_these_days": "exclude",
+    "if_the_previous_run_has_not_finished": "overlap",
+    "must_start_by": "start_by",
+    "must_finish_by": "finish_by",
+    "parameters": "params",
+}
+_SETTINGS = {column: column for column in COLUMNS} | _FORM_LABELS
+_NOTES = re.compile(r"x-.*|(note|comment|remark)s?|notiz(en)?|kommentare?|bemerkung(en)?|备注")
+_MISSPELLING_SIMILARITY = 0.75
+
+
+@frozen
+class Parameters:
+    """The parameter names of the functions in a file, and whether all functions are known."""
+
+    names: frozenset[str]
+    is_complete: bool
+
+
+def find_parameters(functions: Iterable[str], catalog: Catalog) -> Parameters:
+    """Return the parameters of some functions. An unknown function is assumed to have `text`."""
+    signatures = [catalog.signature(function) for function in set(functions)]
+    names = {
+        parameter.name
+        for signature in signatures
+        if signature
+        for parameter in signature.parameters
+    }
+    if None in signatures:
+        names.add("text")
+    return Parameters(frozenset(names), bool(signatures) and None not in signatures)
+
+
+def is_notes(heading: str) -> bool:
+    """Tell whether a heading says that its column contains notes."""
+    return _NOTES.fullmatch(heading.strip().lower()) is not None
+
+
+def setting_of(heading: str) -> str:
+    """Return the column of the setting that a heading names; "" if it names none."""
+    return _SETTINGS.get(_normalize(heading), "")
+
+
+def read_headings(headings: Sequence[str], parameters: Parameters) -> tuple[list[str], list[str]]:
+    """Return the column of each heading, or "" if it is ignored, and warnings.
+
+    Raises:
+        Misuse: a column appears twice, or an unknown heading may stand for a setting or argument.
+    """
+    settings = [setting_of(heading) for heading in headings]
+    columns = []
+    warnings = []
+    for heading, setting in zip(headings, settings, strict=True):
+        argument = _argument_of(heading, parameters.names)
+        # Next to "Schedule title", "Title" is the title of the message, as in the form.
+        column = argument if argument and settings.count(setting) > 1 else setting or argument
+        if column and column in columns:
+            raise _invalid(f"the column {column} appears twice; delete one of them")
+        if heading and not column and not is_notes(heading):
+            if _similar_column(heading, parameters) or not parameters.is_complete:
+                raise _unknown_column(heading, parameters)
+            warnings.append(
+                f"the column {heading!r:.100} is ignored, because it is neither a setting nor an "
+                "argument of the job"
+            )
+        columns.append(column)
+    return columns, warnings
+
+
+def column_of(heading: str, parameters: Parameters) -> str:
+    """Return the column of a heading that must not be ignored, or raise Misuse."""
+    column = setting_of(heading) or _argument_of(heading, parameters.names)
+    if not column:
+        raise _unknown_column(heading, parameters)
+    return column
+
+
+def argument_heading(name: str) -> str:
+    """Return the form's label for an argument, or `args.NAME` if the label would be misread."""
+    label = name.replace("_", " ").capitalize()
+    is_clear = _normalize(label) == name and not (setting_of(label) or is_notes(label))
+    return label if is_clear else ARGS + name
+
+
+def _argument_of(heading: str, names: Collection[str]) -> str:
+    text = cell_text(heading.strip())
+    if text.lower().startswith(ARGS) and (name := text[len(ARGS) :].strip()):
+        return ARGS + name
+    if is_notes(heading):  # private notes must never be sent because of a parameter's name
+        return ""
+    return next((ARGS + name for name in sorted(names) if name.lower() == _normalize(text)), "")
+
+
+def _similar_column(heading: str, parameters: Parameters) -> str:
+    """Return the column of which a heading may be a misspelling; "" if there is none."""
+    known = {name.lower(): name for name in parameters.names}
+    known |= {ARGS + name.lower(): ARGS + name for name in parameters.names}
+    known |= _SETTINGS
+    # "Time (Berlin)" and "Text:" are about a known column too.
+    for spelling in (heading, re.split(r"[(\[:]", heading)[0]):
+        if matches := get_close_matches(_normalize(spelling), known, 1, _MISSPELLING_SIMILARITY):
+            return known[matches[0]]
+    return ""
+
+
+def _unknown_column(heading: str, parameters: Parameters) -> Misuse:
+    similar = _similar_column(heading, parameters)
+    suggestion = f"{similar}, or " if similar else ""
+    column = _normalize(heading)
+    return _invalid(
+        f"unknown column {heading!r:.100}; write {suggestion}{ARGS}{column:.100} for an argument "
+        f"of the job, or x-{column:.100} for notes"
+    )
+
+
+def _normalize(heading: str) -> str:
+    return re.sub(r"[\s-]+", "_", cell_text(heading.strip()).lower())
+
+
+def _invalid(detail: str) -> Misuse:
+    return Misuse(detail, ErrorCode.INVALID_OPTION)

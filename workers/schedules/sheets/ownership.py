@@ -1,0 +1,102 @@
+"""Finds the schedules whose rows have been deleted from a sheet.
+
+Each import records the name of its sheet, the *source*, in the history of its schedules. A sheet
+owns every schedule that it has imported since that schedule was created.
+"""
+
+from collections.abc import Collection, Iterable, Mapping
+
+from attrs import frozen
+
+from coord.recipes.parts.paging import Pages
+from coord.workers.schedules.changes.edits import EditContext
+from coord.workers.schedules.changes.history import source_of
+from coord.workers.schedules.message import text_of
+from coord.workers.schedules.schedule import Edit, Schedule, decode
+from coord.workers.timetable.times import next_due
+
+_PAGE_EDITS = 1_000
+
+
+@frozen
+class AbsentRow:
+    """A schedule that an earlier import contained, and that has no row in this file.
+
+    Attributes:
+        name, title, text: its name, title and message.
+        sources: the sheets that own it, in the order of their last change; "" is an unnamed sheet.
+        next_unix_ms: its next run if it stays; None if it is paused.
+        is_removed: whether the plan removes it; see `remove` of `plan_import`.
+    """
+
+    name: str
+    title: str
+    text: str
+    sources: tuple[str, ...]
+    next_unix_ms: int | None
+    is_removed: bool
+
+
+class Owners:
+    """Collects the sheets that own a schedule from its edits, oldest first."""
+
+    def __init__(self, edits: Iterable[Edit] = ()) -> None:
+        self.sources: tuple[str, ...] = ()
+        self._is_removed = False
+        for edit in edits:
+            self.add(edit)
+
+    def add(self, edit: Edit) -> None:
+        """Take the next edit into account."""
+        if self._is_removed and edit.what == "set":  # a new schedule, unlike one that is restored
+            self.sources = ()
+        self._is_removed = edit.schedule is None
+        source = source_of(edit)
+        if source is not None and not self._is_removed:
+            self.sources = (*(other for other in self.sources if other != source), source)
+
+
+async def find_absent_rows(
+    context: EditContext,
+    stored: Mapping[str, Schedule],
+    source: str,
+    in_file: Collection[str],
+    remove: Collection[str],
+) -> list[AbsentRow]:
+    """Return the schedules of a sheet that its file lacks, if they can still run.
+
+    A file that takes rows from another sheet may be a renamed copy, so the remaining schedules of
+    that sheet are included. Schedules that the user may not edit are omitted.
+    """
+    outside = sorted(name for name in stored if name not in in_file)
+    if not outside:
+        return []
+    owners = await _read_owners(context)
+    sheets = {source}
+    for name in in_file:
+        if source not in (sources := owners.get(name, ())):
+            sheets.update(sources)
+    now_unix_ms = context.timer.now_unix_ms()
+    rows = []
+    for name in outside:
+        if sheets.isdisjoint(owners.get(name, ())):
+            continue
+        schedule = stored[name]
+        due = next_due(schedule.rule, now_unix_ms)
+        if due is not None or name in remove:
+            due = None if schedule.paused else due
+            text = text_of(schedule)
+            rows.append(AbsentRow(name, schedule.title, text, owners[name], due, name in remove))
+    denied = await context.denied([row.name for row in rows])
+    return [row for row in rows if row.name not in denied]
+
+
+async def _read_owners(context: EditContext) -> dict[str, tuple[str, ...]]:
+    prefix = context.places.histories
+    by_name: dict[str, Owners] = {}
+    async for page in Pages(context.client, prefix, limit=_PAGE_EDITS):
+        for kv in page.kvs:
+            name = kv.key.removeprefix(prefix).partition(b"/")[0].decode(errors="replace")
+            if edit := decode(kv.value, Edit):
+                by_name.setdefault(name, Owners()).add(edit)
+    return {name: owners.sources for name, owners in by_name.items()}
