@@ -3,6 +3,10 @@
 import functools
 import getpass
 import socket
+from contextvars import ContextVar
+
+on_behalf_of: ContextVar[str] = ContextVar("on behalf of", default="")
+"""The person whom a login proxy has named for the current request. It grants no permission."""
 
 
 @functools.cache

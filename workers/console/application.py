@@ -21,6 +21,7 @@ def console_application(
     base_path: str = "",
     *,
     decodes: bool = False,
+    person_header: str = "",
 ) -> RequestGuard:
     """Return the application for an ASGI server.
 
@@ -30,10 +31,11 @@ def console_application(
         app: checks the jobs that are started on the page.
         base_path: a path such as "/coord" under which it is served as well.
         decodes: whether the API for programs decodes results with the codecs of `app`.
+        person_header: the header in which a proxy names the person to record; "" for none.
     """
     routes = [*ROUTES, FALLBACK, *file_routes()]
     # By keyword: before 0.41.3, Starlette passes `app` so, which positional arguments collide with.
-    authentication = Middleware(BearerAuthentication, sessions=sessions)
+    authentication = Middleware(BearerAuthentication, sessions=sessions, person_header=person_header)
     application = Starlette(routes=routes, middleware=[authentication])
     guard = RequestGuard(application, names, base_path)
     application.state.sessions, application.state.token = sessions, guard.token

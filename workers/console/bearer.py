@@ -6,11 +6,15 @@ from starlette.datastructures import Headers
 from starlette.requests import Request
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from contextlib import suppress
+from coord.process.user import on_behalf_of
 from coord.auth import tokens
 from coord.errors import CoordError, Misuse, Refused
 from coord.workers.console.console import SESSION, token_of
 from coord.workers.console.responses import failure_response, status_of
 from coord.workers.console.sessions import Sessions
+
+PERSON_CHARS_MAX = 128
 
 
 def bearer_token(headers: Headers) -> tokens.Token | None:
@@ -29,9 +33,10 @@ def _parse(text: str) -> tokens.Token | None:
 class BearerAuthentication:
     """ASGI middleware that keeps the session of a token open until the response has ended."""
 
-    def __init__(self, app: ASGIApp, sessions: Sessions) -> None:
+    def __init__(self, app: ASGIApp, sessions: Sessions, person_header: str = "") -> None:
         self._application = app
         self._sessions = sessions
+        self._person_header = person_header
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle a request."""
@@ -40,9 +45,22 @@ class BearerAuthentication:
             if scope["type"] == "http":
                 try:
                     await self._authenticate(Request(scope), stack)
+                    stack.callback(on_behalf_of.reset, on_behalf_of.set(self._person(scope)))
                 except CoordError as error:
                     respond = failure_response(error, status_of(error))
             await respond(scope, receive, send)
+
+    def _person(self, scope: Scope) -> str:
+        """Return the name in the proxy's header. A login with a password keeps its own name."""
+        if not self._person_header:
+            return ""
+        request = Request(scope)
+        if bearer_token(request.headers) is None and self._sessions.find(token_of(request)):
+            return ""
+        name: str = request.headers.get(self._person_header, "")
+        with suppress(UnicodeError):  # Starlette decodes Latin-1, but most proxies send UTF-8
+            name = name.encode("latin-1").decode()
+        return "".join(filter(str.isprintable, name)).strip()[:PERSON_CHARS_MAX]
 
     async def _authenticate(self, request: Request, stack: AsyncExitStack) -> None:
         sessions = self._sessions

@@ -8,6 +8,7 @@ from typing import Self
 from attrs import field, frozen
 from starlette.requests import Request
 
+from coord.process.user import on_behalf_of
 from coord.process.user import this_person
 from coord.workers.console.live_feed import LiveFeed
 from coord.workers.console.overview_cache import OverviewCache
@@ -72,8 +73,8 @@ class Console:
 
     @property
     def user(self) -> str:
-        """The name recorded with changes: the cluster's user, or USER@HOST of this process."""
-        return self.cluster_user or this_person()
+        """The name recorded with changes: that from a proxy, the cluster's user, or USER@HOST."""
+        return on_behalf_of.get() or self.cluster_user or this_person()
 
     @property
     def person(self) -> str:

@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Sequence
 from typing import Any
 
+from coord.workers.schedules.changes.skipped_intervals import find_skipped_intervals
 from coord.recipes.parts.paging import read_keys
 from coord.workers.console.console import Console
 from coord.workers.jobs.job import JobId
@@ -33,7 +34,9 @@ async def read_grid(console: Console, schedule: Schedule, days: Sequence[Day]) -
     """
     store, now_unix_ms = console.schedules, console.schedules.timer.now_unix_ms()
     firings = await read_firings(store.client, store.places, schedule.name)
-    timeline = timeline_of(schedule, await store.history(schedule.name), firings)
+    history = await store.history(schedule.name)
+    timeline = timeline_of(schedule, history, firings)
+    skipped = find_skipped_intervals(schedule, history, firings, days[0].after_unix_ms, now_unix_ms)
     last = {
         each.firing.due_unix_ms: each
         for each in firings
@@ -50,7 +53,9 @@ async def read_grid(console: Console, schedule: Schedule, days: Sequence[Day]) -
         own = [each for each in runs if day.after_unix_ms < each.due_unix_ms <= day.until_unix_ms]
         until_unix_ms = min(day.until_unix_ms, now_unix_ms)
         due = timeline.interval_starts(day.after_unix_ms, until_unix_ms, DUES_CHECKED)
-        columns.append({"day": day.date, "has_gaps": not due.keys() <= last.keys()})
+        has_skips = any(day.after_unix_ms < skip.due_unix_ms <= until_unix_ms for skip in skipped)
+        has_gaps = has_skips or not due.keys() <= last.keys()
+        columns.append({"day": day.date, "has_gaps": has_gaps, "has_skips": has_skips})
         columns[-1] |= _cells(own, states)
     names = dict.fromkeys([*declared, *(name for each in states.values() for name in each)])
     return {"stages": list(names), "days": columns}

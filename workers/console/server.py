@@ -69,18 +69,19 @@ async def serve(
     base_path: str = "",
     *,
     decodes: bool = False,
+    person_header: str = "",
 ) -> None:
     """Serve until cancelled; then end the live updates of all pages, and return.
 
     Args:
         sessions: the sessions of its users, already entered.
         listening: the socket.
-        names, app, base_path, decodes: see `console_application`.
+        names, app, base_path, decodes, person_header: see `console_application`.
         tls: the TLS context; None for plain HTTP.
     """
     allow_many_connections()  # each page and each user has connections
     host, port = listening.getsockname()[:2]
-    application = console_application(sessions, names, app, base_path, decodes=decodes)
+    application = console_application(sessions, names, app, base_path, decodes=decodes, person_header=person_header)
     config = uvicorn.Config(
         application,
         log_config=None,

@@ -16,6 +16,9 @@ from typing import Any, Literal, TypeVar, cast
 
 import msgspec
 
+from typing import Annotated, ClassVar
+from coord.workers.jobs.fields.stored_fields import Since
+from coord.process.user import on_behalf_of
 from coord.client import ops
 from coord.errors import CoordError
 from coord.process.lazy_log import LazyLog
@@ -32,6 +35,7 @@ from coord.workers.jobs.role_fallback import if_permitted
 
 KEPT_MS = 30 * 86_400_000
 NAMES_MAX = 20
+ALL_NAMES_MAX = 2_500  # so that a record fits a value; a larger change has several records
 DETAIL_CHARS_MAX = 500
 PAGE_RECORDS = 1_000
 _SEPARATOR = "; "
@@ -43,6 +47,16 @@ Source = Literal["console", "command", "program"]
 Method = TypeVar("Method", bound=Callable[..., Coroutine[Any, Any, Any]])
 
 log = LazyLog("activity")
+
+
+class AffectedRuns(msgspec.Struct, frozen=True):
+    """How many scheduled runs a change has affected, and the earliest and latest of their times."""
+
+    since: ClassVar[int] = 5
+
+    count: int
+    first_unix_ms: int
+    last_unix_ms: int
 
 
 class Activity(msgspec.Struct, kw_only=True):
@@ -59,6 +73,8 @@ class Activity(msgspec.Struct, kw_only=True):
         count: the number of all.
         detail: such as the reason, or the name of a signal.
         action_id: the id of an action on many schedules, which can be undone; "" for none.
+        more_names: the schedules after the first 20, unless an action records them.
+        runs: for a change of single occurrences, which ones it affected.
     """
 
     unix_ms: int = 0
@@ -71,11 +87,13 @@ class Activity(msgspec.Struct, kw_only=True):
     count: int = 1
     detail: str = ""
     action_id: str = ""
+    more_names: Annotated[list[str], Since(5, is_optional=True)] = []
+    runs: Annotated[AffectedRuns | None, Since(5, is_optional=True)] = None
 
     def has(self, text: str) -> bool:
         """Tell whether it contains each word of a text, ignoring case."""
         own = (self.by, self.user, self.source, self.action, self.kind, *self.names, self.detail)
-        words = " ".join(own).casefold()
+        words = " ".join((*own, *self.more_names)).casefold()
         return all(word in words for word in text.casefold().split())
 
 
@@ -125,9 +143,13 @@ class ActivityLog:
             records
             and (last := records[-1]).action == action
             and (last.kind, last.detail, last.action_id) == (kind, new.detail, "")
+            and len(last.more_names) < ALL_NAMES_MAX - NAMES_MAX
         ):
             last.count += 1
-            last.names += new.names if len(last.names) < NAMES_MAX else []
+            if len(last.names) < NAMES_MAX:
+                last.names += new.names
+            elif kind == "schedule":
+                last.more_names += new.names
         else:
             records.append(new)
 
@@ -139,11 +161,19 @@ class ActivityLog:
         detail: str = "",
         by: str = "",
         action_id: str = "",
+        runs: AffectedRuns | None = None,
     ) -> None:
         """Like `record`, for a change that affects several objects."""
+        keeps_all = kind == "schedule" and not action_id
+        if keeps_all and len(names) > ALL_NAMES_MAX:
+            for first in range(0, len(names), ALL_NAMES_MAX):
+                part = names[first : first + ALL_NAMES_MAX]
+                await self.record_many(action, kind, part, detail, by)
+            return
         new = Activity(
             unix_ms=self._timer.now_unix_ms(), by=by, action=action, kind=kind, count=len(names),
             names=list(names[:NAMES_MAX]), detail=detail[:DETAIL_CHARS_MAX], action_id=action_id,
+            more_names=list(names[NAMES_MAX:]) if keeps_all else [], runs=runs,
         )  # fmt: skip
         if (records := _collected.get()) is None:
             await self._write(new, "program")
@@ -163,7 +193,7 @@ class ActivityLog:
     async def _write(self, record: Activity, source: Source) -> None:
         async def write() -> None:
             record.user, record.source = await user_of(self._client), source
-            record.by = record.by or record.user or this_person()
+            record.by = record.by or on_behalf_of.get() or record.user or this_person()
             lease = await self._leases.lease_for(KEPT_MS)
             put = ops.put(
                 self._places.activity, msgspec.json.encode(record), lease=lease, sequence=True

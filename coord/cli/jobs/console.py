@@ -35,6 +35,12 @@ def _base_path(text: str) -> str:
     return path
 
 
+def _header_name(text: str) -> str:
+    if not re.fullmatch(r"[\w-]*", text, re.ASCII):
+        raise click.BadParameter(f"{text!r:.200} is not a header name such as X-Forwarded-User")
+    return text
+
+
 @click.command(
     name="console", cls=CommonFirstCommand, common=("listen", "allow_remote", "app", "endpoints")
 )
@@ -64,6 +70,14 @@ def _base_path(text: str) -> str:
     type=_base_path,
     default="",
     help="Serve the page under this path as well, such as /coord behind a proxy.",
+)
+@click.option(
+    "--person-header",
+    metavar="HEADER",
+    type=_header_name,
+    default="",
+    help="Record changes under the name that a login proxy sends in this header. The header "
+    "grants no permissions.",
 )
 @click.option(
     "--cert-file",
@@ -98,6 +112,7 @@ def console(
     allow_remote: bool,
     names: Sequence[str],
     base_path: str,
+    person_header: str,
     cert_file: str | None,
     key_file: str | None,
     app: str | None,
@@ -149,7 +164,7 @@ def console(
             known = (*names, *hosts_of(cert_file))
             Supervisor().tell_ready()
             await server.serve(
-                sessions, listening, known, context, application, base_path, decodes=decode
+                sessions, listening, known, context, application, base_path, decodes=decode, person_header=person_header
             )
 
     if parent_pid is None:  # or the command that has started it says which store it is

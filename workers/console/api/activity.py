@@ -5,6 +5,8 @@ from typing import Annotated, Any
 import msgspec
 from starlette.requests import Request
 
+from typing import get_type_hints
+from coord.workers.schedules.many.action_records import read_names
 from coord.workers.console.console import Console, console_of
 from coord.workers.console.offers import Offer
 from coord.workers.console.operation import (
@@ -17,7 +19,9 @@ from coord.workers.schedules.many.action_records import find_action
 
 PAGE_RECORDS = 100
 MARKS_MAX = 200
-_RECORD = {each.name: each.type for each in msgspec.structs.fields(Activity)}
+_RECORD = {
+    name: kind for name, kind in get_type_hints(Activity).items() if name != "more_names"
+}
 _OPPOSITES = {
     ("queue", "pause"): ("resume", "Resume", "paused", "active", "The waiting jobs will start."),
     ("queue", "resume"): ("pause", "Pause", "active", "paused", "Running jobs continue."),
@@ -43,16 +47,31 @@ async def list_activity(
     records: list[dict[str, Any]] = []
     changed_later: set[tuple[str, str]] = set()
     async for record_id, each in console_of(request).jobs.activity.newest():
-        subjects = {(each.kind, one) for one in each.names}
-        is_wanted = kind in (None, each.kind) and name in (None, *each.names)
-        if is_wanted and each.has(text) and (not after or record_id < after):
+        subjects = {(each.kind, one) for one in (*each.names, *each.more_names)}
+        is_candidate = kind in (None, each.kind) and (not after or record_id < after)
+        if is_candidate and await _matches(console_of(request), each, name, text):
             if len(records) == limit:
                 return {"records": records, "after": records[-1]["id"]}
             is_last = each.count == 1 and not subjects & changed_later
             undo = await _undo(console_of(request), each) if is_last or each.action_id else None
-            records.append(msgspec.structs.asdict(each) | {"id": record_id, "undo": undo})
+            fields = {field: getattr(each, field) for field in _RECORD}
+            records.append(fields | {"id": record_id, "undo": undo})
         changed_later |= subjects
     return {"records": records, "after": ""}
+
+
+async def _matches(console: Console, record: Activity, name: str | None, text: str) -> bool:
+    """Tell whether a record passes the filters, considering all schedules of a bulk action."""
+
+    def passes(candidate: Activity) -> bool:
+        return name in (None, *candidate.names, *candidate.more_names) and candidate.has(text)
+
+    if passes(record):
+        return True
+    if not record.action_id or record.count == len(record.names):
+        return False
+    names = await read_names(console.jobs.client, console.schedules.places, record.action_id)
+    return passes(msgspec.structs.replace(record, more_names=[*names]))
 
 
 async def marks_since(console: Console, unix_ms: int, queue: str = "") -> list[dict[str, Any]]:

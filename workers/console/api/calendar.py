@@ -70,14 +70,19 @@ async def list_due_times(
     after: After = "",
     limit: Annotated[int, msgspec.Meta(ge=1, le=1_000)] = PAGE_DUE_TIMES,
     totals: bool = False,
+    last_day: str = "",
+    at_unix_ms: int = 0,
+    fold: bool = False,
 ) -> DayPage:
     """Return a page of one day's occurrences for all schedules, with the text of each.
 
     `outcome` can be given several times. `name` selects one schedule, even a `frequent` one.
     `totals` also counts the whole day by outcome, which takes longer.
+    `last_day` extends the list to up to 31 days. `fold` summarizes lines with the same time in
+    `groups`, and `at_unix_ms` lists the lines of one such time.
     """
     return await console_of(request).schedules.day(
-        day, zone, text=search, outcomes=outcome, name=name, after=after, limit=limit, totals=totals
+        day, zone, text=search, outcomes=outcome, name=name, after=after, limit=limit, totals=totals, last_day=last_day, at_unix_ms=at_unix_ms, fold=fold
     )
 
 

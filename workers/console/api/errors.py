@@ -5,6 +5,7 @@ from typing import Any
 import msgspec
 from starlette.requests import Request
 
+from coord.workers.console.failed_pushes import FailedPushes, find_failed_pushes
 from coord.workers.console.api.job_results import Id
 from coord.workers.console.api.jobs import ACT_JOBS, CHANGED, Action, change_jobs
 from coord.workers.console.console import console_of
@@ -48,6 +49,7 @@ class GroupBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         "more": int,
         "times": list[int],
         "suspended": list[JsonObject],
+        "failed_pushes": dict[str, FailedPushes],
     },
 )
 async def list_errors(
@@ -72,6 +74,7 @@ async def list_errors(
         "more": count - len(shown),
         "times": list(times),
         "suspended": msgspec.to_builtins(suspended),
+        "failed_pushes": await find_failed_pushes(jobs.site, groups),
     }
 
 

@@ -4,6 +4,7 @@ from typing import Any
 
 from starlette.requests import Request
 
+from coord.workers.console.failed_pushes import FailedPushes, find_failed_pushes
 from coord.workers.app import json_form
 from coord.workers.console.api.activity import marks_since
 from coord.workers.console.api.statistics import last_hour
@@ -23,6 +24,7 @@ from coord.workers.overview.text import as_json, head
         "needs": list[Need],
         "acknowledged": list[Need],
         "queues_count": int,
+        "failed_pushes": dict[str, FailedPushes],
         "last_hour": JsonObject,
         "samples": list[Sample],
         "marks": list[JsonObject],
@@ -39,6 +41,7 @@ async def show(request: Request) -> dict[str, Any]:
         "needs": json_form.as_json([it for it in needs if it.severity != ACKNOWLEDGED]),
         "acknowledged": json_form.as_json([it for it in needs if it.severity == ACKNOWLEDGED]),
         "queues_count": overview.queues_count,
+        "failed_pushes": await find_failed_pushes(console.jobs.site, overview.errors),
         "last_hour": await last_hour(console),
         "samples": json_form.as_json(list(console.overviews.samples)),
         "marks": await marks_since(

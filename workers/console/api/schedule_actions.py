@@ -6,6 +6,7 @@ from typing import Annotated, Any
 import msgspec
 from starlette.requests import Request
 
+from collections import Counter
 from coord.errors import CoordError
 from coord.workers.console.api.schedules import (
     NEXT,
@@ -51,7 +52,7 @@ _ROW = {
     "occurrences": list[OccurrenceChange],
 }
 _PREVIEW = {
-    **{"schedules": [_TITLED | _ROW], "count": int},
+    **{"schedules": [_TITLED | _ROW], "count": int, "runs": dict[str, int]},
     **{"left": [_TITLED | {"why": str}], "left_count": int},
     **{"unended": [_TITLED | RUN], "unended_count": int},
     **{"warnings": list[str], "warning_count": int, "repeats": bool, "stops": bool},
@@ -223,6 +224,7 @@ async def _preview(console: Console, plans: Sequence[Planned]) -> JsonObject:
     unended = [(plan, run) for plan, own in zip(existing, runs, strict=True) for run in own]
     return {
         **{"schedules": [_row(console, each) for each in rows[:SHOWN_MAX]], "count": len(rows)},
+        "runs": dict(Counter(side.runs for row in rows if (side := row.before or row.after))),
         **{"left": left[:SHOWN_MAX], "left_count": len(left)},
         "unended": [_titled(plan) | record_json(run) for plan, run in unended[:SHOWN_MAX]],
         **{"unended_count": len(unended), "repeats": any(each.repeats for each in rows)},

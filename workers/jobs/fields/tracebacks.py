@@ -9,9 +9,15 @@ _AFTER_ANOTHER = (
     "During handling of the above exception, another exception occurred:",
     "The above exception was the direct cause of the following exception:",
 )
+_LAST_ERROR = "The last attempt failed with:"
 _GROUP = "  + Exception Group Traceback"
 _GROUP_MARGIN = "  | "
 _FRAME = re.compile(r'^  File "(?:.*[/\\])?(.*)", line \d+, in (.+)(?:\n    (.+))?', re.MULTILINE)
+
+
+def with_last_error(reason: str, error: str) -> str:
+    """Return the cause of a job that is not retried for a reason. Its headline is the error's."""
+    return f"{reason}\n{_LAST_ERROR}\n{error}" if error.strip() else reason
 
 
 def headline(cause: str) -> str:
@@ -21,6 +27,8 @@ def headline(cause: str) -> str:
     of the group. An empty cause returns "".
     """
     lines = [line for line in described(cause).strip("\n").splitlines() if line.strip()]
+    if lines[2:] and lines[1] == _LAST_ERROR:
+        del lines[:2]
     if not lines:
         return ""
     if lines[1:] and _opens(lines[1]) and not _opens(lines[0]):

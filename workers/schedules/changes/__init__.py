@@ -8,6 +8,7 @@ occurrence_edits    skips, moves and restores single occurrences
 send_once           whether a new time runs an occurrence again by default
 covered_holes       keeps a repair from repeating an occurrence that runs at another time
 manual_runs         runs on request, and backfills
+skipped_intervals   the skipped times of a pipeline, which are listed as missing
 days                a signal to a day, and marking one as done
 coverage_checks     checks `covers` against the rule and the upstream schedules
 long_waits          warns of a wait for the coming night

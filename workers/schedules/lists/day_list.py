@@ -1,4 +1,4 @@
-"""The due times of all schedules on one day, with what was or will be sent.
+"""The due times of all schedules on some days, with what was or will be sent.
 
 The list has no keys of its own. It follows from the edits, the state and the recorded runs of each
 schedule, so it also has the days before an upgrade, and costs the steward nothing.
@@ -16,6 +16,7 @@ from typing import get_args
 
 from attrs import frozen
 
+from coord.workers.timetable.days import Day
 from coord.errors import ErrorCode, Misuse
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.paging import Pages
@@ -47,6 +48,8 @@ from coord.workers.timetable.intervals import NO_PIPELINE, Cause
 from coord.workers.timetable.times import zone_name
 
 PAGE_DUE_TIMES = 50
+DAYS_MAX = 31
+FOLDED_MIN = 4  # lines with the same time; fewer take little more room than their summary
 OFTEN = 96  # due times in a day; a schedule with more would bury all others
 OFTEN_ALONE = 10_000  # the same, if it is asked for by name
 OUTCOMES: tuple[Outcome, ...] = tuple(each for part in get_args(Outcome) for each in get_args(part))
@@ -83,6 +86,7 @@ class DueTime:
         moved_to_unix_ms: its new time, if this line shows where it was before; otherwise 0.
         by, why: who skipped, paused, moved or dropped it, and the reason that they gave.
         is_overdue: whether it is still "planned" although its time has passed, as after a restore.
+        runs: what it starts: the name of the function, or "pipeline NAME".
     """
 
     name: str
@@ -105,6 +109,26 @@ class DueTime:
     by: str = ""
     why: str = ""
     is_overdue: bool = False
+    runs: str = ""
+
+
+@frozen
+class TimeGroup:
+    """The lines of a list that have the same time, folded into one.
+
+    Attributes:
+        at_unix_ms: their time; pass it to `day` to list them.
+        count: their number.
+        runs: their number for each value of `DueTime.runs`.
+        outcomes: their number for each outcome; None unless totals were requested.
+        note: the most frequent of their notes, such as an error; "" without totals.
+    """
+
+    at_unix_ms: int
+    count: int
+    runs: Mapping[str, int]
+    outcomes: Mapping[Outcome, int] | None
+    note: str
 
 
 @frozen
@@ -112,7 +136,7 @@ class DayPage:
     """A page of the list of a day.
 
     Attributes:
-        day, zone: the day, and the time zone in which it is one.
+        day, zone: the first day, and the time zone in which it is one.
         due_times: those of this page, earliest first.
         count: the number of all that match.
         after: for the next page; "" if there is none.
@@ -120,6 +144,9 @@ class DayPage:
         forgotten: the schedules whose runs of this day may have left their history.
         totals: the number of due times with each outcome that occurs, on all pages and whatever
             `outcomes` were asked for; None unless they were requested.
+        day_totals: the same for each day, by its date in ISO 8601.
+        groups: with `fold`, the times on this page that have many lines. These lines are not in
+            `due_times`.
     """
 
     day: date
@@ -130,6 +157,8 @@ class DayPage:
     frequent: tuple[str, ...]
     forgotten: tuple[str, ...]
     totals: Mapping[Outcome, int] | None = None
+    day_totals: Mapping[str, Mapping[Outcome, int]] | None = None
+    groups: tuple[TimeGroup, ...] = ()
 
 
 class DayList:
@@ -152,42 +181,60 @@ class DayList:
         after: str = "",
         limit: int = PAGE_DUE_TIMES,
         totals: bool = False,
+        last_day: date | str = "",
+        at_unix_ms: int = 0,
+        fold: bool = False,
     ) -> DayPage:
         """See `ScheduleStore.day`."""
         check_whole("limit", limit, 1, 1_000)
         wanted, last, zone = _checked(outcomes), _position(after), zone_name(zone)
-        first = date_of(str(day), zone, self._site.timer.now_unix_ms())
-        period, words = Period(*days_from(first, 1, zone)[0][1:]), text.casefold().split()
+        days = _days_between(day, last_day or day, zone, self._site.timer.now_unix_ms())
+        whole = Period(days[0].after_unix_ms, days[-1].until_unix_ms)
+        words = text.casefold().split()
+        needs_all = bool(wanted) or totals
         async with self._reading:
             await self._refresh()
-            pasts = [each for each in self._known.values() if name in ("", each.name)]
-            dues = Dues(period, OFTEN_ALONE if name else OFTEN)
-            found, frequent, forgotten = await self._entries(pasts, dues, words)
             known = self._known
-        needs_all = bool(wanted) or totals
-        await self._look_up(found if needs_all else [each for each in found if each.is_followed])
-        found = [each for each in found if not (each.is_followed and each.outcome in _IN_VAIN)]
-        counts = Counter(each.outcome for each in found) if totals else None
-        if wanted:
-            found = [each for each in found if each.outcome in wanted]
-        rest = [each for each in found if _place(each) > last] if after else found
+        pasts = [past for past in known.values() if name in ("", past.name)]
+        matching: list[Entry] = []
+        frequent: set[str] = set()
+        forgotten: set[str] = set()
+        counts: dict[str, Counter[Outcome]] = {}
+        for date_text, after_unix_ms, until_unix_ms in days:
+            dues = Dues(Period(after_unix_ms, until_unix_ms), OFTEN_ALONE if name else OFTEN)
+            async with self._reading:  # day by day, so that a long range holds up no other request
+                lines, too_frequent, too_old = await self._entries(pasts, dues, words, whole)
+            frequent.update(too_frequent)
+            forgotten.update(too_old)
+            if at_unix_ms:
+                lines = [line for line in lines if line.at_unix_ms == at_unix_ms]
+            await self._look_up([line for line in lines if needs_all or line.is_followed])
+            lines = [line for line in lines if not (line.is_followed and line.outcome in _IN_VAIN)]
+            counts[date_text] = Counter(line.outcome for line in lines)
+            matching += [line for line in lines if not wanted or line.outcome in wanted]
+        rows, groups = _fold(matching) if fold else (matching, {})
+        rest = [row for row in rows if _place(row) > last] if after else rows
         shown = nsmallest(limit, rest, key=_place)
+        single = [row for row in shown if row.at_unix_ms not in groups]
+        folded = [groups[row.at_unix_ms] for row in shown if row.at_unix_ms in groups]
         if not needs_all:
-            await self._look_up(shown)
+            await self._look_up(single)
         now_unix_ms = self._site.timer.now_unix_ms()
         return DayPage(
-            day=first,
+            day=date.fromisoformat(days[0].date),
             zone=zone,
-            due_times=tuple(_line(each, known[each.name.encode()], now_unix_ms) for each in shown),
-            count=len(found),
+            due_times=tuple(_line(row, known[row.name.encode()], now_unix_ms) for row in single),
+            count=len(matching),
             after="/".join(map(str, _place(shown[-1]))) if len(rest) > limit else "",
-            frequent=(*frequent,),
-            forgotten=(*forgotten,),
-            totals=None if counts is None else {it: counts[it] for it in OUTCOMES if it in counts},
+            frequent=tuple(sorted(frequent)),
+            forgotten=tuple(sorted(forgotten)),
+            totals=_in_order(sum(counts.values(), Counter())) if totals else None,
+            day_totals={key: _in_order(own) for key, own in counts.items()} if totals else None,
+            groups=tuple(_summarize(group, has_outcomes=totals) for group in folded),
         )
 
     async def _entries(
-        self, pasts: Sequence[Past], dues: Dues, words: Sequence[str]
+        self, pasts: Sequence[Past], dues: Dues, words: Sequence[str], whole: Period
     ) -> tuple[list[Entry], list[str], list[str]]:
         """Return the entries that have all words, the frequent schedules, and the forgetful."""
 
@@ -204,7 +251,7 @@ class DayList:
                     frequent.append(past.name)
                 else:
                     listed.append((past, times))
-            await read_runs(self._site, [past for past, _ in listed], period)
+            await read_runs(self._site, [past for past, _ in listed], whole)
             for past, times in listed:
                 found += entries(past, period, times)
                 is_cut = past.forgotten_unix_ms > period.after_unix_ms
@@ -262,6 +309,45 @@ class DayList:
                 entry.outcome = "moved"
 
 
+def _days_between(
+    first: date | str, last: date | str, zone: str, now_unix_ms: int
+) -> Sequence[Day]:
+    first_date = date_of(str(first), zone, now_unix_ms)
+    count = (date_of(str(last), zone, now_unix_ms) - first_date).days + 1
+    if not 1 <= count <= DAYS_MAX:
+        raise Misuse(
+            f"last_day {last}: choose one of the {DAYS_MAX} days that begin on {first_date}",
+            ErrorCode.INVALID_OPTION,
+        )
+    return days_from(first_date, count, zone)
+
+
+def _fold(lines: Sequence[Entry]) -> tuple[list[Entry], dict[int, list[Entry]]]:
+    """Return the rows of a folded list, where its last line stands for a group, and the groups."""
+    by_time = defaultdict[int, list[Entry]](list)
+    for line in lines:
+        by_time[line.at_unix_ms].append(line)
+    groups = {time: own for time, own in by_time.items() if len(own) >= FOLDED_MIN}
+    single = [line for line in lines if line.at_unix_ms not in groups]
+    return single + [max(group, key=_place) for group in groups.values()], groups
+
+
+def _summarize(group: Sequence[Entry], *, has_outcomes: bool) -> TimeGroup:
+    timings = (line.settings.timing for line in group)
+    notes = Counter(line.note for line in group if line.note and has_outcomes)
+    return TimeGroup(
+        at_unix_ms=group[0].at_unix_ms,
+        count=len(group),
+        runs=dict(Counter(timing.runs for timing in timings if timing)),
+        outcomes=_in_order(Counter(line.outcome for line in group)) if has_outcomes else None,
+        note=notes.most_common(1)[0][0] if notes else "",
+    )
+
+
+def _in_order(counts: Counter[Outcome]) -> dict[Outcome, int]:
+    return {outcome: counts[outcome] for outcome in OUTCOMES if outcome in counts}
+
+
 def _line(entry: Entry, past: Past, now_unix_ms: int) -> DueTime:
     schedule, run = entry.settings.schedule() or _UNREADABLE, entry.run
     ledger = Ledger(past.versions)
@@ -290,6 +376,7 @@ def _line(entry: Entry, past: Past, now_unix_ms: int) -> DueTime:
         by=(edit.by or edit.user) if edit else "",
         why=edit.why if edit else "",
         is_overdue=is_overdue,
+        runs=schedule.runs,
     )
 
 

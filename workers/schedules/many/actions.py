@@ -14,6 +14,7 @@ from typing import get_args
 from attrs import Factory, evolve, frozen
 from msgspec.structs import replace
 
+from coord.workers.jobs.activity import AffectedRuns
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, NotDone, Refused
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
@@ -75,12 +76,17 @@ class ActionResult:
 
 @frozen
 class Actions:
-    """Carries out actions on many; see the methods of `ScheduleStore` for the contracts."""
+    """Carries out actions on many; see the methods of `ScheduleStore` for the contracts.
+
+    For an action on occurrences, `affected_runs` tells the activity log what it has done to the
+    schedules that have changed.
+    """
 
     context: EditContext
     planner: Planner
     activity: ActivityLog
     signed: EditAuthor
+    affected_runs: Callable[[Sequence[str]], AffectedRuns | None] | None = None
 
     async def plan(self, names: Sequence[str], decide: Decision) -> list[Planned]:
         """Return what would happen to each schedule."""
@@ -303,8 +309,9 @@ class Actions:
                 await work.opened.end(changed)
         action = work.context.action if changed else ""
         if changed:
+            runs = self.affected_runs(changed) if self.affected_runs else None
             await self.activity.record_many(
-                signed.what, "schedule", changed, signed.why, signed.by, action
+                signed.what, "schedule", changed, signed.why, signed.by, action, runs
             )
         await self._note_removals(work)
         left = {name: plans[name].left for name in names if name in plans and plans[name].left}

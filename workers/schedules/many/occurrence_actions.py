@@ -11,6 +11,7 @@ from typing import Any, Literal, TypeAlias, get_args
 
 from attrs import evolve, frozen
 
+from coord.workers.jobs.activity import AffectedRuns
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, Refused
 from coord.protocol.requests import Compare
 from coord.workers.errors import UnknownSchedule
@@ -54,6 +55,7 @@ class OccurrenceOutcome:
         run: the ID of the job or pipeline that was started for it, if any.
         reason: why the action does not apply to it; "" if it does.
         needs_again: whether it would be sent with `again`.
+        runs: what it starts: the name of the function, or "pipeline NAME".
     """
 
     occurrence: str
@@ -65,6 +67,7 @@ class OccurrenceOutcome:
     run: str = ""
     reason: str = ""
     needs_again: bool = False
+    runs: str = ""
 
 
 @frozen
@@ -122,7 +125,7 @@ class OccurrenceWork:
     """One request while it is carried out."""
 
     def __init__(self, actions: Actions, request: OccurrenceRequest, ids: Iterable[str]) -> None:
-        self._actions = actions
+        self._actions = evolve(actions, affected_runs=self._affected_runs)
         self._context = actions.context
         self._site = site_of(actions.context)
         self._request = request
@@ -160,6 +163,11 @@ class OccurrenceWork:
             warnings=tuple(self._warnings),
             action=action,
         )
+
+    def _affected_runs(self, names: Iterable[str]) -> AffectedRuns | None:
+        outcomes = (outcome for name in names for outcome in self._outcomes[name].values())
+        times = [outcome.before_unix_ms for outcome in outcomes if not outcome.reason]
+        return AffectedRuns(len(times), min(times), max(times)) if times else None
 
     async def _decide(self, plan: Planned) -> Planned:
         """Decide the one edit that skips, moves or restores the occurrences of a schedule."""
@@ -210,7 +218,7 @@ class OccurrenceWork:
         if sent and not self._request.dry_run:
             author = self._actions.signed
             await self._actions.activity.record_many(
-                "send", "schedule", sent, author.why, author.by
+                "send", "schedule", sent, author.why, author.by, runs=self._affected_runs(sent)
             )
 
     async def _send(self, name: str, identity: int, *, has_sent: bool) -> None:
@@ -273,7 +281,7 @@ class OccurrenceWork:
         if found.id != identity or not series.exists(due):
             raise Refused("its schedule has no such occurrence; load the list again")
         self._outcomes[schedule.name][identity] = OccurrenceOutcome(
-            id_text(schedule.name, identity), schedule.name, schedule.title, text_of(schedule), due
+            id_text(schedule.name, identity), schedule.name, schedule.title, text_of(schedule), due, runs=schedule.runs
         )
         return found
 

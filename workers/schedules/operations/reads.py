@@ -229,6 +229,9 @@ class ScheduleReads:
         after: str = "",
         limit: int = PAGE_DUE_TIMES,
         totals: bool = False,
+        last_day: date | str = "",
+        at_unix_ms: int = 0,
+        fold: bool = False,
     ) -> DayPage:
         """Return a page of the due times of all schedules on a day, with what was or will be sent.
 
@@ -244,6 +247,10 @@ class ScheduleReads:
             name: only this schedule, even if it is due too often for the list of all.
             after, limit: as for `search`.
             totals: also count the day's due times by outcome, which reads that of every run.
+            last_day: also list the following days up to this one, at most 31 days in all.
+            at_unix_ms: only the lines with this time.
+            fold: summarize four or more lines with the same time in `groups`, where they count as
+                one line for `limit`.
 
         Raises:
             Misuse: the day, the zone or an outcome is invalid.
@@ -257,6 +264,9 @@ class ScheduleReads:
             after=after,
             limit=limit,
             totals=totals,
+            last_day=last_day,
+            at_unix_ms=at_unix_ms,
+            fold=fold,
         )
 
     async def removed(self, *, after: int = 0, limit: int = PAGE_SCHEDULES) -> RemovedPage:

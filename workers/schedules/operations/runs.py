@@ -6,6 +6,11 @@ from typing import Any
 
 from attrs import evolve
 
+from collections.abc import Sequence
+from coord.workers.schedules.schedule import Schedule
+from coord.workers.schedules.changes.skipped_intervals import find_skipped_intervals
+from coord.workers.schedules.starting.runs import read_firings
+from coord.workers.timetable.times import iso
 from coord.protocol.model import EventKind
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import only
@@ -243,6 +248,8 @@ class ScheduleRuns(ScheduleReads):
     ) -> tuple[IntervalRecord, ...]:
         """Return a record for each interval of a schedule, whether it has had a run or not.
 
+        A skipped time of a pipeline is "missing", although the next interval includes it.
+
         Args:
             name: the name of the schedule.
             first: the first day or due time; None for the beginning of its history.
@@ -259,8 +266,22 @@ class ScheduleRuns(ScheduleReads):
         found = await manual_runs.intervals(self._context, known, first, last)
         if outdated:
             found = await with_outdated(manual_runs.site_of(self._context), known.schedule, found)
+        found += await self._skipped_intervals(known.schedule, first, last)
+        found.sort(key=lambda record: record.due_unix_ms)
         is_all = not (holes or outdated)
         return tuple(it for it in found if is_all or it.outdated_by or (holes and it.is_hole))
+
+    async def _skipped_intervals(
+        self, schedule: Schedule, first: Day | None, last: Day | None
+    ) -> Sequence[IntervalRecord]:
+        if schedule.pipeline is None:
+            return ()
+        context = self._context
+        now_unix_ms = context.timer.now_unix_ms()
+        after, until = manual_runs.period(first or iso(0), last, schedule.rule.zone, now_unix_ms)
+        firings = await read_firings(context.client, context.places, schedule.name)
+        history = await self.history(schedule.name)
+        return find_skipped_intervals(schedule, history, firings, after, min(until, now_unix_ms))
 
     async def unended(self, name: str) -> tuple[RunRecord, ...]:
         """Return the runs in the history of a schedule that wait or run, even if it was removed."""

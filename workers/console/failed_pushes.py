@@ -1,0 +1,51 @@
+"""Finds the error groups whose jobs are resent from the calendar instead of being retried.
+
+A push is the job of a schedule that expires. A retry rejects it once it has expired, whereas
+"Send now" always works, and uses the current text.
+"""
+
+from collections.abc import Iterable
+
+import msgspec
+
+from coord.recipes.parts.interfaces import only
+from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.queries.error_groups import ErrorGroup
+from coord.workers.jobs.queries.lookup import find
+from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.jobs.run_info import run_of
+from coord.workers.jobs.site import Site
+from coord.workers.timetable.intervals import decode_fired
+
+
+class FailedPushes(msgspec.Struct, frozen=True):
+    """The approximate period in which the failed pushes of an error group were scheduled."""
+
+    first_unix_ms: int
+    last_unix_ms: int
+
+
+async def find_failed_pushes(site: Site, groups: Iterable[ErrorGroup]) -> dict[str, FailedPushes]:
+    """Return a period for the ID of each group with dead jobs whose latest job is a push."""
+    dead = [group for group in groups if group.dead]
+    periods = await with_each(dead, lambda group: _read_period(site, group))
+    return {group.id: period for group, period in zip(dead, periods, strict=True) if period}
+
+
+async def _read_period(site: Site, group: ErrorGroup) -> FailedPushes | None:
+    with if_permitted():
+        status = await find(site, JobId.parse(group.sample))
+        job = status.job if status else None
+        run = run_of(job) if job and job.expires_unix_ms else None
+        if run is None or not run.schedule:
+            return None
+        key = site.places.firing(run.schedule, run.number)
+        kv = only(await site.client.get(key, prefix=True, limit=1))
+        fired = decode_fired(site.places.firings(run.schedule), kv) if kv else None
+        # The calendar can resend neither the child of a run nor an additional run.
+        if fired and fired.job_id == group.sample and fired.firing.occurrence_unix_ms:
+            due = fired.firing.occurrence_unix_ms
+            duration_ms = group.last_unix_ms - group.first_unix_ms
+            return FailedPushes(due - duration_ms, max(due, group.last_unix_ms))
+    return None
