@@ -35,7 +35,9 @@ def console_application(
     """
     routes = [*ROUTES, FALLBACK, *file_routes()]
     # By keyword: before 0.41.3, Starlette passes `app` so, which positional arguments collide with.
-    authentication = Middleware(BearerAuthentication, sessions=sessions, person_header=person_header)
+    authentication = Middleware(
+        BearerAuthentication, sessions=sessions, person_header=person_header
+    )
     application = Starlette(routes=routes, middleware=[authentication])
     guard = RequestGuard(application, names, base_path)
     application.state.sessions, application.state.token = sessions, guard.token

@@ -1,15 +1,14 @@
 """Lets a request act as the user of its bearer token, or of another console's session cookie."""
 
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 
 from starlette.datastructures import Headers
 from starlette.requests import Request
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from contextlib import suppress
-from coord.process.user import on_behalf_of
 from coord.auth import tokens
 from coord.errors import CoordError, Misuse, Refused
+from coord.process.user import on_behalf_of
 from coord.workers.console.console import SESSION, token_of
 from coord.workers.console.responses import failure_response, status_of
 from coord.workers.console.sessions import Sessions

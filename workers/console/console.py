@@ -8,8 +8,7 @@ from typing import Self
 from attrs import field, frozen
 from starlette.requests import Request
 
-from coord.process.user import on_behalf_of
-from coord.process.user import this_person
+from coord.process.user import on_behalf_of, this_person
 from coord.workers.console.live_feed import LiveFeed
 from coord.workers.console.overview_cache import OverviewCache
 from coord.workers.gates.store import GateStore

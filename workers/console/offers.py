@@ -81,7 +81,7 @@ def make_up_offer(lost: LostDue) -> Offer:
     for_due = {} if lost.is_for_now else {"due": lost.due.isoformat()}
     only_once = {"repair": True} if for_due and schedule.pipeline is None else {}
     return Offer(
-        "Start missed run",
+        "Start missed run" if schedule.pipeline else "Send now",
         f"/api/v1/schedules/{schedule.name}/run",
         {"revision": lost.listed.revision, **for_due, **only_once},
         f"Start the missed run of {schedule.title or schedule.name} for {due}?",

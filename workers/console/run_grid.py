@@ -3,7 +3,6 @@
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from coord.workers.schedules.changes.skipped_intervals import find_skipped_intervals
 from coord.recipes.parts.paging import read_keys
 from coord.workers.console.console import Console
 from coord.workers.jobs.job import JobId
@@ -16,6 +15,7 @@ from coord.workers.pipelines.run import (
 )
 from coord.workers.pipelines.spec import Stage
 from coord.workers.schedules.changes.manual_runs import timeline_of
+from coord.workers.schedules.changes.skipped_intervals import find_skipped_intervals
 from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.starting.runs import RunRecord, read_firings, read_runs
 from coord.workers.timetable.days import Day

@@ -81,7 +81,9 @@ async def serve(
     """
     allow_many_connections()  # each page and each user has connections
     host, port = listening.getsockname()[:2]
-    application = console_application(sessions, names, app, base_path, decodes=decodes, person_header=person_header)
+    application = console_application(
+        sessions, names, app, base_path, decodes=decodes, person_header=person_header
+    )
     config = uvicorn.Config(
         application,
         log_config=None,

@@ -12,17 +12,14 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Seque
 from contextlib import asynccontextmanager
 from contextvars import ContextVar
 from enum import Enum
-from typing import Any, Literal, TypeVar, cast
+from typing import Annotated, Any, ClassVar, Literal, TypeVar, cast
 
 import msgspec
 
-from typing import Annotated, ClassVar
-from coord.workers.jobs.fields.stored_fields import Since
-from coord.process.user import on_behalf_of
 from coord.client import ops
 from coord.errors import CoordError
 from coord.process.lazy_log import LazyLog
-from coord.process.user import this_person
+from coord.process.user import on_behalf_of, this_person
 from coord.protocol.requests import SortOrder
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.expiry import ExpiryLeases, LeaseMaker
@@ -30,6 +27,7 @@ from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import Pages
 from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import user_of
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.role_fallback import if_permitted
 

@@ -424,6 +424,7 @@ class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
             it; None for other edits, and for those before 0.8.0.
         occurrences: those that it has given another time, or dropped.
         rolls_back: the ID of the failed bulk action that it reverts; "" for other edits.
+        source: the sheet whose import made it; "" for an unnamed sheet, and None for other edits.
     """
 
     what: str
@@ -441,6 +442,7 @@ class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
     is_declared: bool | None = None
     occurrences: tuple[Occurrence, ...] = ()
     rolls_back: str = ""
+    source: Annotated[str | None, Since(5, is_optional=True)] = None
 
 
 # --- encoding -------------------------------------------------------------------------------------

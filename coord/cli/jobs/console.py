@@ -164,7 +164,14 @@ def console(
             known = (*names, *hosts_of(cert_file))
             Supervisor().tell_ready()
             await server.serve(
-                sessions, listening, known, context, application, base_path, decodes=decode, person_header=person_header
+                sessions,
+                listening,
+                known,
+                context,
+                application,
+                base_path,
+                decodes=decode,
+                person_header=person_header,
             )
 
     if parent_pid is None:  # or the command that has started it says which store it is

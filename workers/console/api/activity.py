@@ -1,12 +1,10 @@
 """Who has changed what, with the request that undoes it where there is one."""
 
-from typing import Annotated, Any
+from typing import Annotated, Any, get_type_hints
 
 import msgspec
 from starlette.requests import Request
 
-from typing import get_type_hints
-from coord.workers.schedules.many.action_records import read_names
 from coord.workers.console.console import Console, console_of
 from coord.workers.console.offers import Offer
 from coord.workers.console.operation import (
@@ -15,13 +13,11 @@ from coord.workers.console.operation import (
 )
 from coord.workers.jobs.activity import Activity, signal_of
 from coord.workers.schedules.changes.history import pauses_in_force
-from coord.workers.schedules.many.action_records import find_action
+from coord.workers.schedules.many.action_records import find_action, read_names
 
 PAGE_RECORDS = 100
 MARKS_MAX = 200
-_RECORD = {
-    name: kind for name, kind in get_type_hints(Activity).items() if name != "more_names"
-}
+_RECORD = {name: kind for name, kind in get_type_hints(Activity).items() if name != "more_names"}
 _OPPOSITES = {
     ("queue", "pause"): ("resume", "Resume", "paused", "active", "The waiting jobs will start."),
     ("queue", "resume"): ("pause", "Pause", "active", "paused", "Running jobs continue."),

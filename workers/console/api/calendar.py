@@ -82,7 +82,17 @@ async def list_due_times(
     `groups`, and `at_unix_ms` lists the lines of one such time.
     """
     return await console_of(request).schedules.day(
-        day, zone, text=search, outcomes=outcome, name=name, after=after, limit=limit, totals=totals, last_day=last_day, at_unix_ms=at_unix_ms, fold=fold
+        day,
+        zone,
+        text=search,
+        outcomes=outcome,
+        name=name,
+        after=after,
+        limit=limit,
+        totals=totals,
+        last_day=last_day,
+        at_unix_ms=at_unix_ms,
+        fold=fold,
     )
 
 

@@ -5,10 +5,10 @@ from typing import Any
 import msgspec
 from starlette.requests import Request
 
-from coord.workers.console.failed_pushes import FailedPushes, find_failed_pushes
 from coord.workers.console.api.job_results import Id
 from coord.workers.console.api.jobs import ACT_JOBS, CHANGED, Action, change_jobs
 from coord.workers.console.console import console_of
+from coord.workers.console.failed_pushes import FailedPushes, find_failed_pushes
 from coord.workers.console.operation import JsonObject, Operation, operation
 from coord.workers.flows.suspensions import suspended_groups
 from coord.workers.jobs.fields.encoded import described

@@ -4,11 +4,11 @@ from typing import Any
 
 from starlette.requests import Request
 
-from coord.workers.console.failed_pushes import FailedPushes, find_failed_pushes
 from coord.workers.app import json_form
 from coord.workers.console.api.activity import marks_since
 from coord.workers.console.api.statistics import last_hour
 from coord.workers.console.console import console_of
+from coord.workers.console.failed_pushes import FailedPushes, find_failed_pushes
 from coord.workers.console.needs import ACKNOWLEDGED, Need, find_needs
 from coord.workers.console.operation import JsonObject, operation
 from coord.workers.console.overview_cache import Sample

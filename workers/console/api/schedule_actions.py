@@ -1,12 +1,12 @@
 """Act on many schedules, undo that, preview any action or undo, and list removed schedules."""
 
+from collections import Counter
 from collections.abc import Sequence
 from typing import Annotated, Any
 
 import msgspec
 from starlette.requests import Request
 
-from collections import Counter
 from coord.errors import CoordError
 from coord.workers.console.api.schedules import (
     NEXT,

@@ -16,7 +16,6 @@ from typing import get_args
 
 from attrs import frozen
 
-from coord.workers.timetable.days import Day
 from coord.errors import ErrorCode, Misuse
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.paging import Pages
@@ -43,7 +42,7 @@ from coord.workers.schedules.pauses.gaps import is_skipped
 from coord.workers.schedules.schedule import NO_JOB, Edit, Once, Schedule, decode
 from coord.workers.schedules.starting.runs import read_outcomes
 from coord.workers.schedules.starting.stored_form import decode_state
-from coord.workers.timetable.days import date_of, days_from
+from coord.workers.timetable.days import Day, date_of, days_from
 from coord.workers.timetable.intervals import NO_PIPELINE, Cause
 from coord.workers.timetable.times import zone_name
 
@@ -87,6 +86,7 @@ class DueTime:
         by, why: who skipped, paused, moved or dropped it, and the reason that they gave.
         is_overdue: whether it is still "planned" although its time has passed, as after a restore.
         runs: what it starts: the name of the function, or "pipeline NAME".
+        is_dropped: whether it is "missed" because an edit removed its time.
     """
 
     name: str
@@ -110,6 +110,7 @@ class DueTime:
     why: str = ""
     is_overdue: bool = False
     runs: str = ""
+    is_dropped: bool = False
 
 
 @frozen
@@ -377,6 +378,7 @@ def _line(entry: Entry, past: Past, now_unix_ms: int) -> DueTime:
         why=edit.why if edit else "",
         is_overdue=is_overdue,
         runs=schedule.runs,
+        is_dropped=entry.outcome == "missed" and ledger.at(due).status == "dropped",
     )
 
 

@@ -57,14 +57,27 @@ class Period(NamedTuple):
         return self[0] <= other[0] and other[1] <= self[1]
 
 
+class Named(msgspec.Struct, frozen=True, gc=False):
+    """The name of a stored job or pipeline."""
+
+    name: str = ""
+
+
 # A day has several of the following records for each schedule. Structs are made fastest, and these
 # have no cycles for the garbage collector to look for.
 class Timing(msgspec.Struct, frozen=True, gc=False):
-    """The fields of a stored `Schedule` that decide about its due times."""
+    """The fields of a stored `Schedule` that decide about its due times, and what it starts."""
 
     rule: Rule
     overlap: Overlap = Overlap.SKIP
     paused: bool = False
+    job: Named = Named()
+    pipeline: Named | None = None
+
+    @property
+    def runs(self) -> str:
+        """See `Schedule.runs`."""
+        return self.job.name if self.pipeline is None else f"pipeline {self.pipeline.name}"
 
 
 class _Edited(msgspec.Struct, frozen=True, gc=False):

@@ -14,13 +14,12 @@ from typing import get_args
 from attrs import Factory, evolve, frozen
 from msgspec.structs import replace
 
-from coord.workers.jobs.activity import AffectedRuns
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, NotDone, Refused
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
 from coord.workers.errors import NothingToUndo
 from coord.workers.interfaces import user_of
-from coord.workers.jobs.activity import NAMES_MAX, ActivityLog
+from coord.workers.jobs.activity import NAMES_MAX, ActivityLog, AffectedRuns
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.operations.receipts import Receipts
 from coord.workers.jobs.role_fallback import if_permitted

@@ -11,10 +11,10 @@ from typing import Any, Literal, TypeAlias, get_args
 
 from attrs import evolve, frozen
 
-from coord.workers.jobs.activity import AffectedRuns
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, Refused
 from coord.protocol.requests import Compare
 from coord.workers.errors import UnknownSchedule
+from coord.workers.jobs.activity import AffectedRuns
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.run_info import local_time
 from coord.workers.schedules.changes import manual_runs
@@ -281,7 +281,12 @@ class OccurrenceWork:
         if found.id != identity or not series.exists(due):
             raise Refused("its schedule has no such occurrence; load the list again")
         self._outcomes[schedule.name][identity] = OccurrenceOutcome(
-            id_text(schedule.name, identity), schedule.name, schedule.title, text_of(schedule), due, runs=schedule.runs
+            id_text(schedule.name, identity),
+            schedule.name,
+            schedule.title,
+            text_of(schedule),
+            due,
+            runs=schedule.runs,
         )
         return found
 

@@ -1,16 +1,11 @@
 """Starting, listing, signalling and stopping the runs of a schedule."""
 
-from collections.abc import AsyncGenerator, Callable, Collection, Mapping
+from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
 from datetime import datetime
 from typing import Any
 
 from attrs import evolve
 
-from collections.abc import Sequence
-from coord.workers.schedules.schedule import Schedule
-from coord.workers.schedules.changes.skipped_intervals import find_skipped_intervals
-from coord.workers.schedules.starting.runs import read_firings
-from coord.workers.timetable.times import iso
 from coord.protocol.model import EventKind
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import only
@@ -26,10 +21,12 @@ from coord.workers.schedules.changes import days, manual_runs, under_way
 from coord.workers.schedules.changes.edits import EditContext
 from coord.workers.schedules.changes.history import last_schedule
 from coord.workers.schedules.changes.manual_runs import Day, RunOptions, known_schedule
+from coord.workers.schedules.changes.skipped_intervals import find_skipped_intervals
 from coord.workers.schedules.keys import FIRINGS_KEPT
 from coord.workers.schedules.operations.reads import ScheduleReads
 from coord.workers.schedules.schedule import (
     KEEP_RUNS,
+    Schedule,
     ScheduleState,
     StartedId,
     decode,
@@ -40,6 +37,7 @@ from coord.workers.schedules.starting.outdated import with_outdated
 from coord.workers.schedules.starting.runs import RunRecord, read_firings, read_runs
 from coord.workers.schedules.starting.unfinished_runs import ALL_RUNS, StoppedRuns, unended_runs
 from coord.workers.timetable.intervals import Fired, decode_fired, started_id
+from coord.workers.timetable.times import iso
 
 
 class ScheduleRuns(ScheduleReads):
