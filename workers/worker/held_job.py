@@ -11,6 +11,7 @@ from enum import Enum
 import msgspec
 from attrs import frozen
 
+from coord.workers.jobs.fields.tracebacks import with_last_error
 from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
 from coord.workers.child_protocol import (
@@ -357,7 +358,9 @@ def judge(held: HeldJob, outcome: Outcome, worker: str, now_unix_ms: int, draw: 
         or 0 < held.job.overdue_unix_ms(held.started_unix_ms) <= verdict.due_unix_ms
     ):
         how = "exceeded" if held.stop.is_overdue else "ends before the next attempt"
-        cause = f"total limit of {held.job.total_limit_ms} ms {how}\n{cause}"
+        limit = f"total limit of {held.job.total_limit_ms} ms {how}"
+        has_failed = isinstance(verdict, RetryLater) and not held.is_overdue
+        cause = with_last_error(limit, cause) if has_failed else f"{limit}\n{cause}"
         return _dead(held, _came_to_nothing(held, cause, worker, now_unix_ms, outcome.log))
     return verdict
 
@@ -402,6 +405,9 @@ def before_start(held: HeldJob, worker: str, now_unix_ms: int) -> End | None:
         return End(msgspec.structs.replace(ending, attempt=last.number, cause_code=code), last)
     if job.total_limit_ms and job.overdue_unix_ms(now_unix_ms) <= now_unix_ms:
         cause = f"total limit of {job.total_limit_ms} ms exceeded"
+        # A durable function may have recovered from its last error long ago.
+        if held.attempt > 1 and job.history and not job.is_durable:
+            cause = with_last_error(cause, job.history[-1].cause)
         return _dead(held, _came_to_nothing(held, cause, worker, now_unix_ms))
     is_late = 0 < job.expires_unix_ms <= now_unix_ms
     if is_late and held.attempt == 1 and not (job.was_started or held.was_aborted):
