@@ -78,11 +78,12 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.pipelines.run": "Run RunState StageState",
         "coord.workers.pipelines.spec": "Collect ForEach Pipeline Stage",
         "coord.workers.pipelines.store": "PipelineStore",
-        "coord.workers.schedules.lists.day_list": "DayPage DueTime",
+        "coord.workers.schedules.lists.day_list": "DayPage DueTime TimeGroup",
         "coord.workers.schedules.many.action_plans": "Planned",
         "coord.workers.schedules.many.action_records": "ScheduleAction",
         "coord.workers.schedules.many.actions": "ActionResult",
         "coord.workers.schedules.starting.unfinished_runs": "StoppedRuns",
+        "coord.workers.schedules.sheets.ownership": "AbsentRow",
         "coord.workers.schedules.sheets.changes": (
             "BadRow CellChange ChangePlan RowChange RowConflict"
         ),

@@ -359,7 +359,7 @@ def judge(held: HeldJob, outcome: Outcome, worker: str, now_unix_ms: int, draw: 
     ):
         how = "exceeded" if held.stop.is_overdue else "ends before the next attempt"
         limit = f"total limit of {held.job.total_limit_ms} ms {how}"
-        has_failed = isinstance(verdict, RetryLater) and not held.is_overdue
+        has_failed = isinstance(verdict, RetryLater) and not is_overdue
         cause = with_last_error(limit, cause) if has_failed else f"{limit}\n{cause}"
         return _dead(held, _came_to_nothing(held, cause, worker, now_unix_ms, outcome.log))
     return verdict

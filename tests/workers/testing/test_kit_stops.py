@@ -76,7 +76,7 @@ def test_no_attempt_starts_after_the_total_limit() -> None:
         app.jobs.pause("default")
         kit.advance(minutes=3)
         app.jobs.resume("default")
-        assert handle.wait().cause == "total limit of 150000 ms exceeded"
+        assert handle.wait().cause.startswith("total limit of 150000 ms exceeded\nThe last attempt")
 
 
 @pytest.fixture
