@@ -11,7 +11,6 @@ from enum import Enum
 import msgspec
 from attrs import frozen
 
-from coord.workers.jobs.fields.tracebacks import with_last_error
 from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
 from coord.workers.child_protocol import (
@@ -26,6 +25,7 @@ from coord.workers.child_protocol import (
 from coord.workers.flows.recorder import Conduct
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX
 from coord.workers.jobs.fields import cause_codes
+from coord.workers.jobs.fields.tracebacks import with_last_error
 from coord.workers.jobs.fleet.functions import Wanted
 from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome
 from coord.workers.jobs.job import wait_ms as wait_ms
@@ -359,7 +359,7 @@ def judge(held: HeldJob, outcome: Outcome, worker: str, now_unix_ms: int, draw: 
     ):
         how = "exceeded" if held.stop.is_overdue else "ends before the next attempt"
         limit = f"total limit of {held.job.total_limit_ms} ms {how}"
-        has_failed = isinstance(verdict, RetryLater) and not is_overdue
+        has_failed = isinstance(verdict, RetryLater) and not held.stop.is_overdue
         cause = with_last_error(limit, cause) if has_failed else f"{limit}\n{cause}"
         return _dead(held, _came_to_nothing(held, cause, worker, now_unix_ms, outcome.log))
     return verdict

@@ -102,6 +102,7 @@ class EditAuthor:
     rolls_back: str = ""
     next_period: bool | None = False
     guards: tuple[Compare, ...] = ()
+    source: str | None = None
 
 
 @frozen
@@ -285,7 +286,7 @@ class EditContext:
         likewise records its row.
         """
         if signed.what not in ("pause", "skip"):
-            return bool(signed.withdraws or signed.imported)
+            return bool(signed.withdraws or signed.source is not None)
         history = await read_history(self.client, self.places, name)
         pauses = pauses_in_force(history, self.timer.now_unix_ms())
         if signed.what == "pause" and any(pause.is_declared for pause in pauses):
@@ -351,6 +352,7 @@ class EditContext:
             until_unix_ms=signed.until_unix_ms,
             withdraws=signed.withdraws,
             rolls_back=signed.rolls_back,
+            source=signed.source,
             is_import=signed.imported is not None,
             imported=None if is_as_imported else signed.imported,
             is_declared=signed.is_declared if signed.what == "set" and new and new.paused else None,

@@ -54,7 +54,7 @@ class ActionWork:
             signed = evolve(
                 self.signed, what=plan.what, restores=plan.restores,
                 until_unix_ms=plan.until_unix_ms, withdraws=plan.withdraws, imported=plan.imported,
-                next_period=plan.next_period, guards=plan.guards,
+                next_period=plan.next_period, guards=plan.guards, source=plan.source,
             )  # fmt: skip
             with suppress(ScheduleChanged):
                 revision = await context.put(name, signed, plan.after, plan.revision)
