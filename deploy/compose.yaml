@@ -2,6 +2,7 @@
 #
 #     APP=shop APP_DIR=/srv/app docker compose -f deploy/compose.yaml up -d
 #
+# To get alerts, also set COORD_ALERTS_TO to the URL of a webhook, mail server or chat service.
 # deploy/README.md says how to log in, connect your programs, and restore the backup.
 name: coord
 
@@ -28,6 +29,7 @@ services:
     healthcheck: {disable: true}
     environment:
       COORD_ROOT: /server
+      COORD_ALERTS_TO: ${COORD_ALERTS_TO:-}
     entrypoint: [sh, -ec]
     command:
       - |
@@ -37,9 +39,10 @@ services:
         cp worker.conn /secrets/worker/
         cp app.conn /secrets/app/
         cp backup.conn /secrets/backup/
+        if [ -e alerts.conn ]; then cp alerts.conn /secrets/alerts/; fi
         cp page.conn tls/console.crt tls/console.key /secrets/console/
         chown -R 999:999 tls/member.key /server/var /backup /home/coord \
-            /secrets/worker /secrets/app /secrets/backup /secrets/console
+            /secrets/worker /secrets/app /secrets/backup /secrets/console /secrets/alerts
     volumes:
       - server:/server
       - backup:/backup
@@ -48,6 +51,7 @@ services:
       - app-secrets:/secrets/app
       - backup-secrets:/secrets/backup
       - console-secrets:/secrets/console
+      - alerts-secrets:/secrets/alerts
 
   member:
     image: coord
@@ -90,6 +94,21 @@ services:
     ports: ["127.0.0.1:7480:7480"]
     volumes: [console-secrets:/secrets/console:ro]
 
+  alerts:
+    <<: *service
+    entrypoint: [coord, alerts]
+    environment:
+      COORD_ENDPOINTS: /secrets/alerts/alerts.conn
+      COORD_ALERTS_TO: ${COORD_ALERTS_TO:-}
+      COORD_ALERTS_HEARTBEAT: ${COORD_ALERTS_HEARTBEAT:-}
+      COORD_ALERTS_CONSOLE_URL: ${COORD_ALERTS_CONSOLE_URL:-https://localhost:7480}
+    volumes: [alerts-secrets:/secrets/alerts:ro]
+    # One container if COORD_ALERTS_TO is set, otherwise none.
+    deploy: {replicas: "0${COORD_ALERTS_TO:+1}"}
+    # It must also run when the member does not start.
+    depends_on:
+      set-up: {condition: service_completed_successfully}
+
   backup:
     <<: *service
     entrypoint: [coord, backup, follow, /backup]
@@ -130,3 +149,4 @@ volumes:
   app-secrets:
   backup-secrets:
   console-secrets:
+  alerts-secrets:

@@ -55,6 +55,9 @@ def moved_files(machine: Machine, name: str, old: str, new: str) -> Iterator[Ent
     connection = {rf"(\A[^\n]*?[/@,]|(?<=,)){before}(?=:\d)": reached}
     rules: dict[Path, dict[str, str]] = {
         **dict.fromkeys(sorted(machine.etc.glob("*.conn")), connection),
+        machine.etc / "alerts.env": {
+            rf"(^COORD_ALERTS_CONSOLE_URL=https://){before}(?=:)": reached
+        },
         machine.etc / "console.env": {
             rf"(^LISTEN=){before}(?=:\d)": listens,
             rf"(^NAME=){re.escape(old)}$": new,

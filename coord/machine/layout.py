@@ -11,11 +11,16 @@ from coord.errors import ErrorCode, Misuse
 MEMBER_ACCOUNT, WORKER_ACCOUNT, CONSOLE_ACCOUNT = "coord", "coord-worker", "coord-console"
 """The system users. There are three, so that no job or page can read the member's key and data."""
 
+ALERTS_ACCOUNT = "coord-alerts"
+"""The system user of `coord alerts`, whose environment contains the tokens of its receivers."""
+
 WORKER_HOME = "/var/lib/coord-worker"
 """Where jobs may write; the worker's unit has systemd create it."""
 
 PROGRAMS_ROLE = "programs"
 """The role for the keys of an application outside its job space."""
+ALERTS = "alerts"
+"""The user and the role of `coord alerts`."""
 USERS = {
     "root": ("root",),
     "app": ("operator", PROGRAMS_ROLE),
@@ -26,6 +31,7 @@ USERS = {
     ),  # it stores the schedules that its code declares
     "console": ("operator",),
     "backup": ("root",),
+    ALERTS: (ALERTS,),
 }
 """The users of the cluster, and their roles."""
 PAGE = "page"

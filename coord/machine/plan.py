@@ -8,17 +8,26 @@ from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
 from importlib import resources
 from pathlib import Path
+from urllib.parse import quote
 
 import attrs
 
 from coord.certificates.issuer import Pair, issue_member, issue_server
 from coord.client.config.url import file_text
 from coord.errors import ErrorCode, Misuse
-from coord.machine.layout import CONSOLE_ACCOUNT, MEMBER_ACCOUNT, PAGE, WORKER_ACCOUNT, Machine
+from coord.machine.layout import (
+    ALERTS,
+    CONSOLE_ACCOUNT,
+    MEMBER_ACCOUNT,
+    PAGE,
+    WORKER_ACCOUNT,
+    Machine,
+)
 
 PORT = 7411
 CERTIFICATE_DAYS = 365
 BACKUP_UNIT, CONSOLE_UNIT, WORKER_UNIT = "coord-backup-follow", "coord-console", "coord-worker@app"
+ALERTS_UNIT = "coord-alerts"
 _CONSOLE_OFFSET = 69  # 7480 beside 7411
 _GRACE_S = 60  # TimeoutStopSec of the worker's unit leaves room for it
 _READERS = {"worker": WORKER_ACCOUNT, "backup": MEMBER_ACCOUNT}
@@ -65,6 +74,7 @@ class Server:
         space: the job space of the console.
         backup: folder or URL of the continuous backup; "" for the machine's default.
         has_console: whether it serves the console.
+        alerts: the URLs to which it sends alerts.
     """
 
     name: str
@@ -80,6 +90,7 @@ class Server:
     space: str = "coord/"
     backup: str = ""
     has_console: bool = True
+    alerts: tuple[str, ...] = attrs.field(default=(), repr=False)
 
     @property
     def peer(self) -> str:
@@ -116,6 +127,7 @@ class Server:
             "coord-passwords",
             *((CONSOLE_UNIT,) if self.has_console else ()),
             *((WORKER_UNIT,) if self.app else ()),
+            *((ALERTS_UNIT,) if self.alerts else ()),
         )
 
 
@@ -217,12 +229,31 @@ def _settings(machine: Machine, server: Server) -> Iterator[Entry]:
             NAME=server.host,
         )
         yield Entry(machine.etc / "console.env", "console environment", console, 0o600)
+    if server.alerts:
+        yield alerts_environment(machine, server)
     if server.app:
         settings = {"app": server.app, "queues": "*", "grace": _GRACE_S, "preload": True}
         worker = _toml("worker", settings)
         yield Entry(file := machine.etc / "worker-app.toml", "settings of the worker", worker)
         variables = _variables(COORD_ENDPOINTS=machine.connection("worker"))
         yield Entry(file.with_suffix(".env"), "job environment", variables, 0o600, "root", file)
+
+
+def alerts_environment(machine: Machine, server: Server) -> Entry:
+    """Return the environment file of `coord alerts`."""
+    content = receivers_line(server.alerts) + _variables(
+        COORD_ENDPOINTS=machine.connection(ALERTS),
+        COORD_SPACE=machine.space or server.space,
+        COORD_ALERTS_NAME=server.host,
+        COORD_ALERTS_CONSOLE_URL=server.page if server.has_console else "",
+    )
+    return Entry(machine.etc / "alerts.env", "alerts environment", content, 0o600)
+
+
+def receivers_line(urls: tuple[str, ...]) -> bytes:
+    """Return the line of that file that lists the receivers."""
+    encoded = (re.sub(r"[\s']", lambda match: quote(match[0]), url.strip()) for url in urls)
+    return f"COORD_ALERTS_TO='{' '.join(encoded)}'\n".encode()
 
 
 def _units(machine: Machine, server: Server) -> Iterator[Entry]:

@@ -83,6 +83,13 @@ def hand_over(machine: Machine, folder: Path) -> None:
                 _give(path, MEMBER_ACCOUNT)
 
 
+def give_to_account(machine: Machine, file: Path, account: str) -> None:
+    """Make a system user the owner of a file, and add that user if it is missing."""
+    if machine.is_real:
+        _add_account(account)
+        _give(file, account)
+
+
 def set_addresses(machine: Machine, addresses: Sequence[str]) -> None:
     """Give the machine's connection files these client addresses, and its present authority."""
     authority, passwords = (machine.tls / "ca.crt").read_text(), machine.passwords()

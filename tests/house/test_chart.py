@@ -381,3 +381,13 @@ def test_a_restore_never_deletes_the_old_data(tmp_path):
     assert run_script("restore.sh", "mkdir restored restored/new", VOLUME=str(tmp_path)) == 0
     assert (tmp_path / "data/new").exists()
     assert list(tmp_path.glob("before-*/old"))
+
+
+@needs_helm
+def test_one_value_turns_on_alerts_with_a_user_of_their_own():
+    assert "alerts" not in [container["name"] for container in containers(rendered({}))]
+    objects = rendered({"users": USERS, "alerts": {"secret": "receivers"}})
+    (alerts,) = (container for container in containers(objects) if container["name"] == "alerts")
+    assert alerts["envFrom"] == [{"secretRef": {"name": "receivers"}}]
+    assert {"name": "COORD_USER", "value": "alerts"} in alerts["env"]
+    assert "alerts" in only("Secret", objects)["data"]

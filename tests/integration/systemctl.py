@@ -30,7 +30,7 @@ def settings_of(unit: str) -> list[tuple[str, str]]:
 
 
 def _assignments(text: str) -> list[tuple[str, str]]:
-    return re.findall(r"^(\w+)=(.*)$", text, re.MULTILINE)
+    return re.findall(r"^(\w+)=(.*)$", re.sub(r"(?m)^(\w+=)'(.*)'$", r"\1\2", text), re.MULTILINE)
 
 
 def launch(unit: str) -> subprocess.Popen[bytes]:

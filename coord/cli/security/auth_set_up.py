@@ -11,11 +11,13 @@ import coord
 from coord.auth.records import RoleRecipe
 from coord.cli.access import access
 from coord.cli.connection import cluster_options
+from coord.cli.security.alerts_role import alerts_permissions
 from coord.cli.security.ready_made_roles import add_ready_made, kinds
 from coord.client.auth import permission
 from coord.client.config.credentials import read_password
 from coord.client.ops import key_bytes
 from coord.errors import CoordError, ErrorCode
+from coord.machine.layout import ALERTS
 
 ROOT = "root"
 Connect = Callable[..., coord.Client]
@@ -32,7 +34,8 @@ def set_up(folder: Path, space: str, endpoints: str | None, timeout_ms: int) -> 
 
     One file must be named root. Name each other file after the built-in role that its user should
     get. Run the command again to apply changed passwords. It cannot change the password of root,
-    because it uses that password to log in.
+    because it uses that password to log in. A file named alerts creates the user and the role for
+    `coord alerts`.
 
     \b
     Example:
@@ -40,8 +43,8 @@ def set_up(folder: Path, space: str, endpoints: str | None, timeout_ms: int) -> 
     """
     files = [each for each in sorted(folder.iterdir()) if not each.name.startswith(".")]
     passwords = {each.name: read_password(str(each)) for each in files}
-    if ROOT not in passwords or passwords.keys() - {ROOT, *kinds()}:
-        allowed, found = ", ".join(kinds()), ", ".join(passwords) or "none"
+    if ROOT not in passwords or passwords.keys() - {ROOT, ALERTS, *kinds()}:
+        allowed, found = ", ".join((*kinds(), ALERTS)), ", ".join(passwords) or "none"
         raise click.UsageError(
             f"{folder} must contain a password file named root, and may contain password files "
             f"named {allowed}; found {found}"
@@ -80,6 +83,8 @@ def require_log_ins(
                 root.auth.add_role(
                     role, [permission("readwrite", each, prefix=True) for each in prefixes]
                 )
+            elif role == ALERTS:
+                root.auth.add_role(role, alerts_permissions(key_bytes(space)))
             else:
                 add_ready_made(root, role, RoleRecipe(role, key_bytes(space)))
         for name, password in passwords.items():

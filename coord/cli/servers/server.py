@@ -19,6 +19,12 @@ from coord.cli.backups.backup_source import PathOrUrl, point_options
 from coord.cli.security.cert import AUTHORITY_DAYS
 from coord.cli.security.password_conversion import convert_passwords
 from coord.cli.security.server_passwords import ServerPasswords
+from coord.cli.servers.alerts_setup import (
+    apply_alerts,
+    changed_receivers,
+    check_receivers,
+    with_alerts_user,
+)
 from coord.cli.servers.founding import add_users
 from coord.cli.servers.machine_options import root_option, service_options
 from coord.cli.servers.readiness import start, wait_until_working
@@ -29,7 +35,15 @@ from coord.errors import Misuse
 from coord.machine import writer
 from coord.machine.address import moved_files, wider_certificates
 from coord.machine.layout import USERS, Machine
-from coord.machine.plan import CONSOLE_UNIT, PORT, Entry, Server, bracketed, places_of_options, plan
+from coord.machine.plan import (
+    CONSOLE_UNIT,
+    PORT,
+    Entry,
+    Server,
+    bracketed,
+    places_of_options,
+    plan,
+)
 from coord.machine.services import follow_address, systemctl
 from coord.process.directory_sync import sync_directory_at
 
@@ -62,6 +76,11 @@ server.add_command(connection)
 )  # fmt: skip
 @service_options
 @click.option(
+    "--alerts", metavar="URL", multiple=True, envvar="COORD_ALERTS_TO",
+    help="Send alerts to this URL; see `coord alerts`. Can be repeated, and replaces earlier "
+    "URLs. Default: COORD_ALERTS_TO.",
+)  # fmt: skip
+@click.option(
     "--from", "source", metavar="BACKUP", type=PathOrUrl(exists=True),
     help="Load the initial data from a snapshot file or a continuous backup.",
 )  # fmt: skip
@@ -78,6 +97,7 @@ def set_up(
     name: str | None,
     port: int | None,
     services: dict[str, Any],
+    alerts: tuple[str, ...],
     source: str | None,
     dry_run: bool,
     **point: Any,
@@ -106,7 +126,9 @@ def set_up(
         raise click.UsageError("--until, --revision and --cluster need --from")
     if source is None and point["hold"]:
         raise click.UsageError("--hold needs --from")
-    wanted = _wanted(machine, hosts, name, port, services)
+    check_receivers(alerts)
+    wanted = _wanted(machine, hosts, name, port, {**services, "alerts": alerts})
+    wanted = wanted if dry_run else with_alerts_user(machine, wanted)
     data = machine.data(wanted.name)
     unfinished = data.with_name(f"{data.name}.new")
     is_new = _needs_data(machine, wanted, unfinished)
@@ -124,7 +146,7 @@ def set_up(
     if has_moved:
         _refuse_foreign_address(machine, wanted, before)
         changed += moved_files(machine, wanted.name, before, wanted.host)
-    show(entries, changed, dry_run=dry_run)
+    show(entries, [*changed, *changed_receivers(machine, wanted)], dry_run=dry_run)
     if dry_run:
         return
     if is_new:
@@ -132,6 +154,7 @@ def set_up(
         unfinished.mkdir(mode=0o700, exist_ok=True)
     writer.write(machine, entries)
     _change(machine, wanted, changed, has_moved=has_moved)
+    apply_alerts(machine, wanted)
     if is_new:
         _create_data(machine, wanted, unfinished, source, point)
     if (started := start(machine, wanted)) is not None:

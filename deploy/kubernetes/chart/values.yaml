@@ -104,6 +104,16 @@ steward:
   tolerations: []
   affinity: {}
 
+# Sends problems to email, chat or a pager; see docs/operations/alerts.md.
+# Also takes extraEnv, podLabels, podAnnotations, nodeSelector, tolerations and affinity.
+alerts:
+  # To turn alerts on, name a secret with COORD_ALERTS_TO and any other variables of `coord alerts`.
+  # If you have your own users.secret, add a password for the user `alerts` to it.
+  secret: ""
+  replicas: 1
+  resources:
+    requests: {cpu: 20m, memory: 128Mi}
+
 console:
   enabled: true
   app: ""  # such as shop.jobs:app, whose codecs then apply to new arguments

@@ -357,3 +357,20 @@ def test_the_package_has_the_units_of_deploy():
     assert units
     for unit in units:
         assert unit.read_text() == (REPOSITORY / "deploy/systemd" / unit.name).read_text()
+
+
+def test_alerts_are_added_and_changed_without_showing_their_urls(machine, first):
+    set_up(machine, *first)
+    assert "coord-alerts.service" not in machine.side_services()
+    shown = set_up(machine, "--alerts", "http://127.0.0.1/first-token")
+    assert "coord-alerts.service" in machine.side_services()
+    file = machine.etc / "alerts.env"
+    file.write_text(file.read_text() + "COORD_ALERTS_DELAY=300s\n")
+    shown += set_up(machine, "--alerts", "http://127.0.0.1/it's?new-token=%41&b=$c")
+    shown += set_up(machine, "--alerts", "127.0.0.1/bad-token", code=2)
+    set_up(machine)
+    lines = file.read_text().splitlines()
+    assert lines[0] == "COORD_ALERTS_TO='http://127.0.0.1/it%27s?new-token=%41&b=$c'"
+    assert lines[-1] == "COORD_ALERTS_DELAY=300s"
+    assert "first-token" not in file.read_text()
+    assert "-token" not in shown

@@ -117,6 +117,12 @@ def test_the_image_is_built_and_never_pulled(services):
     assert Path(build["context"], build["dockerfile"]) == DEPLOY / "Containerfile"
 
 
+@pytest.mark.parametrize(("url", "replicas"), [("", 0), ("http://127.0.0.1/hook", 1)])
+def test_one_variable_turns_on_alerts(monkeypatch, request, url, replicas):
+    monkeypatch.setenv("COORD_ALERTS_TO", url)
+    assert request.getfixturevalue("services")["alerts"]["deploy"]["replicas"] == replicas
+
+
 def test_no_lasting_service_is_process_1_which_misses_an_early_term(services):
     assert [name for name, each in services.items() if not each.get("init")] == ["set-up"]
 

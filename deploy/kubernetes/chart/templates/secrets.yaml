@@ -32,6 +32,13 @@
 {{- range list "root" "worker" "enqueuer" "operator" "viewer" }}
 {{- $_ := set $passwords . (printf "coord-generated-%s" (randAlphaNum 32) | b64enc) }}
 {{- end }}
+{{- if (.Values.alerts).secret }}
+{{- $_ := set $passwords "alerts" (printf "coord-generated-%s" (randAlphaNum 32) | b64enc) }}
+{{- /* An existing secret keeps its passwords, and gains this one. */}}
+{{- with $found.users }}
+{{- $_ := set . "alerts" (default $passwords.alerts .alerts) }}
+{{- end }}
+{{- end }}
 {{- $_ := set $made "users" $passwords }}
 {{- end }}
 {{- range $kind, $data := $made }}

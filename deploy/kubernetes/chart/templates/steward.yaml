@@ -28,6 +28,10 @@ spec:
           command: [coord, auth, set-up, /etc/coord/users, --timeout=300, {{ printf "--space=%s" .Values.space | quote }}]
           env:
             {{- include "coord.clientEnv" (list $ "") | nindent 12 }}
+            {{- if (.Values.alerts).secret }}
+            # Turning alerts on must restart this pod, which creates their user.
+            - {name: ALERTS_ENABLED, value: "true"}
+            {{- end }}
           volumeMounts:
             - {name: users, mountPath: /etc/coord/users, readOnly: true}
             {{- include "coord.mounts" (list $ .Values.steward "client") | nindent 12 }}
