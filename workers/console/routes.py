@@ -29,6 +29,7 @@ from coord.workers.console.api import (
     schedule_actions,
     schedules,
     session,
+    settings,
     sheets,
     stages,
     statistics,
@@ -42,7 +43,7 @@ from coord.workers.console.responses import error_response, get, post
 _RESOURCES = (
     enqueue, job_results, jobs, flows, errors, pipelines, stages, schedules, schedule_actions, runs,
     calendar, gates, queues, celery, workers, statistics, overview, activity, live, coordination,
-    session, sheets, problems, builds,
+    session, sheets, problems, builds, settings,
 )  # fmt: skip
 
 

@@ -15,6 +15,7 @@ import {
 } from "./coordination.js";
 import { formatBytes, plural } from "./format.js";
 import { icon } from "./icons.js";
+import { settingHistory } from "./setting_history.js";
 
 const CHANGES_SHOWN = 20;
 const NO_FEED = { scope: "", revision: 0, changes: [], isCut: false };
@@ -30,18 +31,20 @@ export async function load({ query }) {
   const { key, prefix, after } = Object.fromEntries(query);
   const scope = withQuery("/keys", { key, prefix });
   const known = feed.scope === scope ? feed : NO_FEED;
-  const [data, news] = await Promise.all([
+  const [data, news, edits] = await Promise.all([
     get(withQuery(key ? "/api/v1/keys/history" : "/api/v1/keys", { key, prefix, after })),
     get(withQuery("/api/v1/keys/changes", { key, prefix, since: known.revision })),
+    key ? get(withQuery("/api/v1/settings/history", { key })) : [],
   ]);
   const changes = [...news.changes, ...known.changes].slice(0, CHANGES_SHOWN);
   feed = { scope, revision: news.revision, changes, isCut: known.isCut || news.is_cut };
-  return { ...data, feed };
+  return { ...data, feed, edits };
 }
 
-export const view = (data, route, { go }) => [
+export const view = (data, route, { go, refresh }) => [
   pageHeader("Keys", prefixForm(route, go, "Keys that start with…")),
   partialNote(data),
+  data.edits.length > 0 && section(`Edits of ${data.key}`, settingHistory(data.key, data.edits, refresh)),
   h(
     "div",
     { class: "two" },

@@ -200,6 +200,7 @@ function subject(need) {
     schedule: `/schedules/${name}`,
     gate: `/gates/${name}`,
     pipeline: `/pipelines/${name}`,
+    setting: `/keys?${new URLSearchParams({ key: name })}`,
     build: "/builds",
     worker: "/workers",
     member: "/members",

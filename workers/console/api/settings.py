@@ -1,0 +1,81 @@
+"""List and undo the edits of a setting."""
+
+import msgspec
+from starlette.requests import Request
+
+from coord.client import ops
+from coord.errors import Refused
+from coord.protocol.model import KeyValue
+from coord.recipes.parts.setting_history import Edit, SettingHistory, state_before
+from coord.workers.console.console import console_of
+from coord.workers.console.coordination.display import key_json, parse_key
+from coord.workers.console.coordination.key_space import KeySpace
+from coord.workers.console.operation import Body, Done, operation
+from coord.workers.jobs.role_fallback import if_permitted
+
+
+class SettingValue(msgspec.Struct, frozen=True):
+    """The start of a value, without secrets. `form` is "json", "text", or why it is not shown."""
+
+    form: str
+    value: str = ""
+
+
+class SettingEdit(msgspec.Struct, frozen=True):
+    """One edit. `restores` is the result of undoing it, or null if the user cannot undo it."""
+
+    number: int
+    revision: int
+    by: str
+    unix_ms: int
+    value: SettingValue
+    restores: SettingValue | None
+
+
+class SettingUndo(Body, frozen=True):
+    """The edit to undo. `if_revision` is the revision of the newest edit that was listed."""
+
+    key: str
+    number: int
+    if_revision: int
+
+
+@operation("GET /settings/history")
+async def list_setting_edits(request: Request, key: str = "") -> list[SettingEdit]:
+    """Return the edits of the setting with this `key`, newest first; none for other keys."""
+    space = await KeySpace.of(console_of(request).jobs)
+    raw_key = parse_key(key)
+    may_write = space.rights.may_write(raw_key, ops.key_after(raw_key))
+    edits = []
+    with if_permitted():
+        edits = await _read_recorded(SettingHistory(space.client, raw_key)) if key else []
+
+    def show(edit: Edit) -> SettingValue:
+        if edit.value is None:
+            return SettingValue("large" if edit.is_too_large else "deleted")
+        shown = key_json(KeyValue(raw_key, edit.value, 0, 0, 0), space.places)
+        return SettingValue(shown["form"], shown["value"])
+
+    def describe(edit: Edit) -> SettingEdit:
+        previous = state_before(edits, edit.number)
+        restores = show(previous) if previous and may_write else None
+        return SettingEdit(edit.number, edit.revision, edit.by, edit.unix_ms, show(edit), restores)
+
+    return [describe(edit) for edit in reversed(edits)]
+
+
+@operation("POST /settings/undo")
+async def undo_setting_edit(request: Request, body: SettingUndo) -> Done:
+    """Restore the value that a setting had before an edit, unless it has changed since."""
+    console = console_of(request)
+    history = SettingHistory(console.jobs.client, parse_key(body.key))
+    if not await _read_recorded(history):
+        raise Refused(f"{body.key!r:.100} is not a setting with recorded edits")
+    await history.undo(body.number, by=console.user, if_revision=body.if_revision)
+    return Done()
+
+
+async def _read_recorded(history: SettingHistory) -> list[Edit]:
+    """Return no edits for an ordinary key, which the console must not be able to change."""
+    edits = await history.read()
+    return edits if any(edit.by for edit in edits) else []
