@@ -101,11 +101,12 @@ def _compare(
 ) -> Iterator[Change]:
     active_subjects = {record.alert.about for record in records.values() if not record.has_ended}
     for name, record in records.items():
+        alert = alerts.get(name, None if record.sent_unix_ms else record.alert)
         if record.has_ended:
             yield Change(
                 name, Status.RESOLVED if record.sent_unix_ms else Status.MISSED, record.alert
             )
-        elif (alert := alerts.get(name)) and not _is_muted(alert):
+        elif alert is not None and not _is_muted(alert):
             has_outlived_cause = record.alert.cause and record.alert.cause not in active_subjects
             status = Status.NEW if has_outlived_cause else _judge(record, alert, now_unix_ms)
             yield Change(name, status, alert)

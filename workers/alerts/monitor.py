@@ -79,7 +79,12 @@ class Monitor:
             started_s = now_s()
             check = await run_check(store, with_approvals=self._settings.with_approvals)
             took_s = now_s() - started_s
-            await self.notify(store, check)
+            notifying = asyncio.create_task(self.notify(store, check))
+            try:
+                await asyncio.shield(notifying)
+            except asyncio.CancelledError:
+                await notifying  # the next process would repeat a message that was not recorded
+                raise
             if not check.is_complete:
                 return started_s + interval_s
             await asyncio.sleep(started_s + max(interval_s, took_s / BUSY_SHARE_MAX) - now_s())

@@ -1,0 +1,100 @@
+"""Real processes: each incident causes one message by HTTP and SMTP, and one more when it ends."""
+
+import shlex
+import subprocess
+from contextlib import ExitStack
+
+import pytest
+
+from coord.testing.local_cluster import started_cluster, stop, wait_for
+from tests.integration.servers import Host
+from tests.workers.alerts.inboxes import http_inbox, smtp_inbox
+
+pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(1200)]
+SHOP = """
+import os, time
+from coord.workers import App
+app = App()
+
+@app.job(queue="mail", max_attempts=1)
+async def send(card: str) -> None:
+    if not os.path.exists("fixed"):
+        raise ValueError(card)
+
+@app.job(queue="video")
+def convert() -> None: ...
+
+@app.job(queue="reports")
+def report() -> None:
+    while not os.path.exists("fixed"):
+        time.sleep(0.2)
+"""
+BREAK = """
+from shop import *
+for job in app.enqueue_many(send.call("card-4242") for _ in range(500)):
+    job.wait(timeout=120)
+convert.enqueue()
+report.enqueue()
+"""
+SUBJECTS = ("queue mail", "queue video", "schedule morning", "gate release")
+
+
+@pytest.mark.parametrize(
+    "timing",
+    [
+        pytest.param("--every 1s --delay 2s --timeout 3", id="fast"),
+        pytest.param("", id="default", marks=pytest.mark.campaign),
+    ],
+)
+def test_each_incident_causes_one_message_and_one_more_when_it_ends(tmp_path, timing):
+    with ExitStack() as stack:
+        web = stack.enter_context(http_inbox())
+        mail = stack.enter_context(smtp_inbox())
+        cluster = stack.enter_context(started_cluster(tmp_path, nodes=1))
+        host = Host(tmp_path, {"COORD_ENDPOINTS": cluster.endpoints, "no_proxy": "*"})
+        (tmp_path / "srv/app/shop.py").write_text(SHOP)
+
+        def start(name, line):
+            with (tmp_path / f"{name}.log").open("ab") as log:
+                process = subprocess.Popen(
+                    shlex.split(line), cwd=tmp_path, env=host.environment, stdout=log, stderr=log
+                )
+            stack.callback(stop, process)
+            return process
+
+        def statuses(subject):
+            items = (item for message in web.messages for item in message["alerts"])
+            return [item["status"] for item in items if item["about"] == subject]
+
+        def expect(subjects, *expected):
+            def has_arrived(subject):
+                lines = (f", {subject}: ", f"- {subject} (was")
+                mails = sum(any(line in text for line in lines) for text in mail.messages)
+                return statuses(subject) == list(expected) and mails == len(expected)
+
+            wait_for(lambda: all(map(has_arrived, subjects)), 180, lambda: repr(mail.messages))
+
+        command = f"coord alerts --to {web.url} --to {mail.url} {timing}"
+        copies = [start("alerts", command) for _ in range(2)]
+        start("worker", "coord worker start -A shop -Q mail,reports -c 1")
+        host.python(BREAK)
+        host.run("coord gate set release --signal go")
+        host.run("coord schedule set morning --every 5s --job report --queue reports --start-by 4s")
+        expect(SUBJECTS, "new")
+
+        stop(copies[0])
+        (tmp_path / "fixed").touch()
+        start("video", "coord worker start -A shop -Q video -c 1")
+        host.run("coord queue replay mail --all --yes")
+        host.run("coord gate signal release go")
+        expect(SUBJECTS, "new", "resolved")
+
+        host.run("coord schedule remove morning")
+        stop(cluster.process)
+        expect(["store"], "new")
+        with started_cluster(tmp_path, nodes=1, base_port=cluster.base_port):
+            expect(["store"], "new", "resolved")
+            expect(SUBJECTS, "new", "resolved")
+            stack.close()
+    assert "card-4242" not in repr((web.messages, mail.messages))
+    assert "hunter2" not in (tmp_path / "alerts.log").read_text()

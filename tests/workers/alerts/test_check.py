@@ -1,0 +1,144 @@
+"""Which alerts the states of a job space cause."""
+
+from unittest import mock
+
+import pytest
+
+from coord.diagnostics.members import Member
+from coord.errors import Unavailable
+from coord.recipes import Config
+from coord.testing.local import in_loop, settle
+from coord.workers import (
+    AnyOf,
+    Gate,
+    GateStore,
+    Order,
+    Pipeline,
+    QueueSize,
+    Signal,
+    Stage,
+    listed,
+)
+from coord.workers.alerts.check import build_alerts, run_check
+from coord.workers.alerts.monitor import Monitor, MonitorSettings
+from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL
+from coord.workers.jobs.fleet.format_level import announcing
+from coord.workers.overview.facts import Facts, find_facts
+from coord.workers.overview.findings import findings
+from tests.workers.alerts.test_monitor import Inbox
+from tests.workers.overview.test_states import Shop
+
+
+@in_loop
+async def test_only_signals_that_work_depends_on_are_approvals():
+    shop = Shop()
+    async with shop.kit:
+        gates = shop.of(GateStore)
+        await gates.set(Gate("needed", Signal("go"), queue="mail"))
+        await gates.set(Gate("empty", Signal("go"), queue="idle"))
+        await gates.set(Gate("override", AnyOf((Signal("go"), QueueSize("bulk", 9))), queue="bulk"))
+        await shop.enqueue()
+        await shop.enqueue(queue="bulk")
+        stages = [
+            Stage("first", listed(shop.send.call(1)), gate=Signal("now")),
+            Stage("second", listed(shop.send.call(2)), after=("first",), gate=Signal("later")),
+        ]
+        pipeline = await shop.kit.pipelines.start(Pipeline("publish", tuple(stages)))
+        await shop.kit.run()
+        alerts = (await run_check(shop.store)).alerts.values()
+        assert [alert.text.partition("to approve: ")[2] for alert in alerts] == [
+            "coord gate signal needed go",
+            f"coord pipeline signal {pipeline} now",
+        ]
+
+
+@in_loop
+async def test_order_keys_and_exceptions_stay_out_of_alerts():
+    shop = Shop()
+    shop.is_down = True
+    shop.entry = {"warnings": ("no child process starts: KeyError: customer-7",)}
+    async with shop.kit:
+        for _ in range(2):
+            await shop.send.options(order=Order("customer-7")).enqueue_async()
+        await shop.kit.advance(hours=2)
+        await shop.problems()
+        shop.says("order key", "customer-7")
+        assert "customer-7" not in repr(build_alerts(shop.found))
+        await shop.kit.jobs()
+
+
+def test_an_unreachable_cluster_is_one_problem():
+    members = tuple(Member.of(f"tcp://n{number}", Unavailable("refused")) for number in range(3))
+    alerts = build_alerts(findings(Facts(1, members, trouble="timed out")))
+    assert [alert.about for alert in alerts.values() if not alert.cause] == ["store"]
+
+
+@in_loop
+async def test_a_rejected_setting_is_a_problem_until_it_is_fixed():
+    shop = Shop()
+    async with shop.kit, Config(shop.store.client, "config/shop/") as config:
+        await config.set("discount", "20%")
+        await settle()
+        config.setting("discount", int, 0)
+        await settle()
+        assert await shop.problems() == ["setting rejected"]
+        shop.says("coord config undo shop discount")
+        await config.set("discount", 20)
+        await settle()
+        assert await shop.problems() == []
+
+
+@in_loop
+async def test_the_doctor_names_the_worker_that_keeps_the_format_level_low():
+    shop = Shop()
+    async with shop.kit:
+        places = shop.store.places
+        workers = [*announcing(places, "old", 0, OLDEST_LEVEL), *announcing(places, "new", 0)]
+        await shop.store.client.txn(success=workers)
+        texts = {finding.about: finding.text for finding in findings(await find_facts(shop.store))}
+        assert " by old, so " in texts["format level"]
+
+
+@in_loop
+async def test_new_snoozing_jobs_do_not_hide_an_outage():
+    shop = Shop()
+    shop.is_down = True
+    async with shop.kit:
+        for hours in range(9, 109, 9):
+            await shop.call.enqueue_async(4 * 3600)
+            await shop.kit.advance(hours=9)
+            if hours >= 81:
+                assert await shop.problems() == ["queue waiting"]
+
+
+@pytest.mark.parametrize("days", [1, pytest.param(30, marks=pytest.mark.campaign)])
+@pytest.mark.timeout(900)
+@in_loop
+async def test_a_healthy_month_with_daily_deployments_sends_nothing(days):
+    """Checks are 30 s apart during deployments, and an hour apart otherwise."""
+    shop = Shop()
+    inbox = Inbox()
+
+    async def check(times):
+        for _ in range(times):
+            await monitor.notify(shop.store, await run_check(shop.store))
+            shop.wait(seconds=30)
+
+    async with shop.kit:
+        await shop.plan(line="0 * * * *")
+        for _ in range(days):
+            monitor = Monitor(shop.store.places, [inbox], MonitorSettings())
+            await shop.enqueue(5)
+            with mock.patch.object(shop.store.client, "get", side_effect=Unavailable("restarting")):
+                await check(3)
+            await check(10)  # the workers take five more minutes to start
+            for _ in range(24):
+                await shop.enqueue(3)
+                await shop.kit.advance(hours=1)
+                await check(1)
+            await monitor.resign()
+        assert inbox.messages == []
+        await shop.enqueue()
+        await check(30)  # this time they do not start
+        assert inbox.messages
+        await monitor.resign()

@@ -1,0 +1,188 @@
+"""Which messages a sequence of checks causes, on a virtual clock."""
+
+import asyncio
+from contextlib import nullcontext
+from pathlib import Path
+from unittest import mock
+
+import pytest
+from attrs import evolve
+
+from coord.diagnostics.finding import Severity, error, warning
+from coord.errors import ErrorCode, Unavailable
+from coord.testing.local import LocalCluster, in_loop, settle
+from coord.workers.alerts.check import Check, build_alerts
+from coord.workers.alerts.message import Origin, neutralize
+from coord.workers.alerts.monitor import Monitor, MonitorSettings
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.store import JobStore
+from coord.workers.testing.hand_timer import HandTimer
+
+HOUR_MS = 3_600_000
+DEAD = warning("queue mail", "5 jobs are dead; see coord errors", "card 4242").named("dead", 5)
+DOWN = error("store", "does not answer")
+
+
+class Inbox:
+    def __init__(self, name="inbox"):
+        self.id = self.label = name
+        self.messages = []
+        self.is_down = False
+
+    async def send(self, message):
+        if self.is_down:
+            raise ConnectionError("refused")
+        self.messages.append(message)
+
+
+class Installation:
+    def __init__(self, copies=1):
+        self.timer = HandTimer()
+        self.store = JobStore(LocalCluster().client(), Places(), self.timer)
+        self.inbox = Inbox()
+        self.monitors = [self.start(self.inbox) for _ in range(copies)]
+
+    def start(self, *inboxes, **settings):
+        origin = Origin("shop", "https://console/")
+        return Monitor(Places(), inboxes, MonitorSettings(origin, **settings))
+
+    async def see(self, *findings, checks=5):
+        """Return the counts of the messages that some checks cause."""
+        known = len(self.inbox.messages)
+        check = Check(build_alerts(findings), is_complete=DOWN not in findings)
+        for _ in range(checks):
+            self.timer.advance(30_000)
+            for monitor in self.monitors:
+                await monitor.notify(self.store, check)
+        return [message.counts for message in self.inbox.messages[known:]]
+
+
+@pytest.mark.parametrize("copies", [1, 3])
+@in_loop
+async def test_a_problem_is_sent_when_it_begins_grows_lasts_and_ends(copies):
+    site = Installation(copies)
+    assert await site.see(DEAD, checks=4) == []
+    assert await site.see(DEAD, checks=1) == [{"new": 1}]
+    assert site.inbox.messages[0].body.splitlines() == [
+        "New:",
+        "- warning, queue mail: 5 jobs are dead; see coord errors",
+        "  https://console/queues/mail",
+    ]
+    more = DEAD.named("dead", 6)
+    assert await site.see(more) == []
+    site.timer.advance(HOUR_MS)
+    assert await site.see(more) == [{"worse": 1}]
+    assert await site.see(evolve(more, severity=Severity.ERROR)) == [{"worse": 1}]
+    site.timer.advance(24 * HOUR_MS)
+    assert await site.see(more) == [{"reminder": 1}]
+    assert await site.see(checks=4) == []
+    assert await site.see() == [{"resolved": 1}]
+    assert site.inbox.messages[-1].severity == "ok"
+    assert "4242" not in repr(site.inbox.messages)
+
+
+@in_loop
+async def test_an_acknowledged_problem_is_neither_repeated_nor_resolved():
+    site = Installation()
+    await site.see(DEAD)
+    site.timer.advance(48 * HOUR_MS)
+    assert await site.see(evolve(DEAD, severity=Severity.NOTE, acknowledged_by="ann")) == []
+    assert await site.see(DEAD.named("dead", 6)) == [{"worse": 1}]
+
+
+@in_loop
+async def test_a_restart_repeats_nothing_and_the_stored_form_is_stable():
+    site = Installation()
+    await site.see(DEAD)
+    await site.monitors[0].resign()
+    (kv,) = (await site.store.client.get(Places().alerts, prefix=True)).kvs
+    golden = Path(__file__).parents[2] / "golden/alert-record-1.txt"
+    assert [kv.key, kv.value] == golden.read_bytes().splitlines()
+    site.monitors = [site.start(site.inbox)]
+    assert await site.see(DEAD, checks=10) == []
+    assert await site.see() == [{"resolved": 1}]
+
+
+@in_loop
+async def test_a_receiver_that_was_down_gets_what_it_missed_and_others_are_unaffected():
+    site = Installation()
+    other = Inbox("other")
+    heartbeat = mock.Mock()
+    site.monitors = [site.start(site.inbox, other, heartbeat=heartbeat)]
+    site.inbox.is_down = True
+    await site.see(DEAD)
+    await site.see()
+    assert heartbeat.ping.call_count == 4
+    await site.monitors[0].resign()
+    site.monitors = [site.start(site.inbox, other)]
+    site.inbox.is_down = False
+    assert await site.see() == [{"missed": 1}]
+    assert [message.counts for message in other.messages] == [{"new": 1}, {"resolved": 1}]
+
+
+@in_loop
+async def test_each_copy_reports_a_dead_cluster_which_resolves_no_other_problem():
+    site = Installation(copies=2)
+    await site.see(DEAD)
+    assert await site.see(DOWN, checks=20) == [{"new": 1}] * 2
+    assert await site.see(DEAD, checks=20) == [{"resolved": 1}]
+
+
+@in_loop
+async def test_a_cluster_that_rejects_writes_causes_one_message():
+    site = Installation()
+    full = Unavailable("full", ErrorCode.NO_SPACE)
+    with mock.patch.object(site.store.client, "txn", side_effect=full):
+        assert await site.see(DEAD, checks=20) == [{"new": 1}]
+    assert await site.see(DEAD) == []
+
+
+@in_loop
+async def test_a_restart_is_silent_but_a_crash_loop_is_not():
+    site = Installation()
+    member = error("member n1", "does not answer")
+    for _ in range(3):
+        assert await site.see(member, checks=4) + await site.see() == []
+    for _ in range(10):
+        await site.see(member, checks=1)
+        await site.see(checks=1)
+    assert len(site.inbox.messages) == 1
+
+
+@in_loop
+async def test_effects_are_part_of_their_cause_until_they_outlive_it():
+    site = Installation()
+    late = [error(f"schedule s{number}", "is overdue").named("late") for number in range(300)]
+    effects = [evolve(finding, cause="steward") for finding in late]
+    assert await site.see(error("steward", "is missing"), *effects) == [{"new": 1}]
+    assert "and 297 more" in site.inbox.messages[0].body
+    assert await site.see(*late[:200]) == [{"new": 200, "resolved": 1}]
+    assert len(site.inbox.messages[1].body) < 500
+
+
+@in_loop
+async def test_a_stop_during_a_delivery_does_not_repeat_the_message():
+    site = Installation()
+
+    async def send_and_stop(message):
+        running.cancel()
+        await settle()
+
+    with (
+        mock.patch.object(site.inbox, "send", send_and_stop),
+        mock.patch("coord.workers.alerts.monitor.run_check") as run_check,
+    ):
+        run_check.return_value = Check(build_alerts([DEAD]))
+        monitor = site.start(site.inbox, delay_ms=0)
+        running = asyncio.create_task(monitor.run(lambda: nullcontext(site.store)))
+        await asyncio.wait([running])
+    assert await site.see(DEAD) == []
+    assert await site.see() == [{"resolved": 1}]
+
+
+def test_names_cannot_become_mentions_or_markup():
+    text = neutralize("<!channel> @everyone [pay](x) *a* `b` _c_ &lt;\nBcc: x")
+    assert not set(text) & set("<>@[]*`&\n")
+    assert "_c_" not in text
+    command = "coord queue replay send_mail.eu_west --all"
+    assert neutralize(command) == command
