@@ -143,6 +143,7 @@ from coord.workers.pipelines.store import PipelineStore as PipelineStore
 from coord.workers.quotas.store import QuotaStore as QuotaStore
 from coord.workers.schedules.lists.day_list import DayPage as DayPage
 from coord.workers.schedules.lists.day_list import DueTime as DueTime
+from coord.workers.schedules.lists.day_list import TimeGroup as TimeGroup
 from coord.workers.schedules.many.action_plans import Planned as Planned
 from coord.workers.schedules.many.action_records import ScheduleAction as ScheduleAction
 from coord.workers.schedules.many.actions import ActionResult as ActionResult
@@ -161,6 +162,7 @@ from coord.workers.schedules.sheets.changes import CellChange as CellChange
 from coord.workers.schedules.sheets.changes import ChangePlan as ChangePlan
 from coord.workers.schedules.sheets.changes import RowChange as RowChange
 from coord.workers.schedules.sheets.changes import RowConflict as RowConflict
+from coord.workers.schedules.sheets.ownership import AbsentRow as AbsentRow
 from coord.workers.schedules.starting.intervals import IntervalRecord as IntervalRecord
 from coord.workers.schedules.starting.runs import RunRecord as RunRecord
 from coord.workers.schedules.starting.unfinished_runs import StoppedRuns as StoppedRuns

@@ -17,7 +17,7 @@ from coord.workers.flows.store import Choice, FlowView
 from coord.workers.flows.suspensions import SuspendedGroup
 from coord.workers.gates.evaluation import GateExplanation
 from coord.workers.gates.gate import Gate, GateEvent, GateState
-from coord.workers.jobs.activity import Activity, Source
+from coord.workers.jobs.activity import Activity, AffectedRuns, Source
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.job import Job, JobId, JobOutcome
 from coord.workers.jobs.keys import Places
@@ -76,6 +76,7 @@ class ActivityLog:
         detail: str = ...,
         by: str = ...,
         action_id: str = ...,
+        runs: AffectedRuns | None = ...,
     ) -> None:
         """Like `record`, for a change that affects several objects."""
     def newest(self) -> Iterator[tuple[str, Activity]]:
@@ -488,6 +489,9 @@ class ScheduleStore:
         after: str = ...,
         limit: int = ...,
         totals: bool = ...,
+        last_day: date | str = ...,
+        at_unix_ms: int = ...,
+        fold: bool = ...,
     ) -> DayPage:
         """Return a page of the due times of all schedules on a day, with what was or will be sent."""
     def removed(self, *, after: int = ..., limit: int = ...) -> RemovedPage:
@@ -579,6 +583,8 @@ class ScheduleStore:
         sheet: str = ...,
         choices: Mapping[str, SheetsChoice] | None = ...,
         overwrite: bool = ...,
+        source: str = ...,
+        remove: Iterable[str] = ...,
         by: str = ...,
         next_period: bool | None = ...,
         progress: Progress | None = ...,

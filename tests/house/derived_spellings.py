@@ -48,7 +48,8 @@ GIVEN_AS = {
 def spellings(name: str, kind: str) -> Iterator[str]:
     """Yield the lines of a TypedDict for a field and its alias."""
     if alias := alias_of(name):
-        yield f"    {alias}: {'coord.aliases.Duration' if unit_of(name) else kind}\n"
+        duration = "coord.aliases.Duration" + (" | str" if alias == "recompute" else "")
+        yield f"    {alias}: {duration if unit_of(name) else kind}\n"
     yield f"    {name}: {kind}\n"
 
 

@@ -108,8 +108,8 @@ class RunInfo(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         params: the parameters by name, as JSON values; see `params_as`.
         schedule: the name of the schedule; "" if the pipeline was started without one.
         number: the position among the runs of the schedule, from 1.
-        cause: "due", "buffered" (it had to wait for the previous run), "run" (on request) or
-            "backfill".
+        cause: "due", "buffered" (it had to wait for the previous run), "run" (on request),
+            "backfill" or "recompute" (its input has changed).
         covered: like `period`, but None if the schedule has no `covers`.
     """
 

@@ -9,6 +9,7 @@ from coord.workers.jobs.run_info import RunInfo
 from coord.workers.jobs.site import Site
 from coord.workers.pipelines.gating.outdated import OutdatedSearch
 from coord.workers.schedules.schedule import Schedule
+from coord.workers.schedules.starting.recomputation.pending import read_pending
 from coord.workers.schedules.starting.runs import read_runs
 from coord.workers.schedules.store import Listed
 from coord.workers.timetable.intervals import Fired, last_runs, read_fired
@@ -106,6 +107,8 @@ async def _of_schedule(
         if stages:
             outdated[run.due_unix_ms] = next(iter(stages.values()))
     progress.outdated_dues = set(outdated)
+    for due in await read_pending(site, schedule) if outdated else ():
+        outdated.pop(due, None)  # nobody has to act
     if not outdated:
         return None
     due_unix_ms = min(outdated)

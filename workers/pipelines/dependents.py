@@ -28,6 +28,7 @@ class DownstreamWarning(str):
 class _Waiter(msgspec.Struct, frozen=True):
     rule: Rule
     pipeline: Pipeline
+    recompute_ms: int = 0
 
 
 async def outdating(
@@ -43,6 +44,8 @@ async def outdating(
             return []
         waiters = await _waiters(site)
         for name in _waiting_for(waiters, schedule):
+            if min(dues) > site.timer.now_unix_ms() - waiters[name].recompute_ms:
+                continue  # the steward recomputes them
             first = await _first_use(site, name, waiters[name], schedule, {*dues}, stages)
             if first is not None:
                 later = reachable([name], lambda it: _waiting_for(waiters, it)) - {name}

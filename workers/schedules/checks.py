@@ -17,11 +17,13 @@ import msgspec
 
 from coord.errors import CoordError, ErrorCode, Misuse, Refused, error_from
 from coord.workers.gates.conditions import RunDone, leaves
+from coord.workers.gates.partitions import partition_leaves
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX, YEAR_MS, check_job, check_types
 from coord.workers.jobs.fields.names import check_name
-from coord.workers.jobs.job import encode_job, rank
+from coord.workers.jobs.job import DAY_MS, encode_job, rank
 from coord.workers.jobs.run_info import plain_params
 from coord.workers.pipelines.checks import check as check_pipeline
+from coord.workers.pipelines.gating.run_gates import can_be_outdated
 from coord.workers.pipelines.run import encode as encode_pipeline
 from coord.workers.pipelines.run import encode_run
 from coord.workers.pipelines.spec import Pipeline
@@ -39,13 +41,14 @@ from coord.workers.schedules.schedule import (
 )
 from coord.workers.timetable.calendar import as_stored, check_calendar
 from coord.workers.timetable.coverage import parse_covers
-from coord.workers.timetable.intervals import KEPT_RUNS_MAX
+from coord.workers.timetable.intervals import KEPT_MS, KEPT_RUNS_MAX
 from coord.workers.timetable.recurrence import check_start
 from coord.workers.timetable.relative_time import parse_relative
 from coord.workers.timetable.times import CRON_FIELDS, check_line, find_zone, misplaced_seconds
 
 INTERVAL_MS_MIN = 100
 CATCH_UP_MS_MIN = 1_000  # every due time fires slightly late
+RECOMPUTE_MS_MIN = 600_000  # anything shorter is probably a number of days without its unit
 NOTE_CHARS_MAX = 1_000
 TITLE_CHARS_MAX = 200
 DESCRIPTION_CHARS_MAX = 2_000
@@ -122,6 +125,35 @@ def _check_values(schedule: Schedule) -> None:
         _check_pipeline(schedule, schedule.pipeline)
     if schedule.covers:
         _check_covers(schedule)
+    if schedule.recompute_ms:
+        _check_recompute(schedule)
+
+
+def _check_recompute(schedule: Schedule) -> None:
+    if not RECOMPUTE_MS_MIN <= schedule.recompute_ms <= KEPT_MS:
+        raise Misuse(
+            f"recompute is {schedule.recompute_ms / 1000:.0f} seconds, but must be from 10 minutes "
+            f'to {KEPT_MS // DAY_MS} days. Write it with a unit, such as "35d"',
+            ErrorCode.INVALID_OPTION,
+        )
+    pipeline = schedule.pipeline
+    if pipeline is None or not any(map(can_be_outdated, pipeline.stages)):
+        raise Misuse(
+            "recompute needs a pipeline with a gate that waits for partitions, RunDone or a "
+            "Signal. Other runs never become outdated",
+            ErrorCode.INVALID_OPTION,
+        )
+    for stage in pipeline.stages:
+        awaited = {leaf.queue for leaf in partition_leaves(stage.gate)}
+        for later in sorted(pipeline.later_than(stage.name)) if awaited else ():
+            if any(
+                call.partition and call.queue in awaited for call in pipeline.stage(later).calls
+            ):
+                raise Misuse(
+                    f"with recompute, each run would outdate itself: stage {later} adds partitions "
+                    f"to a queue that stage {stage.name} waits for. Give its jobs another queue",
+                    ErrorCode.INVALID_OPTION,
+                )
 
 
 def _check_covers(schedule: Schedule) -> None:

@@ -138,6 +138,8 @@ class Schedule(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, metac
             deleted with its history; 0 for never.
         covers: the period whose data each run processes, such as "same day", "previous month" or
             "previous 7 days"; "" for none. Jobs read it from `ctx.run.period`.
+        recompute_ms: outdated runs are rerun automatically until their due time is this long ago;
+            0 for never.
     """
 
     name: str
@@ -165,11 +167,13 @@ class Schedule(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, metac
     description: str = ""
     forget_after_ms: int = 0
     covers: Annotated[str, Since(5)] = ""
+    recompute_ms: Annotated[int, Since(5)] = 0
     if TYPE_CHECKING:
         forget_after: Duration = ALIAS
         catch_up_window: Duration = ALIAS
         jitter: Duration = ALIAS
         expires_after: Duration = ALIAS
+        recompute: Duration = ALIAS
 
     def __post_init__(self) -> None:
         for kind, value in self.deadlines.items():
@@ -290,7 +294,7 @@ class ScheduleState(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
             bound.
         skipped_in_a_row: number of due times skipped since the last one that fired.
         last_skipped_unix_ms: the last due time that was skipped; 0 for none.
-        backfilled: how many of the `firings` were for backfills.
+        backfilled: how many of the `firings` were for backfills or recomputations.
         is_backfilling, interval_starts: like `buffered_unix_ms`, only copies; see `stored_form`.
         owed: the intervals that wait, oldest first.
         holder: the interval of the last run that took the unique key, if due times wait for it

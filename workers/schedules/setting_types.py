@@ -57,6 +57,8 @@ class ScheduleSettings(TypedDict, total=False):
     forget_after: Duration
     forget_after_ms: int
     covers: str
+    recompute: Duration | str
+    recompute_ms: int
     calendar: Calendar | Mapping[str, object] | None
     note: str
     expires_ms: int

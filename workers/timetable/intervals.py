@@ -37,6 +37,7 @@ class Cause(Enum):
     BUFFERED = "buffered"  #: due earlier, but it had to wait for the previous job
     RUN = "run"  #: requested by a user
     BACKFILL = "backfill"  #: for a past due time, on request
+    RECOMPUTE = "recompute"  #: for a past due time whose input has changed; needs format level 5
 
 
 class Interval(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
@@ -75,8 +76,8 @@ class Interval(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def is_requested(self) -> bool:
-        """Whether a user has asked for its run."""
-        return self.cause in (Cause.RUN, Cause.BACKFILL)
+        """Whether a user or the `recompute` setting has asked for its run."""
+        return self.cause in (Cause.RUN, Cause.BACKFILL, Cause.RECOMPUTE)
 
     @property
     def is_for_now(self) -> bool:

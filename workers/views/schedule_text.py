@@ -147,6 +147,8 @@ def as_json(
 def _data_lines(schedule: Schedule) -> Iterator[str]:
     if schedule.covers:
         yield f"covers    {schedule.covers}"
+    if schedule.recompute_ms:
+        yield f"recompute outdated runs of the last {span_text(schedule.recompute_ms)}"
 
 
 def lines(listed: Listed, fired: Sequence[Fired], standing: JobId | None) -> Iterator[str]:

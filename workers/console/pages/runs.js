@@ -6,7 +6,13 @@ import { formatShortDuration } from "./format.js";
 import { repairPlan } from "./questions.js";
 
 const RUNS_SHOWN = 7;
-const CAUSES = { due: "", run: "manual run", backfill: "backfill", buffered: "after the previous run" };
+const CAUSES = {
+  due: "",
+  run: "manual run",
+  backfill: "backfill",
+  recompute: "recomputed",
+  buffered: "after the previous run",
+};
 
 /** The page of the job or pipeline that a schedule has started. */
 export const pageOf = (id) => (id.includes(":") ? `/jobs/${id}` : `/pipelines/${id}`);

@@ -95,6 +95,8 @@ class _CheckedRun:
     unchecked: list[_Dependency] = field(factory=list)
     opened_as: dict[str, list[str]] = field(factory=dict)
     """For each gated stage, the names of the openings that may be its own."""
+    changed: dict[tuple[str, str], str] = field(factory=dict)
+    """How the direct input of its last run has changed, by stage and the name of its opening."""
 
     def note(self, stage: str, reason: str, origin: RunInfo | None = None) -> None:
         if reason:
@@ -157,7 +159,9 @@ def first_reason(stale: Mapping[str, Staleness]) -> str:
 class OutdatedSearch:
     """Checks runs and their upstream runs, each only once. Use a new instance for each request."""
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: Site, firings: Mapping[str, Sequence[Fired]] | None = None) -> None:
+        """Prepare; `firings` limits the search in some schedules to the given runs."""
+        self._firings = firings or {}
         self._site = site
         self._rules = RuleVersions(site.client, site.places)
         self._schedules: dict[str, _ScheduleInputs | None] = {}
@@ -198,6 +202,27 @@ class OutdatedSearch:
                     stale[own_name] = staleness
         return stale
 
+    async def changed_input(
+        self, schedule: str, due_unix_ms: int, run: Run | None
+    ) -> dict[str, str]:
+        """Return the stages that would get newer input if they ran again now, with the reasons.
+
+        Unlike `stale_stages`, this ignores upstream runs that have yet to be recomputed, and also
+        checks failed runs. Pass the `run` unless it has succeeded.
+        """
+        inputs = await self._inputs_of(schedule)
+        checked = await inputs.check(due_unix_ms) if inputs else None
+        if checked is None:
+            return {}
+        if run is None:
+            return {stage: reason for (stage, _), reason in checked.changed.items()}
+        return {
+            name: reason
+            for (_, name), reason in checked.changed.items()
+            if (stage := run.stages.get(name))
+            if stage.opened_unix_ms or stage.is_skipped_at_timeout
+        }
+
     def unchanged_since(self, revision: int) -> list[Compare]:
         """Return the conditions that no checked run has become outdated after a revision.
 
@@ -230,11 +255,14 @@ class OutdatedSearch:
 
     async def _check(self, key: RunKey) -> _CheckedRun | None:
         name, due_unix_ms = key
-        if name not in self._schedules:
-            self._schedules[name] = await self._read_schedule(name)
-        inputs = self._schedules[name]
+        inputs = await self._inputs_of(name)
         self._runs[key] = await inputs.check(due_unix_ms) if inputs else None
         return self._runs[key]
+
+    async def _inputs_of(self, name: str) -> "_ScheduleInputs | None":
+        if name not in self._schedules:
+            self._schedules[name] = await self._read_schedule(name)
+        return self._schedules[name]
 
     async def _read_schedule(self, name: str) -> "_ScheduleInputs | None":
         site = self._site
@@ -244,7 +272,7 @@ class OutdatedSearch:
         gates = (stage.gate for stage in schedule.pipeline.stages)
         queues = (leaf.queue for gate in gates for leaf in partition_leaves(gate))
         partitioned = await partitioned_queues(site.client, site.places, queues)
-        firings = await read_fired(site.client, site.places, name)
+        firings = self._firings.get(name) or await read_fired(site.client, site.places, name)
         return _ScheduleInputs(site, schedule, firings, partitioned, self._rules)
 
 
@@ -308,6 +336,8 @@ class _ScheduleInputs:
             for name in run.opened_as[stage.name]:
                 if change := await self._change_since(run, stage, name, signals):
                     run.note(stage.name, f"{change} after stage {stage.name} began")
+                    if openings[name].opened_revision >= _start_revision(fired):
+                        run.changed[stage.name, name] = change
         if end and fired.job_id == NO_PIPELINE:
             change = await self._change_since_mark(info, signals, end.mod_revision)
             run.note(WHOLE_RUN, change and f"{change} after it was marked as done")
@@ -328,7 +358,7 @@ class _ScheduleInputs:
             if name == stage.name
             or (name not in self._pipeline.positions and opening.gate_digest not in other_gates)
         ]
-        started = start_revision(fired.job_id) if is_pipeline_id(fired.job_id) else 0
+        started = _start_revision(fired)
         names = [name for name in names if openings[name].opened_revision >= started] or names
         if stage.name in names:
             return [stage.name]
@@ -412,6 +442,10 @@ class _ScheduleInputs:
     async def _end_of(self, run: Fired) -> KeyValue | None:
         key = self._site.places.run_outcome(self._schedule, run.number)
         return only(await self._site.client.get(key))
+
+
+def _start_revision(fired: Fired) -> int:
+    return start_revision(fired.job_id) if is_pipeline_id(fired.job_id) else 0
 
 
 def _name(kv: KeyValue) -> str:

@@ -309,6 +309,11 @@ def gate_digest(stage: Stage) -> str:
     return hashlib.sha256(encoded).hexdigest()[:16]
 
 
+def can_be_outdated(stage: Stage) -> bool:
+    """Tell whether a stage waits for runs, signals, or queues that may have partitions."""
+    return _has_input(stage, partition_leaves(stage.gate))
+
+
 def _has_input(stage: Stage, partitioned: Collection[Leaf]) -> bool:
     """Tell whether a stage waits for something that can change after it has opened."""
     return any(

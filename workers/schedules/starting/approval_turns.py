@@ -1,7 +1,8 @@
 """Lets a run that waits only for an approval give up its turn.
 
 Unless a schedule allows overlap, its unfinished run holds a key that keeps other runs from
-starting. A person may take days to approve a result, which must not delay corrections.
+starting. A person may take days to approve a result, which must not delay corrections, or any run
+of a schedule with `recompute`.
 """
 
 from coord.client import ops
@@ -21,6 +22,7 @@ from coord.workers.pipelines.run import (
     decode_run,
     stages_in,
 )
+from coord.workers.schedules.schedule import Overlap
 from coord.workers.schedules.starting.firing import ScheduleSnapshot
 
 
@@ -61,4 +63,6 @@ def _gives_up_turns(known: ScheduleSnapshot) -> bool:
     schedule = known.schedule
     if schedule.pipeline is None or not schedule.pipeline.approvals:
         return False
+    if schedule.recompute_ms and schedule.overlap is not Overlap.CANCEL_OLD:
+        return True
     return known.backfill is not None and known.backfill.has_corrections

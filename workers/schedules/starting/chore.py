@@ -65,6 +65,7 @@ from coord.workers.schedules.starting.incomplete_actions import (
 )
 from coord.workers.schedules.starting.periods import with_period
 from coord.workers.schedules.starting.plan import Plan, plan, wake_unix_ms
+from coord.workers.schedules.starting.recomputation.loop import Recomputer
 from coord.workers.schedules.starting.repairs import (
     blocking_backfill,
     cancel_left,
@@ -115,10 +116,15 @@ class _Scheduler:
         self._awaiting: dict[str, int] = {}
         self._wakeup = asyncio.Event()
         self._turn_watches = ConditionWatches(tenure.client, self._check_now)
-        self._cache = ScheduleCache(tenure.client, self._places, self._check_now)
+        self._recomputer = Recomputer(tenure, self._site)
+        self._cache = ScheduleCache(
+            tenure.client, self._places, self._check_now, self._recomputer.set_schedule
+        )
 
     async def run(self) -> None:
-        await first_of(self._cache.follow(), self._turn_watches.run(), self._work())
+        await first_of(
+            self._cache.follow(), self._turn_watches.run(), self._recomputer.run(), self._work()
+        )
 
     def _check_now(self, name: str) -> None:
         self._agenda.put(name, self._timer.now_unix_ms())
@@ -451,7 +457,11 @@ class ScheduleCache:
     """
 
     def __init__(
-        self, client: KeyStore, places: SchedulePlaces, look: Callable[[str], None]
+        self,
+        client: KeyStore,
+        places: SchedulePlaces,
+        look: Callable[[str], None],
+        on_edit: Callable[[str, Schedule | None], None] = lambda name, schedule: None,
     ) -> None:
         """Prepare; nothing is sent.
 
@@ -460,10 +470,12 @@ class ScheduleCache:
             places: the keys of schedules.
             look: called with the name of each schedule to check: it is new, was edited, or
                 something it may wait for has happened.
+            on_edit: called with each new definition, and with None when one no longer applies.
         """
         self._client = client
         self._places = places
         self._look = look
+        self._on_edit = on_edit
         self._queues: dict[str, str] = {}
         self._spec_revisions: dict[str, int] = {}
         self._backfill_revisions: dict[str, int] = {}
@@ -576,11 +588,13 @@ class ScheduleCache:
             return
         self._queues[name] = schedule.queue
         self._spec_revisions[name] = kv.mod_revision
+        self._on_edit(name, schedule)
         if schedule.overlap in (Overlap.QUEUE, Overlap.QUEUE_ALL, Overlap.CANCEL_OLD):
             self._waiting.add(name)
         self._look(name)
 
     def _drop(self, name: str) -> None:
+        self._on_edit(name, None)
         self._queues.pop(name, None)
         self._spec_revisions.pop(name, None)
         self._known.pop(name, None)

@@ -469,7 +469,7 @@ def _fire(
     after = msgspec.structs.replace(
         state,
         firings=info.number,
-        backfilled=state.backfilled + is_backfill,
+        backfilled=state.backfilled + (is_backfill or fire.cause is Cause.RECOMPUTE),
         holder=state.holder if overlap else _holder(state, record),
     )
     return Move(compare, steps), after
@@ -495,7 +495,7 @@ def _trim_history(places: SchedulePlaces, schedule: Schedule, state: ScheduleSta
             ops.delete(space.run_outcomes(name), range_end=space.run_outcome(name, oldest)),
         ]
 
-    if not (usual := keeping(schedule.keep_runs)):
+    if not (usual := keeping(KEPT_RUNS_MAX if schedule.recompute_ms else schedule.keep_runs)):
         return []
     # An old run is needed while another run can wait for it, or a correction can outdate it.
     stages = schedule.pipeline.stages if schedule.pipeline else ()

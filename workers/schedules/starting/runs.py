@@ -145,7 +145,7 @@ def _stored(kv: KeyValue | None) -> RunOutcome | None:
 async def _observed(site: Site, started: str) -> RunOutcome | None:
     if isinstance(started, JobId):
         return _of_job(await find(site, started))
-    run = await _pipeline(site, started)
+    run = await read_pipeline(site, started)
     if run is None:
         return None
     if run.state in RUN_ENDED:
@@ -169,16 +169,17 @@ async def has_reached(site: Site, run: RunRecord, kind: DeadlineKind) -> bool:
         if isinstance(run.id, JobId):
             if found := await find(site, run.id):
                 return _job_has_begun(found)
-        elif pipeline := await _pipeline(site, run.id):
+        elif pipeline := await read_pipeline(site, run.id):
             return await _pipeline_has_begun(site, run.id, pipeline)
     elif run.state == "done" and run.error and not isinstance(run.id, JobId):
-        pipeline = await _pipeline(site, run.id)  # it may have done without all of its jobs
+        pipeline = await read_pipeline(site, run.id)  # it may have done without all of its jobs
         if pipeline and any(at.released for at in pipeline.stages.values()):
             return await _pipeline_has_begun(site, run.id, pipeline)
     return run.state in ("running", "done", "failed")
 
 
-async def _pipeline(site: Site, pipeline: str) -> Run | None:
+async def read_pipeline(site: Site, pipeline: str) -> Run | None:
+    """Return the progress of a live or ended pipeline; None if it was deleted."""
     places = PipelinePlaces(site.places)
     live, ended = await read_keys(site.client, [places.run(pipeline), places.end(pipeline)])
     return decode_run(kv.value) if (kv := live or ended) else None

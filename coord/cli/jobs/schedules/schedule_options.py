@@ -113,6 +113,12 @@ _OPTIONS = (
     _option(
         "--covers", metavar="PERIOD", help="The data of each run: 'previous day'; '' for none."
     ),
+    _option(
+        "--recompute",
+        "recompute_ms",
+        type=SPAN,
+        help="Rerun outdated runs automatically up to this age: 35d; 0 for never.",
+    ),
     _option("--start-by", metavar="TIME", help="Deadline for the start of a run: 07:00 or 90m."),
     _option("--finish-by", metavar="TIME", help="Deadline for a run to succeed; '' for none."),
     _option("--keep-runs", type=int, help="Number of runs in the history. Default: 100."),

@@ -20,6 +20,7 @@ from coord.simulation.jobs.combinations.partitioned_nights import run_partitione
 from coord.simulation.jobs.combinations.plan import draw_plan
 from coord.simulation.jobs.combinations.repairs import run_gated, run_repairs
 from coord.simulation.jobs.combinations.run import run_seed
+from coord.simulation.jobs.combinations.unattended_nights import run_unattended
 
 _REPLAY = "python -m coord.simulation.jobs.combinations --seed {seed} --plan --trace"
 _SEEDS_FOR_ALL_PAIRS = 1_000  # with fewer, rare pairs may not meet
@@ -28,6 +29,7 @@ _STORIES = {
     "gated": run_gated,
     "operated": run_operated,
     "partitioned": run_partitioned,
+    "unattended": run_unattended,
 }
 
 
@@ -42,6 +44,7 @@ _STORIES = {
 @click.option("--gated", is_flag=True, help="Run gated schedules over several nights instead.")
 @click.option("--operated", is_flag=True, help="Repair nights across releases and pauses instead.")
 @click.option("--partitioned", is_flag=True, help="Run nights with irregular partitions instead.")
+@click.option("--unattended", is_flag=True, help="Run nights that recompute themselves instead.")
 def main(
     seed: int | None, seeds: int, first: int, jobs: int, trace: bool, plan: bool, **stories: bool
 ) -> None:

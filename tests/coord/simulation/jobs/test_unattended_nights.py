@@ -1,0 +1,29 @@
+"""The simulator of unattended nights passes, and finds planted bugs."""
+
+import pytest
+
+from coord.simulation.jobs.combinations.unattended_nights import run_unattended
+from coord.workers.schedules.starting import approval_turns
+from coord.workers.schedules.starting.recomputation import loop, reruns
+
+pytestmark = pytest.mark.long
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_every_result_becomes_right_without_an_operator(seed):
+    assert run_unattended(seed).failure == ""
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize(
+    ("owner", "name"),
+    [
+        (loop, "may_depend_on"),
+        (reruns, "_opens_after_failure"),
+        (approval_turns, "_gives_up_turns"),
+    ],
+)
+def test_a_planted_bug_is_found(monkeypatch, owner, name):
+    monkeypatch.setattr(owner, name, lambda *_: False)
+    failure = next(filter(None, (run_unattended(seed).failure for seed in range(100))))
+    assert failure.startswith("Violation")

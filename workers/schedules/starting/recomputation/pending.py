@@ -1,0 +1,35 @@
+"""The scheduled times that the steward is recomputing, or is about to.
+
+    group/@opening/SCHEDULE/recomputing     value: a JSON list of Unix milliseconds
+
+The list only keeps the doctor from asking a person to do the same work. No rerun depends on it.
+"""
+
+from collections.abc import Collection
+
+import msgspec
+
+from coord.client import ops
+from coord.protocol.requests import TxnOp
+from coord.recipes.parts.interfaces import only
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.site import Site
+from coord.workers.schedules.schedule import Schedule
+
+
+def store_pending(places: Places, schedule: str, dues: Collection[int]) -> TxnOp:
+    """Return the operation that replaces the list of a schedule."""
+    key = _key(places, schedule)
+    return ops.put(key, msgspec.json.encode(sorted(dues))) if dues else ops.delete(key)
+
+
+async def read_pending(site: Site, schedule: Schedule) -> set[int]:
+    """Return the list of a schedule."""
+    if not schedule.recompute_ms:
+        return set()
+    stored = only(await site.client.get(_key(site.places, schedule.name)))
+    return msgspec.json.decode(stored.value, type=set[int]) if stored else set()
+
+
+def _key(places: Places, schedule: str) -> bytes:
+    return places.openings(schedule) + b"recomputing"

@@ -1,0 +1,221 @@
+"""Checks whether a run needs to be recomputed, and starts the recomputation.
+
+A recomputation does not take the schedule's turn, so regular runs and backfills never wait for it.
+"""
+
+from collections.abc import Mapping, Sequence
+
+from attrs import frozen
+from msgspec.structs import replace
+
+from coord.client import ops
+from coord.protocol.requests import Compare
+from coord.workers.gates.conditions import (
+    Ended,
+    Leaf,
+    RunDone,
+    RunTime,
+    holds_if,
+)
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.lifecycle.partition_records import PartitionState
+from coord.workers.jobs.lifecycle.transitions import Move
+from coord.workers.jobs.run_info import RunInfo
+from coord.workers.jobs.site import Site
+from coord.workers.pipelines import cause_codes
+from coord.workers.pipelines.gating.outdated import OutdatedSearch, describe_run
+from coord.workers.pipelines.gating.run_gates import RunGates, can_be_outdated
+from coord.workers.pipelines.gating.stage_observation import StageObservation
+from coord.workers.pipelines.repair import carry_out
+from coord.workers.pipelines.retries import prepare_retry
+from coord.workers.pipelines.retry_plan import RetryRequest
+from coord.workers.pipelines.run import RUN_ENDED, Run
+from coord.workers.pipelines.spec import Stage
+from coord.workers.pipelines.start import first_run
+from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.starting.approval_turns import is_idle
+from coord.workers.schedules.starting.firing import (
+    ScheduleSnapshot,
+    no_new_backfill,
+    run_now,
+    unchanged,
+)
+from coord.workers.schedules.starting.intervals import IntervalRecord
+from coord.workers.schedules.starting.pending_intervals import owed_by
+from coord.workers.schedules.starting.repairs import Repairs
+from coord.workers.schedules.starting.rerun_decision import Facts, Rerun, Verdict, decide
+from coord.workers.schedules.starting.runs import read_pipeline, read_runs
+from coord.workers.steward.chore import Tenure, make_moves
+from coord.workers.timetable.intervals import NO_PIPELINE, Cause, Fired, last_runs
+
+_AUTOMATIC = Rerun(kind="backfill", selects=("new input",))
+_BETWEEN_STAGES_MS = 10_000  # a run that has been idle for less may be about to open a stage
+
+
+@frozen
+class Need:
+    """A run that needs to be recomputed.
+
+    Attributes:
+        record: its interval; `outdated_by` has the reason.
+        verdict: how it would run again.
+        outdated_stages: the stages that have used input which has changed since.
+        is_blocked: whether it would wait at a gate, or a backfill is going to rerun it.
+        is_input_running: whether one of its partitions has an unfinished job.
+        guard: the condition that it has neither ended nor been retried since it was checked.
+    """
+
+    record: IntervalRecord
+    verdict: Verdict
+    outdated_stages: Sequence[str]
+    is_blocked: bool
+    is_input_running: bool
+    guard: Compare
+
+
+class RecentRuns:
+    """The runs of one schedule that are young enough to be recomputed, at one moment.
+
+    Attributes:
+        infos: the times and period of each, by due time and oldest first.
+    """
+
+    def __init__(self, site: Site, known: ScheduleSnapshot, firings: Sequence[Fired]) -> None:
+        """Take a schedule and its recent firings, which must have been read after it."""
+        schedule = known.schedule
+        assert schedule.pipeline is not None
+        oldest_unix_ms = site.timer.now_unix_ms() - schedule.recompute_ms
+        self._site = site
+        self._known = known
+        self._pipeline = schedule.pipeline
+        self._firings = firings
+        self._search = OutdatedSearch(site, {schedule.name: firings})
+        self._last = {
+            due: fired
+            for due, fired in last_runs(firings).items()
+            if due >= oldest_unix_ms and not isinstance(fired.job_id, JobId)
+        }
+        self.infos: Mapping[int, RunInfo] = {
+            due: describe_run(schedule.name, schedule.rule, schedule.covers, fired)
+            for due, fired in self._last.items()
+        }
+
+    async def read_working(self) -> dict[int, bool]:
+        """Return the due times whose runs have work in progress, and whether each is a rerun."""
+        working = {}
+        for record in await read_runs(self._site, self._known.schedule, [*self._last.values()]):
+            run = None if record.has_ended else await read_pipeline(self._site, record.id)
+            if run is None or run.state in RUN_ENDED:
+                continue
+            changed_unix_ms = max(stage.since_unix_ms for stage in run.stages.values())
+            idle_ms = self._site.timer.now_unix_ms() - changed_unix_ms
+            if not is_idle(run) or idle_ms < _BETWEEN_STAGES_MS:
+                working[record.due_unix_ms] = record.cause is Cause.RECOMPUTE or run.retries > 0
+        return working
+
+    async def find_need(self, due: int) -> Need | None:
+        """Return why and how a run must be recomputed; None if it is to be left as it is."""
+        site = self._site
+        schedule = self._known.schedule
+        fired = self._last[due]
+        outcome_key = site.places.run_outcome(schedule.name, fired.number)
+        outcomes = (await site.client.get(outcome_key)).kvs
+        (last,) = await read_runs(site, schedule, [fired])
+        run = None if last.state == "done" else await read_pipeline(site, last.id)
+        changed = await self._search.changed_input(schedule.name, due, run)
+        timed_out = self._failed_at_gate(run) if run and not changed else []
+        backfill = self._known.backfill
+        queued = owed_by(backfill, schedule.rule) if backfill else ()
+        facts = Facts(
+            "cancelled" if run and run.cause_code == cause_codes.CANCELLED else last.state,
+            is_pipeline=True,
+            is_outdated=bool(changed or timed_out),
+            is_marked=last.id == NO_PIPELINE,
+            is_queued=any(interval.due_unix_ms == due for interval in queued),
+        )
+        verdict = decide(_AUTOMATIC, facts)
+        if verdict is Verdict.NOT_SELECTED:
+            return None
+        stages = [stage for stage in self._pipeline.stages if stage.name in {*changed, *timed_out}]
+        gates = await self._read_gates(due, stages)
+        would_open = _opens_after_failure if timed_out else _opens_again
+        is_open = all(would_open(stage, gates[stage.name]) for stage in stages)
+        # Without partitions, the jobs that a gate has counted may be those of another day.
+        if any(gate.counted for gate in gates.values()):
+            return None
+        tallies = [tally for gate in gates.values() for tally in gate.tallies.values()]
+        record = IntervalRecord(
+            self.infos[due].previous_unix_ms,
+            due,
+            last.zone,
+            last.state,
+            fired.firing.params or {},
+            last.id,
+            outdated_by=next(iter(changed.values()), "the input of its gate has arrived"),
+        )
+        return Need(
+            record,
+            verdict,
+            list(changed),
+            is_blocked=verdict is Verdict.UNDER_WAY or not is_open,
+            is_input_running=any(tally.by_state[PartitionState.RUNNING] for tally in tallies),
+            guard=ops.modified(outcome_key, "==", outcomes[0].mod_revision if outcomes else 0),
+        )
+
+    async def start(self, tenure: Tenure, need: Need) -> bool:
+        """Start a recomputation, and return False if a concurrent change has prevented it.
+
+        Raises:
+            Refused, Misuse: it needs a person's decision, such as to repeat durable steps.
+        """
+        site = self._site
+        known = self._known
+        places = SchedulePlaces(site.places)
+        pipeline = str(need.record.id)
+        request = RetryRequest(outdated=need.outdated_stages)
+        if need.verdict is Verdict.REPAIR:
+            repair = await prepare_retry(site, pipeline, request, None)
+            fence = Move((tenure.guard(), need.guard, *unchanged(places, known)), ())
+            return await carry_out(site, repair, overlap=True, beside=fence, is_quiet=True)
+        repairs = Repairs(site, known, self._firings, None, _AUTOMATIC)
+        run = await repairs.next_run(need.record, Cause.RECOMPUTE)
+        run = replace(run, covered=self.infos[run.due_unix_ms].covered)
+        retry = await prepare_retry(site, pipeline, request, None) if run.continues else None
+        move = run_now(places, known, site.timer.now_unix_ms(), overlap=True, fire=run, retry=retry)
+        guards = (*move.compare, need.guard, no_new_backfill(places, known))
+        (has_started,) = await make_moves(tenure, [Move(guards, move.ops)])
+        return has_started
+
+    def _failed_at_gate(self, run: Run) -> list[str]:
+        """Return the stages that have failed while they were waiting for input."""
+        unopened = {name for name in run.causes if not run.stages[name].opened_unix_ms}
+        stages = self._pipeline.stages
+        return [stage.name for stage in stages if stage.name in unopened and can_be_outdated(stage)]
+
+    async def _read_gates(self, due: int, stages: Sequence[Stage]) -> dict[str, StageObservation]:
+        """Read some gates as a new run of a due time would see them."""
+        site = self._site
+        now_unix_ms = site.timer.now_unix_ms()
+        info = self.infos[due]
+        run = replace(first_run(self._pipeline, now_unix_ms), schedule=info.schedule, info=info)
+        gates = RunGates(site.client, site.places, is_steward=False)
+        return await gates.read(run, stages, now_unix_ms)
+
+
+def _opens_again(stage: Stage, gate: StageObservation) -> bool:
+    """Tell whether the input of a stage is ready. The rerun may wait for its other conditions."""
+
+    def holds(leaf: Leaf) -> bool:
+        is_input = isinstance(leaf, RunDone) or leaf in gate.partitioned
+        return not is_input or gate.states[leaf].holds
+
+    return stage.gate is None or holds_if(stage.gate, holds)
+
+
+def _opens_after_failure(stage: Stage, gate: StageObservation) -> bool:
+    """Tell whether a gate is known to open now, so that it does not time out again and again."""
+
+    def holds(leaf: Leaf) -> bool:
+        return gate.states[leaf].holds if leaf in gate.states else isinstance(leaf, Ended | RunTime)
+
+    return stage.gate is None or holds_if(stage.gate, holds)
