@@ -22,7 +22,8 @@ def _describe(key: str, programs: int) -> Finding:
     text = f"its value is rejected by {who}, so an earlier value or the default is in use"
     match key.split("/", 2):
         case ["config", app, name] if app and name:
-            text += f"{FIX}config undo {shlex.join((app, name))}"
+            arguments = shlex.join((app, name))
+            text += f"{SEE}config history {arguments}{FIX}config undo {arguments}"
         case _:
             text += f"{SEE}get {shlex.quote(key)}"
     return warning(f"setting {key}", text).named("rejected")
