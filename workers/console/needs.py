@@ -20,6 +20,7 @@ from coord.workers.console.offers import (
     jobs_text,
     make_up_offer,
     queue_offers,
+    recompute_offer,
     retry_offer,
     shut_offer,
 )
@@ -157,6 +158,7 @@ class _Subjects:
             (each.listed.schedule.name, each.how): each for each in runs.lost
         }
         self._schedules = {each.schedule.name: each for each in runs.schedules}
+        self._origins = {outdated.first.schedule: outdated.origin for outdated in runs.outdated}
         self._open = {gate.name: gate for gate, _ in runs.open}
 
     def need(self, about: str, some: list[Finding]) -> Need:
@@ -210,6 +212,8 @@ class _Subjects:
         if about.startswith("schedule "):
             lost = [self._lost[name, how] for how in problems & {"missed", "expired"}]
             yield from map(make_up_offer, sorted(lost, key=lambda it: it.due_unix_ms)[-1:])
+        if "outdated" in problems and name in self._origins:
+            yield recompute_offer(self._origins[name])
         if "held_open" in problems:
             yield shut_offer(self._open[name])
 

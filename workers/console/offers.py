@@ -8,7 +8,7 @@ import msgspec
 from coord.workers.gates.gate import Gate
 from coord.workers.jobs.fields.encoded import described_args
 from coord.workers.jobs.queries.queues import QueueView
-from coord.workers.jobs.run_info import due_text
+from coord.workers.jobs.run_info import RunInfo, due_text
 from coord.workers.jobs.states import State
 from coord.workers.overview.missed_runs import LostDue
 from coord.workers.pipelines.run import Run
@@ -88,6 +88,16 @@ def make_up_offer(lost: LostDue) -> Offer:
         ((f"Run of {due}", lost.how, "starts now"),),
         f"This runs {schedule.runs} once, with the schedule's current settings.",
         redacted(described_args(schedule.job.args)),
+    )
+
+
+def recompute_offer(origin: RunInfo) -> Offer:
+    """Return the offer to rerun the outdated runs from one run on, also those downstream."""
+    return Offer(
+        f"Recompute {origin.schedule}",
+        f"/api/v1/schedules/{origin.schedule}/backfill/outdated",
+        {"first": str(origin.day)},
+        f"Recompute the outdated runs of {origin.schedule}, and the runs that depend on them?",
     )
 
 

@@ -1,11 +1,22 @@
 """Reads the grid of a schedule: what came of its runs and their stages, day by day."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
+from weakref import WeakKeyDictionary
+
+from attrs import frozen
 
 from coord.recipes.parts.paging import read_keys
+from coord.workers.app.json_form import as_json
 from coord.workers.console.console import Console
+from coord.workers.console.offers import Offer, recompute_offer
 from coord.workers.jobs.job import JobId
+from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.jobs.run_info import RunInfo
+from coord.workers.jobs.site import Site
+from coord.workers.overview.outdated_runs import REUSE_MS_PER_RUN, RUNS_WITHOUT_REUSE
+from coord.workers.pipelines.gating.missing_sources import read_missing
+from coord.workers.pipelines.gating.outdated import OutdatedSearch, Staleness
 from coord.workers.pipelines.run import (
     RUN_ENDED,
     STAGE_ENDED_WELL,
@@ -21,6 +32,7 @@ from coord.workers.schedules.starting.runs import RunRecord, read_firings, read_
 from coord.workers.timetable.days import Day
 
 DUES_CHECKED = 48  # the first of each day, for whether they had a run
+RUNS_CHECKED = 400  # the latest ones, for whether they are outdated or incomplete
 _WORST_FIRST = (
     "failed", "expired", "cancelled", "gate", "clearing", "running", "waiting", "unknown", "done",
     "skipped",
@@ -28,7 +40,7 @@ _WORST_FIRST = (
 
 
 async def read_grid(console: Console, schedule: Schedule, days: Sequence[Day]) -> dict[str, Any]:
-    """Return the names of the stages, and a column for each day.
+    """Return the names of the stages, a column for each day, and the offers to recompute.
 
     Only the last run of a due time counts. Of several due times in a day, a cell has the worst.
     """
@@ -48,6 +60,7 @@ async def read_grid(console: Console, schedule: Schedule, days: Sequence[Day]) -
         pipeline: {name: _stage_state(run, name, declared.get(name)) for name in run.stages}
         for pipeline, run in (await _pipelines(console, runs)).items()
     }
+    outdated, incomplete = await _input_problems(console.jobs.site, schedule, runs)
     columns = []
     for day in days:
         own = [each for each in runs if day.after_unix_ms < each.due_unix_ms <= day.until_unix_ms]
@@ -57,8 +70,80 @@ async def read_grid(console: Console, schedule: Schedule, days: Sequence[Day]) -
         has_gaps = has_skips or not due.keys() <= last.keys()
         columns.append({"day": day.date, "has_gaps": has_gaps, "has_skips": has_skips})
         columns[-1] |= _cells(own, states)
+        for run in own:
+            reasons = {
+                name: stale.reason for name, stale in outdated.get(run.due_unix_ms, {}).items()
+            }
+            _mark(columns[-1], "outdated", reasons)
+            _mark(columns[-1], "incomplete", incomplete.get(run.due_unix_ms, {}))
     names = dict.fromkeys([*declared, *(name for each in states.values() for name in each)])
-    return {"stages": list(names), "days": columns}
+    return {"stages": list(names), "days": columns, "offers": as_json(_offers(outdated))}
+
+
+async def _input_problems(
+    site: Site, schedule: Schedule, runs: Sequence[RunRecord]
+) -> tuple[dict[int, dict[str, Staleness]], dict[int, dict[str, str]]]:
+    """Return the outdated stages, and what the incomplete ones lacked, by scheduled time."""
+    if not (runs and schedule.pipeline and any(stage.gate for stage in schedule.pipeline.stages)):
+        return {}, {}
+    with if_permitted():
+        latest = sorted(runs, key=lambda run: run.due_unix_ms)[-RUNS_CHECKED:]
+        outdated = await _outdated_stages(site, schedule.name, latest)
+        missing = await read_missing(site, schedule.name, min(outdated), max(outdated))
+        incomplete = {
+            due: {stage: str(record) for stage, record in records.items()}
+            for due, records in missing.items()
+        }
+        return outdated, incomplete
+    return {}, {}
+
+
+@frozen
+class _LastSearch:
+    runs: Sequence[RunRecord]
+    result: dict[int, dict[str, Staleness]]
+    reused_unix_ms: range
+
+
+_last_searches: WeakKeyDictionary[object, _LastSearch] = WeakKeyDictionary()  # by client
+
+
+async def _outdated_stages(
+    site: Site, schedule: str, runs: Sequence[RunRecord]
+) -> dict[int, dict[str, Staleness]]:
+    """Check some runs. The page polls, so a long search is reused while the runs are unchanged."""
+    last = _last_searches.get(site.client)
+    if last and last.runs == runs and site.timer.now_unix_ms() in last.reused_unix_ms:
+        return last.result
+    search = OutdatedSearch(site)
+    result = {
+        run.due_unix_ms: await search.stale_stages(schedule, run.due_unix_ms, run.state, run.id)
+        for run in runs
+    }
+    now_unix_ms = site.timer.now_unix_ms()
+    reuse_ms = (search.checked_count - RUNS_WITHOUT_REUSE) * REUSE_MS_PER_RUN
+    if reuse_ms > 0:
+        _last_searches[site.client] = _LastSearch(
+            runs, result, range(now_unix_ms, now_unix_ms + reuse_ms)
+        )
+    return result
+
+
+def _mark(column: dict[str, Any], problem: str, reasons: Mapping[str, str]) -> None:
+    """Add the reasons for a problem to the cells of some stages, and to that of the whole run."""
+    for stage, reason in reasons.items():
+        column["run"].setdefault(problem, reason)
+        if stage in column["stages"]:
+            column["stages"][stage].setdefault(problem, reason)
+
+
+def _offers(outdated: Mapping[int, Mapping[str, Staleness]]) -> list[Offer]:
+    """Return one offer for each schedule in which a recomputation has to start."""
+    origins = (stale.origin for stages in outdated.values() for stale in stages.values())
+    earliest: dict[str, RunInfo] = {}
+    for origin in sorted(origins, key=lambda origin: origin.due_unix_ms):
+        earliest.setdefault(origin.schedule, origin)
+    return [recompute_offer(origin) for origin in earliest.values()]
 
 
 async def _pipelines(console: Console, runs: Sequence[RunRecord]) -> dict[str, Run]:

@@ -44,7 +44,7 @@ async def keep_failures(
         if len(record) > VALUE_BYTES_MAX:
             return
         key = places.queue(job_id.queue).done + job_id.item.encode()
-        lease = await site.leases.lease_for(KEEP_MS_DEFAULT)
+        lease = await site.leases.lease_for(KEEP_MS_DEFAULT, keys=2)
         purge = purge_dead(places, job_id, dead.kv, dead.job)
         error = short_headline(ending.cause, ERROR_CHARS_MAX)
         steps: list[TxnOp] = [step for step in purge.ops if step != ops.delete(key)]

@@ -276,8 +276,8 @@ async def explain(
         failed = list(counts[stage.name].failed)
         errors = await _errors(site, pipeline, stage.name, failed) if failed else ()
         partitions = await partition_reports(site, run, stage)
-        explained = _stage(spec, stage, run, facts, unrun, errors, partitions)
-        stages.append(await _with_history(site, pipeline, run, explained))
+        stages.append(_stage(spec, stage, run, facts, unrun, errors, partitions))
+    stages = await asyncio.gather(*(_with_history(site, pipeline, run, stage) for stage in stages))
     return PipelineExplanation(pipeline, run, tuple(stages))
 
 
@@ -288,7 +288,7 @@ async def _with_history(
     if stage.partitions and run.info and stage.run.opened_unix_ms:
         records = await read_missing_at(site, run.schedule, run.info.due_unix_ms)
         stage = msgspec.structs.replace(stage, missing=str(records.get(stage.name, "")))
-    if stage.run.has_run_before:
+    if run.retries:
         failures = await read_earlier_failures(site, pipeline, stage.name)
         stage = msgspec.structs.replace(stage, earlier_failures=failures)
     return stage

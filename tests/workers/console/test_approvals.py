@@ -1,17 +1,24 @@
 """An approval in the console applies only to the results that the page showed."""
 
+from datetime import UTC, datetime, timedelta
+
 import pytest
+from msgspec.structs import replace
 
 from coord.workers import (
+    AnyOf,
     Approval,
     Cron,
     Pipeline,
     PipelineStore,
+    RunTime,
     Schedule,
     ScheduleStore,
     Signal,
     Stage,
+    all_done,
 )
+from coord.workers.jobs.job import Job
 from coord.workers.pipelines import JobTemplate
 from tests.dates import far_cron, far_day
 from tests.violations import guaranteed
@@ -99,3 +106,48 @@ def test_outdated_results_are_recomputed_or_approved_explicitly(page, shop, endp
     page.click("dialog label", "Approve the outdated results anyway")
     page.click("dialog button", "Approve bonus")
     page.wait_for("#message", "Approve bonus: done")
+
+
+def test_an_incomplete_run_is_shown_approved_and_recomputed(page, shop):
+    def schedules(action):
+        return shop.do(lambda jobs: action(ScheduleStore(jobs.client, jobs.places)))
+
+    def explain():
+        return shop.do(lambda jobs: PipelineStore(jobs.client, jobs.places).explain(run_id))
+
+    def upload(partition):
+        job = Job("push", OFFER, partition=partition)
+        job_id = shop.do(lambda jobs: jobs.enqueue(QUEUE, job))
+        until(lambda: shop.do(lambda jobs: jobs.find(job_id)).ending)
+
+    day = datetime.now(UTC).date() - timedelta(2)
+    for partition in (f"{day - timedelta(1)}/north", f"{day - timedelta(1)}/south", f"{day}/north"):
+        upload(partition)
+    calls = (JobTemplate("print_label", {"order": 7}, queue=QUEUE),)
+    stages = (
+        Stage("label", calls, gate=AnyOf((all_done(QUEUE, 2), RunTime("00:01")))),
+        Stage("ship", calls, after=("label",), gate=Approval("parcels")),
+    )
+    rule = Cron(f"0 0 {day.day} * *")
+    schedule = Schedule.of_pipeline("labels", Pipeline("labels", stages), rule)
+    schedules(lambda store: store.set(replace(schedule, covers="same day")))
+    run_id = schedules(lambda store: store.run("labels", due=day))
+    until(lambda: explain().stage("ship").signals)
+    page.open(f"{shop.address}/")
+    page.click("button", "Approve parcels")
+    page.wait_for("dialog", "labels/7.pdf")
+    page.wait_for("dialog", f"missing from queue {QUEUE}: south")
+    page.click("dialog button", "Approve parcels")
+    until(lambda: explain().run.ended_unix_ms)
+    page.open(f"{shop.address}/schedules/labels")
+    page.wait_for('.run-grid a[data-state="incomplete"]', "½")
+
+    upload(f"{day}/south")
+    page.open(f"{shop.address}/")
+    page.wait_for("button", "Recompute labels")
+    page.open(f"{shop.address}/schedules/labels")
+    page.wait_for('.run-grid a[data-state="outdated"]', "↻")
+    page.click("button", "Recompute labels")
+    page.wait_for("dialog", "labels: 1 run")
+    page.click("dialog button", "Recompute labels")
+    until(lambda: not schedules(lambda store: store.intervals("labels", day, day, outdated=True)))

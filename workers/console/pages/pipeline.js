@@ -17,6 +17,7 @@ import {
 } from "./components.js";
 import { formatShortDuration, plural } from "./format.js";
 import { argumentRows, giveUpButton, reasonField, repairPlan } from "./questions.js";
+import { approvalDetails, inputWarnings } from "./run_questions.js";
 import { resetGraph, stageGraph } from "./stage_graph.js";
 import { jobRow } from "./stage_job.js";
 import { detail, timeAxis } from "./time_axis.js";
@@ -50,19 +51,6 @@ export async function load({ name, query }) {
   return { ...data, selected, after, page, job };
 }
 
-/** Requested only before an approval, because the check reads the history of all upstream runs. */
-async function outdatedWarning(path) {
-  const { outdated_by: reason } = await get(`${path}/details?brief=true&outdated=true`);
-  if (!reason) return null;
-  const consent = h("input", { type: "checkbox", name: "allow_outdated", required: true });
-  return h(
-    "div",
-    null,
-    h("p", { class: "bad" }, `These results are outdated: ${reason}.`),
-    h("label", null, consent, " Approve the outdated results anyway"),
-  );
-}
-
 export function view(data, _route, { refresh, draw }) {
   const at = `/api/v1/pipelines/${data.id}`;
   const reloads = { onDone: refresh, subject: data.title };
@@ -85,7 +73,7 @@ export function view(data, _route, { refresh, draw }) {
                   [[signal, "missing", "approved"]],
                   `Stage ${stage.name} starts when its other conditions are also met.`,
                 ),
-                await outdatedWarning(at),
+                await approvalDetails(at, signal, { allowsOutdated: true }),
               ],
               style: "strong",
               ...reloads,
@@ -156,7 +144,7 @@ export function view(data, _route, { refresh, draw }) {
       ["ID", h("code", null, data.id)],
     ),
     failure(data) ?? (data.cause ? h("p", { class: "bad" }, data.cause) : null),
-    data.lacks.map((text) => h("p", { class: "bad" }, text)),
+    inputWarnings(data),
     data.stages
       .flatMap((stage) => stage.partitions.filter((report) => report.late))
       .map(({ late }) => h("p", { class: "bad" }, `This run is outdated: ${late} succeeded after its gate opened.`)),
@@ -283,6 +271,8 @@ function spansOf(data, stage) {
     state: opened ? "later" : "gate",
     title: "waited to open",
   };
+  if (!opened && ENDED.includes(state) && from < stage.since_unix_ms)
+    return [{ ...wait, to: stage.since_unix_ms, state, title: "waited, and did not open" }];
   if (!opened) return state === "gate" ? [wait] : [];
   const work = { from: opened, to: ENDED.includes(state) ? stage.since_unix_ms : Date.now(), state, title: state };
   return from < opened ? [wait, work] : [work];
@@ -296,6 +286,9 @@ function details(data, stage, refresh) {
   };
   const when = { failure: "only after a failure", always: "also after a failure or a cancellation" };
   const failed = Object.entries(stage.failed).slice(0, FAILED_SHOWN);
+  const earlierFailures = Object.entries(stage.earlier_failures).map(([job, error]) =>
+    h("p", null, link(`/jobs/${job}`, job), ` ${error}`),
+  );
   const before = neededBy(data, stage).map((each, at) => [at > 0 && ", ", link(pathTo(data, each), each.name)]);
   return [
     h("h3", null, stage.name, " ", badge(stageState(stage))),
@@ -313,6 +306,7 @@ function details(data, stage, refresh) {
     ),
     detail("Opens when", stage.waits_for && conditions(stage.waits_for)),
     stage.partitions.map(partitionReport),
+    detail("Failed before the repair", earlierFailures.length > 0 && earlierFailures),
     detail(
       "Failed jobs",
       failed.length > 0 && failed.map(([job, state]) => failedJob(data, stage, job, state, refresh)),
@@ -357,7 +351,7 @@ const partitionReport = (report) =>
       ["Succeeded", nameList(report.succeeded) || "none"],
       ["Failed", nameList(report.failed)],
       ["Running", nameList(report.running)],
-      ["Not arrived", report.not_arrived.count ? `${nameList(report.not_arrived)} (in the previous run)` : ""],
+      ["Not arrived", nameList(report.not_arrived)],
     ),
     report.has_expired && h("p", { class: "bad" }, "Old records have expired, so these lists may be incomplete."),
   ]);

@@ -6,6 +6,7 @@ import { actionButton, beforeAndAfter } from "./components.js";
 import { h } from "./dom.js";
 import { plural } from "./format.js";
 import { toJson } from "./json.js";
+import { approvalDetails, recomputationPlan } from "./run_questions.js";
 
 /** For each action, the state afterwards and what follows from it. */
 const ACTIONS = {
@@ -21,6 +22,7 @@ const ACTIONS = {
   delete: ["deleted", "Each job is deleted permanently, with its arguments, result and logs."],
 };
 export const RETRY = "/api/v1/bulk/jobs/retry";
+const PIPELINE_SIGNALS = /^(\/api\/v1\/pipelines\/\w+)\/signals$/;
 const CHECKED_MAX = 5_000; // jobs in the preview of a retry
 const SKIPPED_UNDOS =
   "Deleting a durable function skips its undo steps. To run them, cancel the job while it is waiting, " +
@@ -135,10 +137,15 @@ export const reasonField = (required = true) =>
 export const offerButton = ({ label, path, body, question, changes, effect, arguments: args, subject }, onDone) =>
   actionButton(label, path, body, {
     question,
-    details: () =>
-      path === RETRY
-        ? checkedJobChange("retry", path, body, changes[0][0], "dead")
-        : changes.length > 0 && beforeAndAfter([...changes, ...argumentRows(args)], effect),
+    details: async () => {
+      if (path === RETRY) return checkedJobChange("retry", path, body, changes[0][0], "dead");
+      if (path.endsWith("/backfill/outdated")) return recomputationPlan(path, body);
+      const pipeline = PIPELINE_SIGNALS.exec(path)?.[1];
+      return [
+        changes.length > 0 && beforeAndAfter([...changes, ...argumentRows(args)], effect),
+        pipeline && (await approvalDetails(pipeline, body.name)),
+      ];
+    },
     subject: subject || undefined,
     onDone,
   });

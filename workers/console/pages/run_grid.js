@@ -5,10 +5,20 @@ import { actionButton, askToConfirm, beforeAndAfter, change, subjectOf, errorTex
 import { addDays, formatDay, pager, todayIn, weekdayOf } from "./dates.js";
 import { formValues, h } from "./dom.js";
 import { formatShortDuration, plural } from "./format.js";
-import { reasonField } from "./questions.js";
+import { offerButton, reasonField } from "./questions.js";
 import { pageOf } from "./runs.js";
 
-const MARKS = { done: "✓", failed: "✕", running: "•", gate: "!", waiting: "", cancelled: "–" };
+const MARKS = {
+  done: "✓",
+  failed: "✕",
+  running: "•",
+  gate: "!",
+  waiting: "",
+  cancelled: "–",
+  outdated: "↻",
+  incomplete: "½",
+};
+const ONLY_OF_PIPELINES = ["gate", "outdated", "incomplete"];
 const WORDS = { gate: "waiting for its gate", missing: "no run recorded" };
 let lastShown = ""; // today if empty
 let period = { first: "", last: "" }; // to run again
@@ -24,7 +34,7 @@ export function resetGrid() {
 /** The query for the days that are shown. */
 export const gridQuery = () => `last=${lastShown}`;
 
-export function runGrid(schedule, { stages, days }, backfill, { draw, refresh }) {
+export function runGrid(schedule, { stages, days, offers }, backfill, { draw, refresh }) {
   const path = `/api/v1/schedules/${schedule.name}/backfill`;
   const today = todayIn(schedule.rule.zone);
   const choose = (first, last) => {
@@ -110,7 +120,7 @@ export function runGrid(schedule, { stages, days }, backfill, { draw, refresh })
       "ul",
       { class: "key" },
       [...Object.keys(MARKS), "missing"]
-        .filter((state) => stages.length || state !== "gate")
+        .filter((state) => stages.length || !ONLY_OF_PIPELINES.includes(state))
         .map((state) =>
           h(
             "li",
@@ -120,9 +130,34 @@ export function runGrid(schedule, { stages, days }, backfill, { draw, refresh })
           ),
         ),
     ),
+    inputProblems(days, offers, refresh),
     backfill
       ? progress(path, backfill, refresh)
       : mayChoose && backfillForm(path, schedule.revision, today, choose, refresh),
+  );
+}
+
+/** The state to draw. A successful run is not green if its input has changed or was incomplete. */
+function drawnState({ state, outdated, incomplete }) {
+  if (outdated && !["failed", "expired", "cancelled"].includes(state)) return "outdated";
+  return incomplete && state === "done" ? "incomplete" : state;
+}
+
+/** Why the marked days are outdated or incomplete, with the buttons that recompute them. */
+function inputProblems(days, offers, refresh) {
+  const lines = days.flatMap(({ day, run }) =>
+    ["outdated", "incomplete"]
+      .filter((problem) => run?.[problem])
+      .map((problem) => h("li", null, `${formatDay(day)} is ${problem}; ${run[problem]}.`)),
+  );
+  return (
+    lines.length > 0 &&
+    h(
+      "div",
+      { class: "backfill acts" },
+      h("ul", { class: "about" }, lines),
+      offers.map((offer) => offerButton(offer, refresh)),
+    )
   );
 }
 
@@ -144,14 +179,19 @@ function cell(subject, state, href = null, hasGaps = false) {
 
 function runCell({ day, run, runs, has_gaps: hasGaps }) {
   if (!run) return hasGaps && cell(formatDay(day), "missing");
-  return cell(formatDay(day) + (runs > 1 ? `, the worst of ${runs} runs` : ""), run.state, pageOf(run.id), hasGaps);
+  return cell(
+    formatDay(day) + (runs > 1 ? `, the worst of ${runs} runs` : ""),
+    drawnState(run),
+    pageOf(run.id),
+    hasGaps,
+  );
 }
 
 function stageCell({ day, stages }, name) {
   const stage = Object.hasOwn(stages, name) && stages[name];
   return (
     stage &&
-    cell(`${name} of ${formatDay(day)}`, stage.state, `/pipelines/${stage.id}?stage=${encodeURIComponent(name)}`)
+    cell(`${name} of ${formatDay(day)}`, drawnState(stage), `/pipelines/${stage.id}?stage=${encodeURIComponent(name)}`)
   );
 }
 

@@ -13,6 +13,7 @@ _LAST_ERROR = "The last attempt failed with:"
 _GROUP = "  + Exception Group Traceback"
 _GROUP_MARGIN = "  | "
 _FRAME = re.compile(r'^  File "(?:.*[/\\])?(.*)", line \d+, in (.+)(?:\n    (.+))?', re.MULTILINE)
+_TERMINAL_CODE = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]")
 
 
 def with_last_error(reason: str, error: str) -> str:
@@ -24,9 +25,10 @@ def headline(cause: str) -> str:
     """Return the line with the exception; without a traceback, the first line.
 
     Further lines of the message and notes are left out. For a group of exceptions, it is the line
-    of the group. An empty cause returns "".
+    of the group. Terminal colour codes are removed. An empty cause returns "".
     """
-    lines = [line for line in described(cause).strip("\n").splitlines() if line.strip()]
+    plain = _TERMINAL_CODE.sub("", described(cause))
+    lines = [line for line in plain.strip("\n").splitlines() if line.strip()]
     if lines[2:] and lines[1] == _LAST_ERROR:
         del lines[:2]
     if not lines:

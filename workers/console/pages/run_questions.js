@@ -1,0 +1,74 @@
+// What the dialogs show before a run is approved or recomputed.
+
+import { get, post, withoutEffect } from "./api.js";
+import { beforeAndAfter, jsonText } from "./components.js";
+import { formatDay } from "./dates.js";
+import { h } from "./dom.js";
+import { plural } from "./format.js";
+
+const STAGES_SHOWN = 4;
+const JOBS_SHOWN = 5; // of each stage
+
+/** The results that a signal approves in the pipeline at `path`, and warnings about their input. */
+export async function approvalDetails(path, signal, { allowsOutdated = false } = {}) {
+  // Requested only now, because the check reads the history of all upstream runs.
+  const run = await get(`${path}/details?brief=true&outdated=true`);
+  const stages = stagesBefore(run, signal).filter((stage) => stage.done > 0);
+  const results = await Promise.all(stages.slice(0, STAGES_SHOWN).map((stage) => stageResults(path, stage)));
+  const consent = h("input", { type: "checkbox", name: "allow_outdated", required: true });
+  return [
+    results,
+    stages.length > STAGES_SHOWN && notShown(plural(stages.length - STAGES_SHOWN, "earlier stage")),
+    inputWarnings(run),
+    Boolean(run.outdated_by) && [
+      h("p", { class: "bad" }, `These results are outdated: ${run.outdated_by}.`),
+      allowsOutdated && h("label", null, consent, " Approve the outdated results anyway"),
+    ],
+  ];
+}
+
+/** The work and the input without which a run has continued. */
+export function inputWarnings(run) {
+  const incomplete = run.stages.filter((stage) => stage.missing);
+  const texts = incomplete.map((stage) => `The input of stage ${stage.name} was incomplete; ${stage.missing}.`);
+  return [...run.lacks, ...texts].map((text) => h("p", { class: "bad" }, text));
+}
+
+/** The stages before those that wait for a signal, the nearest first. */
+function stagesBefore(run, signal) {
+  const byName = new Map(run.stages.map((stage) => [stage.name, stage]));
+  const names = new Set(run.stages.filter((stage) => stage.signals.includes(signal)).flatMap((stage) => stage.needs));
+  for (const name of names) for (const earlier of byName.get(name).needs) names.add(earlier);
+  return [...names].map((name) => byName.get(name));
+}
+
+async function stageResults(pipelinePath, stage) {
+  const path = `${pipelinePath}/stages/${encodeURIComponent(stage.name)}`;
+  const listed = (await get(path)).jobs.filter((job) => job.state === "done").slice(0, JOBS_SHOWN);
+  const jobs = await Promise.all(listed.map((job) => get(`${path}/jobs/${encodeURIComponent(job.id)}`)));
+  const withResult = jobs.filter((job) => job.result !== null);
+  if (!withResult.length) return null;
+  return h(
+    "section",
+    { class: "stage-results" },
+    h("h3", null, `Results of ${stage.name}`),
+    withResult.map((job) => [stage.done > 1 && h("small", null, job.args), jsonText(job.result)]),
+    stage.done > jobs.length && notShown(plural(stage.done - jobs.length, "more job")),
+  );
+}
+
+const notShown = (what) => h("p", { class: "quiet" }, `The page of the pipeline has the results of ${what}.`);
+
+/** The runs that a request to `backfill/outdated` would start, by schedule. */
+export async function recomputationPlan(path, body) {
+  const { dues, warnings } = await post(path, { ...body, dry_run: true }).catch(withoutEffect);
+  const rows = Object.entries(dues)
+    .filter(([, times]) => times.length > 0)
+    .map(([schedule, times]) => {
+      const days = new Set([times[0], times.at(-1)].map((time) => formatDay(time.slice(0, 10))));
+      return [`${schedule}: ${plural(times.length, "run")}, ${[...days].join(" to ")}`, "outdated", "run again"];
+    });
+  if (!rows.length) return h("p", null, "No run is outdated any more.");
+  const effect = "Upstream runs go first. Their jobs run again, and approvals are requested again.";
+  return beforeAndAfter(rows, effect, ...warnings);
+}
