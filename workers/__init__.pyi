@@ -14,6 +14,7 @@ from coord.workers.app.context import Skip as Skip
 from coord.workers.app.context import Snooze as Snooze
 from coord.workers.app.context import Suspension as Suspension
 from coord.workers.app.context import current_job as current_job
+from coord.workers.app.function import JobType as JobType
 from coord.workers.app.handle import AsyncJobHandle as AsyncJobHandle
 from coord.workers.app.handle import JobHandle as JobHandle
 from coord.workers.app.handle import JobResult as JobResult
@@ -22,6 +23,7 @@ from coord.workers.app.hooks import Hooks as Hooks
 from coord.workers.app.hooks import Loss as Loss
 from coord.workers.app.hooks import RunningStep as RunningStep
 from coord.workers.app.hooks import process_index as process_index
+from coord.workers.app.job_progress import JobProgress as JobProgress
 from coord.workers.app.json_form import as_json as as_json
 from coord.workers.app.log_fields import JobLogFields as JobLogFields
 from coord.workers.app.publications import StreamItem as StreamItem
@@ -103,6 +105,7 @@ from coord.workers.jobs.calls.new_job import NewJob as NewJob
 from coord.workers.jobs.calls.new_job import WhenTaken as WhenTaken
 from coord.workers.jobs.calls.options import Unique as Unique
 from coord.workers.jobs.calls.order import Order as Order
+from coord.workers.jobs.errors import NotRelayed as NotRelayed
 from coord.workers.jobs.job import Backoff as Backoff
 from coord.workers.jobs.job import Ending as Ending
 from coord.workers.jobs.job import Job as Job

@@ -5,8 +5,7 @@ import inspect
 import pytest
 
 from coord.aliases import alias_of
-from coord.workers import App, AsyncJobHandle, JobHandle, Outbox, Pending
-from coord.workers.app.function import JobType
+from coord.workers import App, AsyncJobHandle, JobHandle, JobType, Outbox, Pending
 from coord.workers.jobs.calls.options import OPTIONS
 
 PAIRS = [

@@ -5,9 +5,8 @@ from contextlib import closing
 import pytest
 
 from coord.errors import Unavailable
-from coord.workers import App, Context, Kit, NoRetry, Outbox, Snooze, UnknownJob
+from coord.workers import App, Context, Kit, NoRetry, NotRelayed, Outbox, Snooze, UnknownJob
 from coord.workers.facade import job_lookup
-from coord.workers.jobs.errors import NotRelayed
 from coord.workers.outbox.databases import connector
 
 pytestmark = pytest.mark.integration

@@ -12,6 +12,7 @@ from coord.workers import (
     Backoff,
     BadArguments,
     Context,
+    Flow,
     JobFailed,
     Kit,
     Limit,
@@ -19,6 +20,7 @@ from coord.workers import (
     State,
     Unique,
 )
+from coord.workers.schedules.schedule import rule_of
 
 
 @pytest.mark.parametrize(
@@ -82,3 +84,20 @@ def test_a_state_equals_its_name(state: Any) -> None:
 
 def test_the_package_has_a_version() -> None:
     assert coord.__version__ == VERSION
+
+
+def test_intervals_and_waits_can_be_strings() -> None:
+    app = App()
+
+    @app.job
+    def remind(flow: Flow) -> str:
+        flow.sleep("1h")
+        return flow.first(paid=flow.on_signal("paid"), late="1h").name
+
+    with Kit(app) as kit:
+        handle = remind.enqueue()
+        kit.advance("119m")
+        assert app.progress(handle.id)["state"] == "waiting"
+        kit.advance("2m")
+        assert handle.result() == "late"
+    assert rule_of("6h") == rule_of(timedelta(hours=6))

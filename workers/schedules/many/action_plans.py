@@ -56,7 +56,7 @@ class Planned:
         left: why it is left alone; "" if it is not.
         error: why it cannot be done; None if it can.
         restores, until_unix_ms, withdraws: as in the `Edit` that it would store.
-        imported: for an import, what its row says, if that has to be recorded.
+        imported: the schedule as an imported row defines it, for comparison with the next import.
         occurrences: if its times change, what happens to each occurrence near the present.
         next_period, guards: as in `EditAuthor`.
         source: for an import, the name of its sheet, if it has anything to record.

@@ -96,7 +96,8 @@ class BulkActions(ScheduleReads):
             what: the name of the action in its record, such as "import".
             by, why, next_period: as for `edit`.
             revisions: the expected revisions of some schedules, as from `plan_many`.
-            stop_runs: stop the runs of those that it pauses, removes or gives other arguments.
+            stop_runs: also cancel the unfinished runs of each schedule that is paused or removed,
+                or whose arguments change.
             progress: gets the number of schedules that are changed, and that of all.
 
         Raises:
