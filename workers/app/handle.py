@@ -286,7 +286,11 @@ class AsyncJobHandle(Generic[R]):
     async def follow_logs(self) -> AsyncGenerator[str, None]:
         """Yield the output of all attempts as it is written, until the job has finished.
 
-        The texts are parts of the output, and need not be whole lines. See `logs` for the errors.
+        The texts are parts of the output, and need not be whole lines.
+
+        Raises:
+            UnknownJob: the job does not exist, or its result has expired.
+            Refused: the job is running, and the user may not follow its log.
         """
         from coord.workers.app.driven import driven
         from coord.workers.app.job_log import LogReader
@@ -529,13 +533,28 @@ class JobHandle(Generic[R]):
         yield from self._iterate(self._handle.stream(name, kind, offset=offset))
 
     def logs(self) -> list["AttemptLog"]:
-        """See AsyncJobHandle.logs."""
+        """Return the log of each attempt, oldest first, including one that is still running.
+
+        Each item has the stored output as `text`, and the attempt's number and error in `attempt`.
+
+        Raises:
+            UnknownJob: the job does not exist, or its result has expired.
+            Refused: the job is running, and the user may not follow its log.
+        """
         refuse_in_body("logs")
         logs: list[AttemptLog] = self._wait(self._handle.logs())
         return logs
 
     def follow_logs(self) -> Generator[str, None, None]:
-        """See AsyncJobHandle.follow_logs. Do not call this from a running event loop."""
+        """Yield the output of all attempts as it is written, until the job has finished.
+
+        The texts are parts of the output, and need not be whole lines.
+
+        Raises:
+            UnknownJob: the job does not exist, or its result has expired.
+            Refused: the job is running, and the user may not follow its log.
+            Misuse: this call would block the event loop that is running in this thread.
+        """
         refuse_in_body("follow_logs")
         self._refuse_to_stop_loop("follow_logs")
         yield from self._iterate(self._handle.follow_logs())
