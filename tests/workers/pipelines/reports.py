@@ -37,6 +37,10 @@ class Reports:
         def upload(day: date, shop: str, sold: int) -> None:
             self.files[day, shop] = sold
 
+        @app.job(name="deliver")
+        def deliver(ctx: Context, day: date, shop: str, sold: int) -> None:
+            ctx.spawn(upload.call(day, shop, sold))
+
         @app.job(name="total")
         def total(ctx: Context) -> int:
             self.computed.append((ctx.run.schedule, ctx.run.period.last_day.day))
@@ -66,6 +70,10 @@ class Reports:
         for shop, sold in shops.items():
             self.app.job_type("upload").enqueue(march(day), shop, sold)
         self.kit.run()
+
+    def send_after(self, seconds, day, north):
+        """Upload during the next `advance`. Each call of the kit starts a new steward."""
+        self.app.job_type("deliver").options(delay=seconds).enqueue(march(day), "north", north)
 
     def nights(self, first, last):
         for day in range(first, last + 1):

@@ -24,20 +24,12 @@ def reported(shop):
     return [runs.first.schedule for runs in outdated]
 
 
-def check_all_runs(shop):
-    """An edit makes the steward forget what it has tried, as a restart does."""
-    shop.app.schedules.edit("nightly", title="edited")
-    shop.kit.advance(hours=1)
-
-
 def test_a_burst_of_corrections_recomputes_each_run_once_and_upstream_first(shop):
     shop.nightly(recompute="35d")
     shop.report("previous 2 days", recompute="35d")
     shop.nights(1, 4)
     for sold in range(2, 8):
-        shop.send(1 + sold % 2, north=sold)
-        shop.kit.advance(seconds=20)
-    assert reported(shop) == []
+        shop.send_after(20 * sold, 1 + sold % 2, north=sold)
     shop.kit.advance(minutes=5)
     assert sorted(shop.computed) == [
         ("nightly", 1),
@@ -49,13 +41,23 @@ def test_a_burst_of_corrections_recomputes_each_run_once_and_upstream_first(shop
     assert shop.app.schedules.runs("report")[-1].cause.value == "recompute"
 
 
+def test_the_doctor_does_not_report_what_is_about_to_be_recomputed(shop):
+    shop.nightly(recompute="35d")
+    shop.report("previous day", recompute="35d")
+    shop.nights(1, 1)
+    shop.send(1, north=5)
+    shop.kit.advance(seconds=10)
+    assert shop.outdated("report") == [2]
+    assert reported(shop) == []
+
+
 def test_input_that_never_becomes_quiet_is_used_after_fifteen_minutes(shop):
     shop.nightly(recompute="35d")
     shop.report("previous day", recompute="35d")
     shop.nights(1, 1)
     for sold in range(22):
-        shop.send(1, north=sold)
-        shop.kit.advance(seconds=50)
+        shop.send_after(50 * sold, 1, north=sold)
+    shop.kit.advance(minutes=18)
     assert shop.computed == [("nightly", 1), ("report", 1)]
 
 
@@ -87,7 +89,7 @@ def test_a_failed_recomputation_is_repeated_only_after_another_correction(shop):
     shop.nights(1, 1)
     shop.send(1, north=UNREADABLE)
     shop.kit.advance(hours=1)
-    check_all_runs(shop)
+    shop.kit.advance(hours=1)  # with a new steward
     assert shop.computed == [("nightly", 1)]
     shop.send(1, north=5)
     shop.kit.advance(minutes=5)
@@ -179,7 +181,7 @@ def test_a_cancelled_run_stays_cancelled(shop):
     shop.nights(1, 1)
     shop.app.pipelines.cancel(shop.app.schedules.runs("nightly")[-1].id)
     shop.send(1, north=5)
-    check_all_runs(shop)
+    shop.kit.advance(hours=1)
     assert shop.computed == []
 
 

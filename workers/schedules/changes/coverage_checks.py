@@ -18,6 +18,7 @@ from coord.workers.timetable.timeline import RuleVersion, Timeline
 from coord.workers.timetable.times import dues, iso, previous_due
 
 _RUNS_CHECKED = 32  # enough to include a weekend, a night, or the end of a month
+_RUNS_MATCHED = 4  # with upstream runs, of which each may have thousands
 
 
 async def check_upstream_coverage(
@@ -84,7 +85,7 @@ def _find_problem(schedule: Schedule, upstream: Schedule, now_unix_ms: int) -> s
     rule = with_gaps(upstream.rule, ())
     coverage = CoverageHistory([RuleVersion(rule, 0, owes_all=False, covers=upstream.covers)])
     periods = _upcoming_periods(schedule, now_unix_ms)
-    for due, next_due in pairwise(periods):
+    for due, next_due in islice(pairwise(periods), _RUNS_MATCHED):
         inputs = overlapping_periods(periods[due], Timeline(rule, (), ()), coverage, {})
         last_input = max(inputs.keys() - redundant_dues(periods[due], due, inputs), default=0)
         if last_input > next_due:

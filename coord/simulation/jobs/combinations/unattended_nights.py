@@ -109,6 +109,10 @@ class _Story:
         def upload(label: str, day: date, shop: str, sold: int) -> None:
             self._files[day][shop] = sold
 
+        @self.app.job(name="deliver")
+        def deliver(ctx: Context, label: str, day: date, shop: str, sold: int) -> None:
+            ctx.spawn(upload.call(label, day, shop, sold))
+
         @self.app.job(name="total")
         def total(ctx: Context) -> int:
             self._note_computation(ctx)
@@ -186,31 +190,29 @@ class _Story:
         """Play both nights, and compare the results with the last files that the shops sent."""
         self._release()
         sent: dict[date, dict[str, int]] = {day: {} for day in self._days}
-        elapsed_s = 0
         for second, day, shop, sold in self._draw_uploads():
-            if second > elapsed_s:
-                kit.advance(seconds=second - elapsed_s)
-                elapsed_s = second
-                self._approve(diligence=0.5)
             moment = datetime.combine(day, time(23, 45), ZoneInfo(self._zone))
             label = moment.isoformat() if self._has_times else str(day)
-            self.app.job_type("upload").enqueue(label, day, shop, sold)
+            self.app.job_type("deliver").options(delay=second).enqueue(label, day, shop, sold)
             self._note("uploads", day, shop, sold, f"after {timedelta(seconds=second)}")
             self._uploads[day] += 1
             sent[day][shop] = sold
-        kit.advance(seconds=50 * _HOUR_S - elapsed_s)
-        self._approve(diligence=1)
-        kit.advance(hours=1)
+        # Each call of the kit starts a new steward, whose first check would hide a missed event.
+        if self._has_approval:
+            visit_s = self._random.choice((24, 25, 41, 48, 49)) * _HOUR_S + 70
+            for seconds in (visit_s, 50 * _HOUR_S - visit_s):
+                kit.advance(seconds=seconds)
+                self._approve()
+        kit.advance(hours=1 if self._has_approval else 50)
         self._check_results({day: sum(files.values()) for day, files in sent.items()})
         self._check_runs()
 
-    def _approve(self, diligence: float) -> None:
-        for day in self._totals if self._has_approval else ():
-            if self._random.random() < diligence:
-                with suppress(Refused):  # it is outdated, or is not waiting
-                    self.app.schedules.signal("nightly", "release", due=day + timedelta(1))
-                    self._approved[day] = self._totals[day]
-                    self._note("approvals", day)
+    def _approve(self) -> None:
+        for day, total in self._totals.items():
+            with suppress(Refused):  # it is outdated, or is not waiting
+                self.app.schedules.signal("nightly", "release", due=day + timedelta(1))
+                self._approved[day] = total
+                self._note("approvals", day)
 
     def _check_results(self, sums: dict[date, int]) -> None:
         if self._violations:
