@@ -29,8 +29,7 @@ def upload(day: date, shop: str, text: str) -> None:
 
 @app.job
 def find_files(ctx: Context) -> list[str]:
-    yesterday = ctx.run.day - timedelta(days=1)
-    return sorted(map(str, Path(str(yesterday)).glob(ctx.run.params["pattern"])))
+    return sorted(map(str, Path(str(ctx.run.period.day)).glob(ctx.run.params["pattern"])))
 
 
 @app.job(no_retry_for=(ValueError,))
@@ -46,7 +45,7 @@ def publish(ctx: Context, sums: list[int]) -> None:
 
 
 night = PipelineBuilder("sales")
-files = night.stage(find_files, "extract", gate=all_done("uploads", 2), partition_days_ago=1)()
+files = night.stage(find_files, "extract", gate=all_done("uploads", 2))()
 sums = night.stage(add_up, "transform")(files.each())
 night.stage(publish, "load", gate=RunTime("06:00"))(sums.results())
 
@@ -55,6 +54,7 @@ app.periodic(
     night.build(),
     name="nightly",
     zone=ZONE.key,
+    covers="previous day",
     params={"pattern": "*.csv"},
     finish_by="07:00",
 )

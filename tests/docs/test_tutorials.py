@@ -12,6 +12,7 @@ from tests.docs.terminal import terminal
 pytestmark = pytest.mark.integration
 
 
+@pytest.mark.timeout(240)  # the chapter on pipelines waits a minute for a recomputation
 @pytest.mark.parametrize("page", TUTORIALS, ids=lambda page: page.stem)
 def test_a_tutorial_prints_what_it_shows(page: Path, tmp_path: Path) -> None:
     steps, _, clean_up = page.read_text().partition("## Clean up")
