@@ -8,6 +8,7 @@ has not helped, children must reach a greater age before they are replaced again
 
 import math
 from collections import defaultdict
+from collections.abc import Callable
 
 from attrs import Factory, define, frozen
 
@@ -137,18 +138,21 @@ class ReplacementPolicy:
         child.add(function, has_failed=False)
         self._usual[function].add_success(child.streaks.pop(function, None))
 
-    def add_failure(self, child: ChildRecord, failure: Failure, still_running: int = 0) -> bool:
+    def add_failure(
+        self, child: ChildRecord, failure: Failure, count_running: Callable[[], int]
+    ) -> bool:
         """Count a failure, and return whether the child is probably broken.
 
-        `still_running` counts the other attempts of the function in the child. Failures tend to be
+        `count_running` counts the other attempts of the function in the child. Failures tend to be
         quicker than successes, so these attempts count in the child's favour.
         """
         streak = _extend_streak(child, failure)
+        if child.failures_left[failure.function] > 0 or not self._is_unusual(streak, failure):
+            return False
+        return max(streak.first_attempts, len(streak.jobs)) > count_running()
+
+    def _is_unusual(self, streak: Streak, failure: Failure) -> bool:
         signs = failure.signs
-        if child.failures_left[failure.function] > 0:
-            return False
-        if max(streak.first_attempts, len(streak.jobs)) <= still_running:
-            return False
         if signs.is_outage and failure.ended_s - streak.since_s < OUTAGE_S:
             return False
         usual = self._usual[failure.function]

@@ -6,9 +6,10 @@ child keeps running its other functions until the new child is ready.
 
 import asyncio
 import math
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import nullcontext
+from functools import partial
 
 import structlog
 
@@ -46,6 +47,7 @@ class Replacements:
         self._backoffs: defaultdict[str, ReplacementBackoff] = defaultdict(ReplacementBackoff)
         self._trial: asyncio.Task[None] | None = None
         self._suspect: tuple[ChildProcess, str] | None = None
+        self._launching = asyncio.Lock()
         self._retry_delay_s = RETRY_S_MIN
         self._retry_at_s = -math.inf
 
@@ -64,25 +66,23 @@ class Replacements:
 
     def record(self, child: ChildProcess, answers: Sequence[Answer]) -> None:
         """Count the outcomes of attempts, and begin to replace their child if it seems broken."""
-        running: Counter[str] | None = None
         for held, outcome in answers:
             if _has_succeeded(held, outcome):
                 self._policy.add_success(child.record, held.job.name)
             elif (failure := _find_failure(child, held, outcome)) is not None:
-                if running is None:
-                    others = child.assigned.values() if child.concurrent else ()
-                    running = Counter(other.job.name for other in others)
-                if self._policy.add_failure(child.record, failure, running[failure.function]):
+                count_running = partial(_count_running, child, failure.function)
+                if self._policy.add_failure(child.record, failure, count_running):
                     self._begin(child, failure.function, failure.ended_s)
 
     async def cancel(self) -> None:
         """Abandon the replacement that is starting, if there is one."""
-        if self._trial is not None:
-            self._trial.cancel()
-            await asyncio.wait([self._trial])
+        async with self._launching:  # a fork that is interrupted would leave a process behind
+            if self._trial is not None:
+                self._trial.cancel()
+                await asyncio.wait([self._trial])
 
     def _begin(self, child: ChildProcess, function: str, now_s: float) -> None:
-        if child.retiring or child.pid is None:  # the test kit has no process to replace
+        if child.retiring or child.is_spoiled or child.pid is None:  # the test kit has no process
             return
         if self._suspect or not self._pool.is_settled or now_s < self._retry_at_s:
             return
@@ -111,9 +111,10 @@ class Replacements:
         timeout_s = max(START_S_MIN, START_FACTOR * (old.record.ready_s - old.record.started_s))
         with self._pool.reserve_index() if needs_own_index else nullcontext(old.index) as index:
             try:
-                new = await self._launcher.start(
-                    concurrent=old.concurrent, index=index, is_candidate=True
-                )
+                async with self._launching:
+                    new = await self._launcher.start(
+                        concurrent=old.concurrent, index=index, is_candidate=True
+                    )
                 candidate.child = new
                 await asyncio.wait_for(new.imported(), timeout_s)
             except TimeoutError:
@@ -145,6 +146,11 @@ class Replacements:
         log.warning("the replacement cannot start, so the old child keeps running", cause=cause)
         self._retry_at_s = asyncio.get_running_loop().time() + self._retry_delay_s
         self._retry_delay_s = min(2 * self._retry_delay_s, RETRY_S_MAX)
+
+
+def _count_running(child: ChildProcess, function: str) -> int:
+    running = child.assigned.values() if child.concurrent else ()
+    return sum(held.job.name == function for held in running)
 
 
 def _is_busy_shared(child: ChildProcess) -> bool:

@@ -29,7 +29,7 @@ class Child:
         now_s = next(self.clock)
         started_s = now_s if started_s is None else started_s
         failure = Failure("save", str(job), attempt == 1, started_s, now_s, read_signs(cause))
-        return self.policy.add_failure(self.record, failure, running)
+        return self.policy.add_failure(self.record, failure, lambda: running)
 
     def count_jobs_until_replaced(self, cause):
         return next(job for job in range(1, 1000) if self.fail(cause, job))
