@@ -1,9 +1,10 @@
 """CPU time and server memory with large results: coord, and Celery on a Redis that syncs (Linux).
 
-    python -m benchmarks.jobs.large_results [--size-kb 100] [--stored-mb 2000]
+    python -m benchmarks.jobs.large_results [--size-kb 100] [--stored-mb 2000] [--bulk]
 
 Each system has one server, and one worker with two processes. Both keep running, and take turns.
 The producer enqueues jobs one at a time, and then fetches and checks each result, one at a time.
+With --bulk, it uses each system's calls for many jobs: `enqueue_many`, and Celery's `group`.
 CPU time includes all background work since the warm-up, such as snapshots and rewrites of logs.
 """
 
@@ -14,7 +15,6 @@ import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import Any
 
 import click
 import psutil
@@ -25,23 +25,19 @@ from benchmarks.support.coord_cluster import CoordCluster
 APP = "benchmarks.jobs.large_results_app"
 TURNS = 10
 WINDOW_JOBS = 100  # enqueued before their results are fetched
-TIMEOUT_S = 300
 
 
-def produce() -> None:
+def produce(*, is_bulk: bool) -> None:
     """Run jobs as each line of the standard input says, and answer with an empty line."""
     from benchmarks.jobs import large_results_app as jobs
 
-    is_celery = hasattr(jobs, "celery")
-    enqueue: Any = jobs.celery_page.delay if is_celery else jobs.coord_page.enqueue
+    run = jobs.run_in_bulk if is_bulk else jobs.run_singly
     for line in sys.stdin:
         first, end, size_bytes = map(int, line.split())
         for start in range(first, end, WINDOW_JOBS):
             numbers = range(start, min(end, start + WINDOW_JOBS))
-            handles = [enqueue(number, size_bytes) for number in numbers]
-            for number, handle in zip(numbers, handles, strict=True):
-                fetch = handle.get if is_celery else handle.result
-                if fetch(timeout=TIMEOUT_S) != jobs.page(number, size_bytes):
+            for number, result in zip(numbers, run(numbers, size_bytes), strict=True):
+                if result != jobs.page(number, size_bytes):
                     raise RuntimeError(f"job {number} has a wrong result")
         click.echo()
 
@@ -65,8 +61,10 @@ def python_process(arguments: list[str], env: dict[str, str]) -> Iterator[subpro
 class System:
     """A producer and a worker for a running server."""
 
-    def __init__(self, stack: ExitStack, server: int, worker: str, env: dict[str, str]) -> None:
-        program = "from benchmarks.jobs.large_results import produce; produce()"
+    def __init__(
+        self, stack: ExitStack, server: int, worker: str, env: dict[str, str], *, is_bulk: bool
+    ) -> None:
+        program = f"from benchmarks.jobs.large_results import produce; produce({is_bulk=})"
         self._producer = stack.enter_context(python_process(["-c", program], env))
         worker_pid = stack.enter_context(python_process(worker.split(), env)).pid
         self.server = psutil.Process(server)
@@ -93,7 +91,9 @@ def family_cpu_s(parent: psutil.Process) -> float:
     return total_s
 
 
-def start_systems(stack: ExitStack, base_port: int, memory_mib: int) -> dict[str, System]:
+def start_systems(
+    stack: ExitStack, base_port: int, memory_mib: int, *, is_bulk: bool
+) -> dict[str, System]:
     """Start both systems with empty servers."""
     folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="coord-bench-")))
     cluster = CoordCluster(folder, base_port, 1, ("--memory-bytes", str(memory_mib << 20)))
@@ -109,8 +109,8 @@ def start_systems(stack: ExitStack, base_port: int, memory_mib: int) -> dict[str
     coord_env = {"COORD_ENDPOINTS": cluster.endpoints}
     celery_env = {"COORD_BENCH_CELERY_URL": f"redis://127.0.0.1:{redis_port}/0"}
     return {
-        "coord": System(stack, cluster.nodes[0]["pid"], coord_worker, coord_env),
-        "celery": System(stack, redis.pid, celery_worker, celery_env),
+        "coord": System(stack, cluster.nodes[0]["pid"], coord_worker, coord_env, is_bulk=is_bulk),
+        "celery": System(stack, redis.pid, celery_worker, celery_env, is_bulk=is_bulk),
     }
 
 
@@ -138,13 +138,16 @@ def compare(systems: dict[str, System], size_kb: int, stored_mb: int) -> None:
 )
 @click.option("--stored-mb", type=click.IntRange(1), default=300, help="Total size of the results.")
 @click.option("--memory-mib", type=int, default=512, help="Memory limit of coord's member.")
+@click.option("--bulk", is_flag=True, help="Enqueue and fetch 100 jobs in one call.")
 @click.option("--base-port", type=int, default=27300)
-def main(sizes_kb: tuple[int, ...], stored_mb: int, memory_mib: int, base_port: int) -> None:
+def main(
+    sizes_kb: tuple[int, ...], stored_mb: int, memory_mib: int, base_port: int, bulk: bool
+) -> None:
     """Print the CPU time per job in ms, the server's memory, and its disk writes per byte."""
     click.echo("    KB  system  producer    server    worker     total  server MiB  written/byte")
     for size_kb in sizes_kb:
         with ExitStack() as stack:
-            compare(start_systems(stack, base_port, memory_mib), size_kb, stored_mb)
+            compare(start_systems(stack, base_port, memory_mib, is_bulk=bulk), size_kb, stored_mb)
 
 
 if __name__ == "__main__":

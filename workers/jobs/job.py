@@ -514,7 +514,8 @@ def encode_record(ending: JobOutcome, job: Job) -> bytes:
     """Return an ending as stored in place of its job, with what people look for in the job."""
     args = own_args(job.args)
     record = replace(ending, args=args, limits=job.limits, group=job.group, snoozes=job.snoozes)
-    if 0 < len(value := _json_or_nothing(record)) <= ARGS_KEPT_BYTES_MAX:
+    may_fit = len(ending.result) + len(ending.result_msgpack) <= ARGS_KEPT_BYTES_MAX
+    if may_fit and 0 < len(value := _json_or_nothing(record)) <= ARGS_KEPT_BYTES_MAX:
         return value
     value = _json.encode(replace(record, args=_shortened(args)))
     return value if len(value) <= VALUE_BYTES_MAX else encode_ending(ending)

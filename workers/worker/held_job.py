@@ -14,6 +14,7 @@ from attrs import frozen
 from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
 from coord.workers.child_protocol import (
+    SNOOZE_LOG_CHARS_MAX,
     Failed,
     Finished,
     Outcome,
@@ -47,7 +48,6 @@ WORKER_STOPPED = "its worker stopped"
 NOT_COUNTED = "interrupted, because {}; not counted"
 INTERRUPTED = NOT_COUNTED.format(WORKER_STOPPED)
 NOT_RESTARTED = "interrupted, because {}; it is not restartable"
-SNOOZE_LOG_CHARS_MAX = 4_000  # every member keeps it for as long as the job sleeps
 SKEW_MS_MAX = 1_000
 _NOTHING = msgspec.Raw(b"null")
 _DONE, _DEAD = State.DONE, State.DEAD  # looking up a member of an enum is slow
