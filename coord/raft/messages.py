@@ -267,7 +267,7 @@ class ChunkRead(msgspec.Struct, frozen=True):
 
 
 class ChunkStored(msgspec.Struct, frozen=True):
-    """A received chunk was stored in the temporary file, which now has `next_offset` bytes."""
+    """A received chunk was stored, and the member has all bytes before `next_offset`."""
 
     meta: SnapshotMeta
     next_offset: int

@@ -110,16 +110,19 @@ class SnapshotTransfer:
     peer_window_bytes: int | None = None  #: see SnapshotReply; None: waiting for a sign of progress
     period_bytes: int = 0  #: stored in this election timeout
     last_period_bytes: int = 0
+    rewound_offset: int = 0  #: the highest `next_offset` before a rewind
 
     def acknowledge(self, offset: int, window_bytes: int) -> None:
-        """Note that the follower has stored more."""
-        self.period_bytes += offset - self.offset
+        """Note that the follower has stored more, or skips bytes that it already had."""
+        sent_offset = max(self.next_offset, self.rewound_offset)
+        self.period_bytes += min(offset, sent_offset) - self.offset  # only this has used the link
         self.offset, self.next_offset = offset, max(self.next_offset, offset)
         self.peer_window_bytes = window_bytes
         self.idle_ticks = 0
 
     def rewind(self) -> None:
         """Go back to the first missing byte, with one small chunk: the link may just be slow."""
+        self.rewound_offset = max(self.rewound_offset, self.next_offset)
         self.next_offset = self.offset
         self.reading = self.peer_window_bytes = None
         self.retry_timeouts = min(2 * self.retry_timeouts, _RETRY_TIMEOUTS_MAX)

@@ -5,7 +5,9 @@ only once it is recorded in the log. The caller writes the mark to the log, then
 which removes the previous file. A file that a peer is still reading stays open.
 
 The part files of a snapshot become durable with it, and are removed when no snapshot uses them.
-A peer gets one stream: the snapshot file, and then its part files in the order of its header.
+A peer gets one stream: the snapshot file, and then its part files in the order of its header. It
+skips the part files that it already has. A member that fell behind during a long transfer therefore
+needs only a short second one.
 """
 
 from collections.abc import Iterator
@@ -82,11 +84,31 @@ class _Receiving:
     synced_bytes: int = 0
     parts: PartSizes | None = None
     """None until the header has arrived."""
+    reused: dict[int, OpenPartFile] = attrs.Factory(dict)
+    """The part files of the stream that this member already has."""
 
-    def append(self, chunk: bytes, total_bytes: int) -> None:
-        """Write the next bytes of the stream, each to its file."""
+    @property
+    def files(self) -> dict[int, OpenPartFile]:
+        """The reused and the received part files, in the order of the header."""
+        files = {**self.reused, **self.new_parts.files}
+        return {file_id: files[file_id] for file_id, _ in self.parts or () if file_id in files}
+
+    def needed_offset(self, total_bytes: int) -> int:
+        """Return the offset of the next byte that cannot be skipped, as the last one cannot."""
         offset = self.size_bytes
-        self.size_bytes += len(chunk)
+        start = self._own_bytes(total_bytes)
+        for file_id, size_bytes in self.parts or ():
+            if file_id in self.reused and start <= offset < start + size_bytes:
+                offset = min(start + size_bytes, total_bytes - 1)
+            start += size_bytes
+        return offset
+
+    def append(self, received: ChunkReceived, existing: dict[int, OpenPartFile]) -> None:
+        """Write the next bytes of the stream, each to its file unless that is in `existing`."""
+        offset = received.offset
+        chunk = received.chunk
+        total_bytes = received.total_bytes
+        self.size_bytes = offset + len(chunk)
         if own := chunk[: max(self._own_bytes(total_bytes) - offset, 0)]:
             self.file.write(offset, [own])
             if self.size_bytes - self.synced_bytes >= SYNC_STEP_BYTES:
@@ -95,11 +117,14 @@ class _Receiving:
         if self.parts is None:
             with suppress(Corruption):  # incomplete, or the check at the end refuses it
                 self.parts = read_head(self.file).parts
+                same = set(_sizes(existing)).intersection(self.parts)
+                self.reused = {file_id: existing[file_id] for file_id, _ in same}
             if self.size_bytes > self._own_bytes(total_bytes):
                 self.file.truncate(self._own_bytes(total_bytes))
         start = self._own_bytes(total_bytes) - offset
         for file_id, size_bytes in self.parts or ():
-            if piece := chunk[max(start, 0) : max(start + size_bytes, 0)]:
+            piece = chunk[max(start, 0) : max(start + size_bytes, 0)]
+            if piece and file_id not in self.reused:
                 self.new_parts.add_raw(file_id, [piece])
             start += size_bytes
 
@@ -140,6 +165,10 @@ class SnapshotFiles:
     def parts(self, mark: SnapshotMark | None) -> dict[int, OpenPartFile]:
         """Return the part files of the newest mark, or of the one before; for any thread."""
         return self._parts.get(mark.name, {}) if mark is not None else {}
+
+    @property
+    def _newest_parts(self) -> dict[int, OpenPartFile]:
+        return next(reversed(self._parts.values()), {})
 
     def total_bytes(self, mark: SnapshotMark) -> int:
         """Return the size of a snapshot with its part files."""
@@ -186,7 +215,7 @@ class SnapshotFiles:
             saving.new_parts.add(chunk.file, chunk.parts)
             return None
         # A received snapshot may have replaced the one whose parts this one wants to use.
-        usable = {**next(reversed(self._parts.values()), {}), **saving.new_parts.files}
+        usable = {**self._newest_parts, **saving.new_parts.files}
         used = chunk.files if isinstance(chunk, UsedFiles) else saving.parts
         if meta.index < self._newest_index or not all(each in usable for each in used):
             return self._spoil_save(meta, last)
@@ -224,9 +253,9 @@ class SnapshotFiles:
         """Store a chunk of a snapshot file from the leader.
 
         Returns:
-            ChunkStored: the current size, which differs from this chunk's end if it came out of
-            order. SnapshotInstalled with accepted False: refused and removed. SnapshotMark:
-            complete, verified and durable; write this mark to the log.
+            ChunkStored: where to continue, which differs from this chunk's end if it came out of
+            order, or if files can be skipped. SnapshotInstalled with accepted False: refused and
+            removed. SnapshotMark: complete, verified and durable; write this mark to the log.
 
         Raises:
             OSError: the disk failed, other than by being full.
@@ -249,14 +278,15 @@ class SnapshotFiles:
         receiving = self._receiving
         if receiving is None or receiving.meta != meta:
             return ChunkStored(meta, 0)
-        if received.offset != receiving.size_bytes:
-            return ChunkStored(meta, receiving.size_bytes)
+        needed_offset = receiving.needed_offset(received.total_bytes)
+        if not receiving.size_bytes <= received.offset <= needed_offset:
+            return ChunkStored(meta, needed_offset)
         if received.offset + len(received.chunk) > received.total_bytes:
             self._abandon_receive()
             return SnapshotInstalled(meta, accepted=False)
-        receiving.append(received.chunk, received.total_bytes)
+        receiving.append(received, self._newest_parts)
         if not received.last:
-            return ChunkStored(meta, receiving.size_bytes)
+            return ChunkStored(meta, receiving.needed_offset(received.total_bytes))
         return self._finish_receive(receiving, received.total_bytes)
 
     def read_chunk(self, wanted: ChunkWanted) -> ChunkRead:
@@ -293,6 +323,8 @@ class SnapshotFiles:
         """Remove the part files that neither the current snapshot nor a later one uses."""
         older = [mark.name for mark, _ in self._readable[:-1]]
         needed = [parts for name, parts in self._parts.items() if name not in older]
+        if self._receiving is not None:
+            needed.append(self._receiving.reused)
         used = {part_name(each) for parts in needed for each in parts}
         for name in self._disk.list():
             if is_part_name(name) and name not in used:
@@ -336,6 +368,7 @@ class SnapshotFiles:
 
     def _abandon_receive(self) -> None:
         if self._receiving is not None:
+            self._receiving.reused = {}
             self._discard(self._receiving)
             self._receiving = None
 
@@ -349,23 +382,20 @@ class SnapshotFiles:
             return SnapshotInstalled(meta, accepted=False)
         receiving.file.sync()
         digest = read_digest(receiving.file)
-        mark = self._complete(
-            receiving, receiving.file.size_bytes, digest, receiving.new_parts.files
-        )
+        mark = self._complete(receiving, receiving.file.size_bytes, digest, receiving.files)
         self._receiving = None
         return mark
 
     def _is_whole(self, receiving: _Receiving) -> bool:
-        """Check every byte of a received snapshot, before anything is replaced by it."""
-        parts = receiving.new_parts.files
+        """Check every received byte of a snapshot, before anything is replaced by it."""
         try:
             head = read_head(receiving.file)
-            wanted = (self._identity.cluster, receiving.meta, _sizes(parts))
+            wanted = (self._identity.cluster, receiving.meta, _sizes(receiving.files))
             if (head.cluster, head.meta, head.parts) != wanted:
                 return False
             for _ in read_chunks(receiving.file):
                 pass
-            verify_files(parts)
+            verify_files(receiving.new_parts.files)
         except Corruption:
             return False
         return True

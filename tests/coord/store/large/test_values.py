@@ -24,6 +24,7 @@ from coord.protocol.requests import (
     SortTarget,
     Txn,
 )
+from coord.raft.messages import ChunkReceived, ChunkStored
 from coord.simulation.cluster.harness.feed import Feed, load
 from coord.simulation.cluster.machines.disk import SimulatedDisk
 from coord.store.large.values import location_of
@@ -197,6 +198,38 @@ def test_a_damaged_value_loses_only_its_own_key(stored, monkeypatch) -> None:
         store.current(key_of(5))
     assert [(lost.first, lost.count) for lost in store.drop_damaged()] == [(key_of(5), 1)]
     assert load(b"".join(store.snapshot(has_history=False))).key_count == COUNT - 1
+
+
+@pytest.mark.parametrize("saves_meanwhile", [False, True])
+def test_a_second_transfer_skips_the_files_of_the_first(saves_meanwhile: bool) -> None:
+    feed, leader = saved_values()
+    follower = OnDisk(SimulatedDisk(2))
+    meta = meta_of(feed.store)
+    assert follower.receive(meta, b"".join(leader.stream(meta, SIZE)), SIZE)
+    emptied = Feed(follower.load())
+    emptied.many(DeleteRange(*ALL), Compact(emptied.store.revision + 1))
+    feed.do(Put(b"new", value_of(0)))
+    feed.do(Put(b"newer", b""))
+    leader.save(feed.store)
+    meta = meta_of(feed.store)
+    stream = b"".join(leader.stream(meta, SIZE))
+    answer = ChunkStored(meta, 0)
+    sent_bytes = 0
+    while isinstance(answer, ChunkStored):
+        offset = answer.next_offset
+        chunk = stream[offset : offset + 1_000]
+        is_last = offset + len(chunk) == len(stream)
+        if is_last and saves_meanwhile:
+            assert follower.save(emptied.store)  # its own snapshot no longer uses the files
+        follower.storage.store_chunk(
+            ChunkReceived(meta, len(stream), offset, chunk, is_last, False)
+        )
+        answer = follower._answer()
+        sent_bytes += len(chunk)
+    assert answer.accepted
+    assert sent_bytes < 2 * SIZE
+    assert sorted(follower.part_names) == sorted(leader.part_names)
+    assert follower.load().digest() == feed.store.digest()
 
 
 def golden_store() -> tuple[Feed, OnDisk]:
