@@ -27,6 +27,7 @@ from coord.wal.watermark import Watermark, WatermarkFile
 
 RESERVE_NAME = "reserve"
 _ROOM_BYTES = 1 * limits.KIB  # space for a hard state in a record of entries
+_MEAN_RECORDS = 32  # the moving average of record sizes follows about this many
 _EARLY_SHARE = 8  # of its size, from which a snapshot ends a segment, so that it can be removed
 
 
@@ -40,6 +41,8 @@ class LogSettings:
     reserve_bytes: int = limits.DISK_RESERVE_BYTES
     # No zeros follow a record this large: writing its space twice would cost more than it saves.
     large_record_bytes: int = 128 * limits.KIB
+    # Nor while recent records are this large on average, because they would overwrite the zeros.
+    large_mean_bytes: int = 16 * limits.KIB
 
 
 @attrs.define
@@ -107,6 +110,7 @@ class Log:
         self._finished_sizes = deque([settings.segment_bytes] * len(finished))  # at most
         self._finished_bytes = sum(self._finished_sizes)
         self._zeros = memoryview(bytes(settings.fill_bytes))
+        self._mean_record_bytes = 0.0
         self._reserved = RESERVE_NAME in disk.list()
         self._reserve_lock = threading.Lock()
         self.lacks_reserve = False
@@ -271,9 +275,12 @@ class Log:
         segment = self._segment
         end = segment.end + size
         filled = segment.filled
+        self._mean_record_bytes += (size - self._mean_record_bytes) / _MEAN_RECORDS
         if end > filled:
             step = self._settings.fill_bytes
-            filled = -(-end // step) * step if size < self._settings.large_record_bytes else end
+            is_large = size >= self._settings.large_record_bytes
+            is_large |= self._mean_record_bytes >= self._settings.large_mean_bytes
+            filled = end if is_large else -(-end // step) * step
             buffers = [*buffers, self._zeros[: filled - end]]
         segment.file.write_durable(segment.end, buffers)
         segment.last_record, segment.end, segment.filled = segment.end, end, filled

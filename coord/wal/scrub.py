@@ -2,7 +2,8 @@
 
 Writes to an open file succeed even if it was deleted, cut or replaced. So the files are opened by
 name, as at a start. Each check confirms that all are there and that the log ends with its newest
-record. It also verifies the checksums of a small part, so that all data is read again in turn.
+record. It also verifies the checksums of a small part, so that all data is read again in turn. If
+there are many part files, each check looks for only some of them.
 """
 
 from collections.abc import Generator, Iterator
@@ -24,6 +25,7 @@ from coord.wal.snapshot import read_chunks, read_digest
 CHECK_BYTES = 2 * limits.MIB  # verified by one check
 PASS_CHECKS = 30  # least number of checks from the start of one pass to that of the next
 _RECORD_COST_BYTES = 8 * limits.KIB  # a record counts as at least this much: parsing takes time
+_OPENED_PARTS = 64  # part files looked for by one check; a large store has thousands
 _BLOCK_BYTES = 64 * limits.KIB
 
 
@@ -39,6 +41,7 @@ class Scrubber:
         # Part files outlive snapshots, so they have a pass of their own.
         self._unverified: dict[int, int] = {}  # from which offset on
         self._checks_to_parts = 0
+        self._checks = 0
 
     def check(
         self,
@@ -91,7 +94,11 @@ class Scrubber:
         if parts and not self._unverified and self._checks_to_parts <= 0:
             self._unverified, self._checks_to_parts = dict.fromkeys(parts, 0), PASS_CHECKS
         left_bytes = CHECK_BYTES
-        for file_id, part in parts.items():
+        self._checks += 1
+        turns = -(-len(parts) // _OPENED_PARTS)
+        for at, (file_id, part) in enumerate(parts.items()):
+            if (at + self._checks) % turns:
+                continue
             with self._open(part_name(file_id)) as file:
                 if file.size_bytes != part.size_bytes:
                     raise Corruption("truncated or replaced")

@@ -2,6 +2,7 @@
 
 import errno
 
+import attrs
 import pytest
 
 from coord.errors import Corruption
@@ -276,3 +277,15 @@ def test_a_snapshot_frees_the_segment_that_is_being_written() -> None:
     assert wal.log.removable_bytes > 500
     save_snapshot(wal, meta(5), b"state")
     assert (segments(disk), wal.log.removable_bytes) == ([segment_name(2)], 0)
+
+
+def test_no_space_is_filled_in_advance_until_large_records_become_rare() -> None:
+    disk = SimulatedDisk()
+    wal = Wal.open(disk, OWNER, attrs.evolve(TINY_FILES, segment_bytes=10**6, large_mean_bytes=200))
+    has_zeros = []
+    for index, size_bytes in enumerate([10, 1_000] * 20 + [10] * 100, 1):
+        wal.log.append([write(index, entry(index, size_bytes=size_bytes), term=1)])
+        has_zeros.append(len(disk.peek(segment_name(1))) > wal.log.end.offset)
+    wal.close()
+    assert not any(has_zeros[30:40])
+    assert any(has_zeros[-10:])
