@@ -6,6 +6,7 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from importlib import import_module
 from pathlib import Path
 
 import coord
@@ -18,18 +19,20 @@ PATIENCE_S = 900.0
 
 
 @contextmanager
-def worker(folder: Path, endpoints: str) -> Iterator[None]:
-    """Run a worker for the length of a block; `app` then uses the same cluster."""
+def worker(
+    folder: Path, endpoints: str, module: str = "benchmarks.support.varied_app"
+) -> Iterator[None]:
+    """Run a worker for the length of a block; the module's `app` then uses the same cluster."""
     os.environ["COORD_ENDPOINTS"] = endpoints
     start = (sys.executable, "-m", "coord.cli", "worker", "start")
     with (folder / "worker.log").open("ab") as log:
         process = subprocess.Popen(
-            [*start, "-A", "benchmarks.support.varied_app:app", "-c", "2"], stdout=log, stderr=log
+            [*start, "-A", f"{module}:app", "-c", "2"], stdout=log, stderr=log
         )
     try:
         yield
     finally:
-        app.close()
+        import_module(module).app.close()
         process.terminate()
         process.wait()
 
