@@ -115,6 +115,10 @@ RUNS = (
         "2 more single jobs: # bytes written .* start after kill -9: # s",
     ),
     Run(
+        "cluster.large_store --port PORT --results 30 --jobs 5 --ttl 3",
+        "backup restored: # MiB.* all expired: # MiB", judges_speed=True,
+    ),
+    Run(
         "cluster.disk_cost --port PORT values --values 100",
         "at rest: # bytes written .* start after kill -9: # s", {"PACK_IDLE_MS": 0},
     ),
