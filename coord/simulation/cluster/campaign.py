@@ -279,6 +279,7 @@ def count(world: World) -> dict[str, int]:
         "stores loaded from parts": packing["stores loaded from parts"],
         "iterations with history on disk": packing["iterations with history on disk"],
         "iterations with keys on disk": packing["iterations with keys on disk"],
+        "iterations with large values on disk": packing["iterations with large values on disk"],
         "damaged parts found": sum(host.damaged_parts_found for host in world.hosts),
         "snapshots not saved": sum(host.failed_snapshots for host in world.hosts),
         "slow links": struck["SlowLink"],

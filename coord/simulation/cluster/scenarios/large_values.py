@@ -4,6 +4,9 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from unittest.mock import patch
 
+from coord.protocol.parts import PART_HEADER_BYTES, NewParts, PartReaders
+from coord.store.machine import Store
+
 _HEAD_BYTES = 2  # shorter than the values, so that a head in an answer is noticed
 
 
@@ -24,3 +27,31 @@ def scaled_large_values(inline_bytes_max: int) -> Iterator[None]:
         for name, value in thresholds.items():
             patches.enter_context(patch(f"coord.{name}", value))
         yield
+
+
+class _PartsInMemory:
+    """Implements coord.protocol.parts.PartReader."""
+
+    def __init__(self) -> None:
+        self.size_bytes = 0
+        self._by_offset: dict[int, bytes] = {}
+
+    def extend(self, parts: list[bytes]) -> None:
+        for part in parts:
+            self._by_offset[self.size_bytes] = part
+            self.size_bytes += PART_HEADER_BYTES + len(part)
+
+    def read(self, offset: int, size_bytes: int) -> bytes:
+        return self._by_offset[offset]
+
+
+def snapshot_with_large_values(store: Store) -> tuple[list[bytes], PartReaders]:
+    """Return the chunks and the part files of a snapshot that the store does not adopt."""
+    chunks: list[bytes] = []
+    files: dict[int, _PartsInMemory] = {}
+    for chunk in store.incremental_snapshot((), 1, is_lean=True, separates_values=True).chunks():
+        if isinstance(chunk, NewParts):
+            files.setdefault(chunk.file, _PartsInMemory()).extend(chunk.parts)
+        elif isinstance(chunk, bytes):
+            chunks.append(chunk)
+    return chunks, files

@@ -27,6 +27,7 @@ from coord.simulation.cluster.faults import (
 )
 from coord.simulation.cluster.machines.member_host import MemberHost
 from coord.simulation.cluster.scenarios.costs import REPLY_KEYS, Costs
+from coord.simulation.cluster.scenarios.large_values import snapshot_with_large_values
 from coord.simulation.cluster.scenarios.short_runs import draw_short_swarm, with_faults
 from coord.simulation.cluster.schedule import Trace
 from coord.simulation.cluster.violation import Violation
@@ -165,9 +166,13 @@ class OverloadWorld(World):
 
     def _try_start(self, node: Node) -> None:
         """Load a snapshot right after a large delete; a crash seldom falls into that moment."""
-        chunks = list(node.store.snapshot(is_packed=True))
+        if node.parts.saving.has_large_values:  # only format 5 keeps their keys packed
+            chunks, parts = snapshot_with_large_values(node.store)
+        else:
+            chunks = list(node.store.snapshot(is_packed=True))
+            parts = {}
         before = sys.getrefcount(KeyValue)  # each instance refers to its class
-        _loaded = load_store(iter(chunks), node.parts.settings.packing)
+        _loaded = load_store(iter(chunks), node.parts.settings.packing, parts)
         keys = sys.getrefcount(KeyValue) - before
         if keys > self._peak_keys + _START_SLACK_KEYS:
             raise Violation(f"memory: a start takes {keys} keys, running took {self._peak_keys}")
