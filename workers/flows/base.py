@@ -13,7 +13,7 @@ from typing import Any, Generic, ParamSpec, Protocol, TypeVar, cast
 import msgspec
 from attrs import evolve
 
-from coord.aliases import Duration
+from coord.aliases import Duration, to_seconds
 from coord.workers.app.call import Call as JobCall
 from coord.workers.app.context import (
     CancelSignal,
@@ -90,6 +90,9 @@ class _Producer(Protocol):
 class _Unset(threading.Event):
     def __bool__(self) -> bool:
         return False
+
+    def wait(self, timeout: Duration | None = None) -> bool:
+        return super().wait(to_seconds("timeout", None, timeout))
 
 
 class FlowBase(DurableContext, Generic[Done, Won]):
