@@ -6,12 +6,13 @@ Only a program knows the type of a setting. While it rejects a value, it keeps a
 
 import logging
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Callable, Coroutine, Iterable
+from typing import Any
 
 from coord.client.concurrency.tasks import first_of
 from coord.errors import ErrorCode, Refused
-from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import KeyStore, SessionStore
+from coord.recipes.parts.paging import Pages
 
 PREFIX = b"config-rejected/"
 _TTL_MS = 30_000
@@ -20,7 +21,7 @@ log = logging.getLogger("coord")
 
 
 async def report_rejections(
-    client: SessionStore, keys: Iterable[bytes], until: Callable[[], Awaitable[None]]
+    client: SessionStore, keys: Iterable[bytes], until: Callable[[], Coroutine[Any, Any, None]]
 ) -> None:
     """Report settings as rejected until `until()` returns or the lease is lost."""
     try:
@@ -37,6 +38,6 @@ async def report_rejections(
 
 async def read_rejections(client: KeyStore) -> Counter[str]:
     """Return how many programs reject each setting, by its key."""
-    reports, _ = await read_all(client, PREFIX, prefix=True)
+    reports = [kv.key async for page in Pages(client, PREFIX, limit=1_000) for kv in page.kvs]
     keys = (report.removeprefix(PREFIX).rpartition(b"\0")[0] for report in reports)
     return Counter(key.decode(errors="backslashreplace") for key in keys)

@@ -2,6 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
+from typing import ClassVar
 
 import msgspec
 from attrs import frozen
@@ -31,6 +32,8 @@ class Alert(msgspec.Struct, frozen=True, omit_defaults=True):
         text: what is wrong and what to do next, without user data.
         is_acknowledged: whether somebody has marked the problem as known.
     """
+
+    since: ClassVar[int] = 5
 
     severity: str
     about: str

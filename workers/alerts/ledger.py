@@ -4,7 +4,7 @@
     alerts/RECEIVER/record/HASH   the name of an alert, and its `Record`
 
 Alerts matter most when the cluster is down or full. The ledger therefore works in memory, and
-saves its updates when it can. Workers never read these keys, so they need no format level.
+saves its updates when it can. Workers never read these keys, so any format level will do.
 """
 
 import hashlib

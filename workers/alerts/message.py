@@ -5,7 +5,6 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from urllib.parse import quote
 
-import msgspec
 from attrs import frozen
 
 from coord.workers.alerts.changes import Change, Status
@@ -37,7 +36,8 @@ _LOOKALIKES = str.maketrans("<>@&[]*~`|\\", "‹›＠＆［］∗∼'∣＼")
 _EMPHASIS = re.compile(r"(?<!\w)_+(?=\S.*_(?!\w))")
 
 
-class Item(msgspec.Struct, frozen=True):
+@frozen
+class Item:
     """One change in the JSON of a message."""
 
     id: str
@@ -49,7 +49,8 @@ class Item(msgspec.Struct, frozen=True):
     link: str
 
 
-class Message(msgspec.Struct, frozen=True):
+@frozen
+class Message:
     """A message. Its `severity` is that of the worst open alert, or "ok" if there is none."""
 
     title: str

@@ -102,7 +102,9 @@ async def get(client: SessionStore, form: Format, app: str, name: str | None, pr
 async def set_(
     client: SessionStore, form: Format, app: str, name: str, value: bytes, prefix: str
 ) -> None:
-    """Set the setting NAME of APP to VALUE, which is JSON or plain text.
+    """Set the setting NAME of APP to VALUE.
+
+    VALUE is JSON or plain text. The edit is recorded in the setting's history.
 
     Programs that follow the setting are notified immediately. A program that expects a different
     type keeps the last valid value.
@@ -157,7 +159,9 @@ async def history(client: SessionStore, form: Format, app: str, name: str, prefi
 async def undo(
     client: SessionStore, form: Format, app: str, name: str, edit: int | None, prefix: str
 ) -> None:
-    """Restore the value that a setting had before an edit.
+    """Undo an edit of a setting.
+
+    Restores the value that the setting had before EDIT.
 
     EDIT is a number from `coord config history`; the default is the last edit. The undo is recorded
     as a new edit, so a second undo reverts it. Undoing the creation of a setting deletes it.

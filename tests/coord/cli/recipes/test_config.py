@@ -74,3 +74,14 @@ def test_a_name_that_is_none_or_anothers_is_refused(coord_command: Any, args: li
     assert result.exit_code == 2
     assert "must not be empty" in result.stderr
     assert not coord_command.cluster.applied
+
+
+def test_edits_are_listed_and_undone(coord_command: Any) -> None:
+    assert coord_command("config", "undo", "shop", "discount").exit_code == 1
+    for value in ("15", "20%"):
+        coord_command("config", "set", "shop", "discount", value)
+    assert coord_command("config", "undo", "shop", "discount").stdout == "discount is now 15\n"
+    edits = json.loads(coord_command("config", "history", "shop", "discount", "-w", "json").stdout)
+    assert [edit["value"] for edit in edits] == [15, "20%", 15]
+    assert all(edit["by"] for edit in edits)
+    assert "20%" in coord_command("config", "history", "shop", "discount").stdout

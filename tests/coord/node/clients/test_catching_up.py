@@ -57,3 +57,11 @@ def test_without_users_a_member_answers_before_it_has_a_leader() -> None:
     node, _ = restarted(LoneNode)
     assert list(map(type, answers(node, ReadFrame(1, True, (Range(b"k"),))))) == [ReadReply]
     assert WatchCreated in map(type, answers(node, WatchCreate(1, b"k")))
+
+
+def test_before_its_first_tick_a_member_does_not_report_the_uptime_of_its_machine(monkeypatch):
+    monkeypatch.setattr("coord.node.membership.members.Members.tick", lambda *_: None)
+    node = OneOfThree()
+    node.clock.advance(3_600_000)
+    (reply,) = answers(node, ReadFrame(1, True, (Status(),)))
+    assert reply.replies[0].standing_ms == 0

@@ -3,15 +3,17 @@
 import asyncio
 from types import SimpleNamespace
 from typing import Any
+from unittest import mock
 
 import pytest
 
 from coord.cli.jobs.workers import declaration_keeper
 from coord.cli.jobs.workers.declaration_keeper import DeclarationKeeper
-from coord.testing.local import LocalCluster
+from coord.testing.local import LocalCluster, in_loop
 from coord.workers.jobs.keys import Places
 from coord.workers.manifest.releases import Release
 from coord.workers.reconcile.kind import record_key
+from tests.waiting import until_async
 
 
 @pytest.mark.parametrize("follows_reloads", [False, True])
@@ -80,3 +82,21 @@ def test_a_worker_that_may_not_store_warns_until_an_operator_has(monkeypatch):
         app_path="shop",
     )
     asyncio.run(live())
+
+
+@in_loop
+async def test_declarations_are_stored_once_the_format_level_has_risen(monkeypatch):
+    monkeypatch.setattr(declaration_keeper, "LOOK_S", 0)
+    monkeypatch.setattr(DeclarationKeeper, "_run_program", mock.AsyncMock(side_effect=[1, 0]))
+    worker: Any = SimpleNamespace(lease=0, entry=lambda: SimpleNamespace(name="w"))
+    application = SimpleNamespace(functions={}, source="shop", digest="new")
+    pool: Any = SimpleNamespace(application=application, app_path="shop")
+    client = LocalCluster().client()
+    await client.put(Places().workers + b"old", "")
+    keeper = DeclarationKeeper(client, Places(), worker, pool, (), 10_000)
+    await keeper.start()
+    assert "remove --format-level" in worker.release_warnings[0]
+    running = asyncio.create_task(keeper.run(follows_reloads=False))
+    await client.delete(Places().workers + b"old")
+    await until_async(lambda: not worker.release_warnings)
+    running.cancel()
