@@ -80,12 +80,12 @@ def test_a_day_has_totals_that_filter_it_and_the_time_of_a_late_push(shop, page)
     assert page.run(TEXTS, ".outcomes a") == ["1 missed", "2 done"]
     assert page.run(TEXTS, "td .ended") == ["at 15:00"]
     page.click(".outcomes a", "1 missed")
-    page.wait_for("caption", "1 occurrence")
+    page.wait_for("caption", "1 run")
     page.wait_for(".outcomes a", "2 done")
     page.click(".outcomes [aria-current]", "1 missed")
-    page.wait_for("caption", "3 occurrences")
+    page.wait_for("caption", "3 runs")
     page.click(".tags a", "spring")
-    page.wait_for("caption", "2 occurrences")
+    page.wait_for("caption", "2 runs")
     page.wait_for(".outcomes a", "2 done")
     assert page.run(TEXTS, ".outcomes a") == ["2 done"]
     assert page.complaints() == []

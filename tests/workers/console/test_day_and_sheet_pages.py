@@ -63,7 +63,7 @@ def test_a_spreadsheet_is_mended_imported_edited_exported_and_undone(served, pag
     assert do(served, lambda it: it.names("2.90")) == ("breakfast",)
     page.click(".changes button", "Undo")
     page.click("dialog button.strong")
-    page.wait_for("td", "undone")
+    page.wait_for("td", "Undid a change of")
     assert do(served, lambda it: it.names("3.90")) == ("breakfast",)
     assert page.complaints() == []
 
@@ -89,7 +89,7 @@ def test_a_day_shows_texts_in_any_zone_and_skips_one(served, page):
         schedule = Schedule(name, job, Cron(line, "Asia/Kolkata"), title=name.title())
         do(served, lambda it, schedule=schedule: it.set(schedule))
     page.open(f"{served.address}/schedules?view=month")  # a bookmark of the former calendar
-    page.wait_for(".tabs [aria-current]", "By day")
+    page.wait_for(".tabs [aria-current]", "Calendar")
     page.open(f"{served.address}/schedules?view=day&day=2098-03-01&zone=Asia/Kolkata")
     page.wait_for("td time", "09:00")
     page.wait_for("td.message", "<b>chai</b> for two")
@@ -98,14 +98,14 @@ def test_a_day_shows_texts_in_any_zone_and_skips_one(served, page):
     page.click("td button", "Skip")
     page.click("dialog button.strong")
     page.wait_for("td .badge", "skipped")
-    page.click("[aria-label='Next day']")
+    page.click("[aria-label='Next week']")
     page.wait_for("td .badge", "planned")
     page.choose("[name=outcome]", "failed expired missed")
-    page.wait_for(".empty", "No matching occurrences")
+    page.wait_for(".empty", "No matching runs")
     page.choose("[name=outcome]", "")
     page.wait_for("td .badge", "planned")
     page.click("[role=note] a", "often")
-    page.wait_for("caption", "50 of 1,440 occurrences")
+    page.wait_for("caption", "50 of 1,440 runs")
     page.click("a", "Next page")
     page.wait_for("td time", "00:50")
     assert page.complaints() == []
@@ -150,3 +150,33 @@ def test_the_form_makes_a_monthly_rule_and_its_failed_job_links_back(served, pag
     page.click("dialog button", "Save")
     rule = Recurring(1, "months", "2098-01-31T18:00", "Europe/London")
     until(lambda: do(served, lambda store: store.find("bins")).schedule.rule == rule)
+
+
+def test_an_import_offers_a_template_and_asks_only_what_the_file_leaves_open(served, page):
+    do(served, import_first_version)
+    page.open(f"{served.address}/schedules?view=import")
+    page.wait_for("[name=file]")
+    page.run(
+        "URL.createObjectURL = (blob) => (blob.text().then((text) => (window.saved = text)), '#')"
+    )
+    page.click("button", "Download a template")
+    page.until("window.saved?.includes('Time zone,Text')")
+    assert not page.shows("[name=dates], [name=encoding], [name=sheet]")
+    choose_file(page, b"name,date\na,4/5/2098")
+    page.choose("[name=dates]", "dmy")
+    page.wait_for("#conflicts", "the sheet old.csv")
+    assert not page.shows("button", "Remove all")
+    page.click("button", "It is a new version")
+    page.wait_for("#absent", "2 rows were deleted from old.csv")
+    assert not page.shows("#conflicts")
+    page.open(f"{served.address}/schedules/b")
+    page.click("aside button", "Skip")
+    page.click("dialog button", "Skip 1 run")
+    page.wait_for("button", "Undo skips")
+    assert not page.shows(".run-grid")
+
+
+async def import_first_version(store):
+    rows = "".join(f"{name},push,2098-01-01,9:00\n" for name in "abc")
+    plan = await store.plan_import(f"name,job,date,time\n{rows}".encode(), source="old.csv")
+    await store.apply_plan(plan)

@@ -54,9 +54,9 @@ def test_missed_pushes_are_acknowledged_together_and_one_is_made_up(served, page
     page.click(".known summary", "2 schedules")
     page.wait_for(".known .need", "the sale is over")
     page.confirm(".known .need button", "Unacknowledge")
-    page.click("section > .needs button", "Start missed run")
+    page.click("section > .needs button", "Send now")
     page.wait_for("dialog tr", "Half price")
-    page.click("dialog button", "Start missed run")
+    page.click("dialog button", "Send now")
     page.until("!document.querySelector('section > .needs')?.innerText.includes('did not take')")
     assert served.do(lambda jobs: jobs.counts("mail"))[State.READY] == 1
     assert page.complaints() == []

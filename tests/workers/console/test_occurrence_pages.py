@@ -52,7 +52,7 @@ async def prepare(jobs, outage_unix_ms, count, failed):
 
 def select_all(page, count):
     page.click("button", f"Select all {count:,}")
-    page.wait_for("[role=status]", f"{count:,} selected")
+    page.wait_for("[role=status]", f"{count:,} push jobs selected")
 
 
 @pytest.mark.parametrize(
@@ -67,19 +67,18 @@ def test_an_outage_and_a_holiday_are_one_action_each(served, page, count, failed
         page.open(f"{served.address}/schedules?view=day&zone=UTC&day={day}")
 
     page.open(f"{served.address}/errors")
-    page.click("button", f"Retry these {failed}")
-    page.wait_for("dialog", "No job would be retried")
+    page.wait_for("a", "Show the runs to send")
+    assert not page.shows("button", "Retry")
     open_day(0)
     page.click(".outcomes a", f"{failed} failed")
     page.wait_for(".outcomes a[aria-current]")
     select_all(page, failed)
     page.click(".bulk button", "Send now")
-    page.click("dialog button", f"Send {failed} occurrences")
-    page.wait_for("body", f"{failed} occurrences started")
+    page.click("dialog button", f"Send {failed} runs")
+    page.wait_for("body", f"{failed} runs started")
     open_day(0)
     select_all(page, failed)
-    page.click(".bulk button", "Send now")
-    page.wait_for("body", "Its run has not finished")
+    assert not page.shows(".bulk button", "Send now")
     with guaranteed():
         assert served.do(lambda jobs: count_jobs(jobs, State.READY)) == failed
         assert served.do(lambda jobs: count_jobs(jobs, State.DEAD)) == 0
@@ -90,8 +89,9 @@ def test_an_outage_and_a_holiday_are_one_action_each(served, page, count, failed
     page.click(".bulk button", "Move…")
     page.click("dialog button", "Preview")
     page.type("dialog [name=why]", "bank holiday")
-    page.click("dialog button", f"Move {moved:,} occurrences")
+    page.click("dialog button", f"Move {moved:,} runs")
     page.wait_for(".outcomes a", f"{moved:,} moved")
+    page.click("a.fold")
     page.wait_for("td", "bank holiday")
     for offset in (4, 10):
         open_day(offset)

@@ -84,7 +84,8 @@ class ChangePreview(msgspec.Struct):
     rows that applying would record as the base for the next import.
 
     `absent` lists the schedules whose rows have been deleted from the sheet. `starting`, `stopping`
-    and `continuing` tell which schedules will start, stop and keep sending.
+    and `continuing` tell which schedules will start, stop and keep sending. `other_sources` are
+    the sheets of which the file may be a renamed copy.
     """
 
     changes: tuple[RowChange, ...]
@@ -99,6 +100,7 @@ class ChangePreview(msgspec.Struct):
     starting: tuple[str, ...]
     stopping: tuple[str, ...]
     continuing: int
+    other_sources: tuple[str, ...]
 
 
 class AppliedChanges(msgspec.Struct):
@@ -209,6 +211,7 @@ def _preview(plan: ChangePlan) -> ChangePreview:
         plan.starting,
         plan.stopping,
         plan.continuing,
+        plan.other_sources,
     )
 
 

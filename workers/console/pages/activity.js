@@ -1,27 +1,51 @@
 // Who has changed what.
 
-import { get } from "./api.js";
+import { get, getIfAllowed } from "./api.js";
 import { formValues, h } from "./dom.js";
-import { absoluteTime, emptyText, link, pageHeader, table } from "./components.js";
-import { formatNumber } from "./format.js";
+import { absoluteTime, emptyText, link, pageHeader, section, table } from "./components.js";
+import { formatNumber, formatPeriod, plural } from "./format.js";
 import { icon } from "./icons.js";
 import { offerButton } from "./questions.js";
-import { undoOfferButton } from "./schedule_undo.js";
+import { actionTable, undoOfferButton } from "./schedule_undo.js";
 
 const WITH_ICONS = ["job", "queue", "schedule", "gate", "pipeline", "worker"];
 const WITHOUT_PAGES = { build: "/builds", limit: "/queues", worker: "/workers" };
+const SCHEDULE_VERBS = {
+  set: "Saved",
+  edit: "Edited",
+  import: "Imported",
+  pause: "Paused",
+  resume: "Resumed",
+  remove: "Removed",
+  run: "Started",
+  skip: "Skipped",
+  move: "Moved",
+  restore: "Restored",
+  send: "Sent",
+  undo: "Undid a change of",
+};
 
 export const topic = "activity";
 export const title = () => "Activity";
-export const load = ({ query }) => get(`/api/v1/activity${query.size ? `?${query}` : ""}`);
 
-export function view({ records, after }, { query }, { go, refresh }) {
+export async function load({ query }) {
+  const [page, { actions }] = await Promise.all([
+    get(`/api/v1/activity${query.size ? `?${query}` : ""}`),
+    getIfAllowed("/api/v1/schedule-actions", { actions: [] }),
+  ]);
+  // The log has a bulk action only once it has finished.
+  const unfinished = actions.filter((action) => ["running", "interrupted"].includes(action.state) && !action.undone_by);
+  return { ...page, unfinished };
+}
+
+export function view({ records, after, unfinished }, { query }, { go, refresh }) {
   const filter = (event) => {
     event.preventDefault();
     go(`/activity?${new URLSearchParams(formValues(event.currentTarget))}`);
   };
   return [
     pageHeader("Activity"),
+    unfinished.length > 0 && section("Unfinished bulk actions", actionTable(unfinished, refresh)),
     h(
       "form",
       { class: "filters", role: "search", onsubmit: filter },
@@ -53,6 +77,15 @@ export function activityTable(records, refresh) {
     ),
     count > 1 ? ` and ${formatNumber(count - 1)} more` : "",
   ];
+  const describe = (record) => {
+    const { kind, action, count, runs } = record;
+    const verb = kind === "schedule" && SCHEDULE_VERBS[action];
+    if (!verb || (count === 1 && !runs)) return [verb || action, " ", subject(record)];
+    const what = runs
+      ? `${plural(runs.count, "run")} ${formatPeriod(runs.first_unix_ms, runs.last_unix_ms)}`
+      : plural(count, "schedule");
+    return [`${verb} ${what}`, h("small", null, subject(record))];
+  };
   return table(
     "Newest first",
     [
@@ -60,9 +93,7 @@ export function activityTable(records, refresh) {
         "change",
         (each) => [
           icon(WITH_ICONS.includes(each.kind) ? `${each.kind}s` : "activity"),
-          each.action,
-          " ",
-          subject(each),
+          describe(each),
           each.detail ? h("small", null, each.detail) : null,
         ],
         "long",

@@ -93,14 +93,18 @@ export const withoutEffect = (error) => Promise.reject(Object.assign(error, { ou
 async function send(path, body, timeoutMs) {
   const { token } = await getSession();
   const headers = { "content-type": "application/json", "x-coord-token": token };
-  return request(path, { method: "POST", headers, body: toJson(body), redirect: "manual" }, timeoutMs);
+  return request(path, { method: "POST", headers, body: toJson(body) }, timeoutMs);
 }
 
 /** The status of an error is 0 unless the console itself has answered. */
 async function request(path, options, timeoutMs) {
   let response, found;
   try {
-    response = await fetch(BASE_PATH + path, { ...options, signal: AbortSignal.timeout(timeoutMs) });
+    response = await fetch(BASE_PATH + path, {
+      ...options,
+      redirect: "manual",
+      signal: AbortSignal.timeout(timeoutMs),
+    });
     if (response.headers.has(OWN_HEADER)) found = parseJson(await response.text());
   } catch (error) {
     const within = error.name === "TimeoutError" ? ` within ${timeoutMs / 1000} s` : "";
@@ -117,6 +121,8 @@ function foreignAnswer({ type, status }) {
   const text =
     status >= 400 && ![401, 403, 407].includes(status)
       ? `A proxy responded instead of the console, with status ${status}.`
-      : "Another page, such as a login page, responded instead of the console. Reload this page.";
+      : status === 403
+        ? "The proxy in front of the console denied access. If your login has expired, reload this page."
+        : "Your login has expired: a login page responded instead of the console. Reload this page to log in again.";
   return new ApiError(text, 0, isTurnedAway ? "not done" : "maybe done");
 }

@@ -243,7 +243,9 @@ export function argumentFields(draft, group, schema, onChange) {
     const fault = typed.get(path)?.fault;
     const fallback = ["default", defaultText(schema)].filter(Boolean).join(": ");
     const blank = withheld || value === null ? valueText(withheld || null) : isSet || required ? "" : fallback;
-    const hints = [kind.hint, ...bounds.map((each) => each.text), kind.type && !text && blank]; // pickers show no placeholder
+    const counter = schema.maxLength && `${[...text].length}/${schema.maxLength}`;
+    const rules = kind === TEXT ? [counter] : [kind.hint, ...bounds.map((bound) => bound.text)];
+    const hints = [...rules, kind.type && !text && blank]; // pickers show no placeholder
     const properties = {
       name: `${group}.${path}`,
       oninput,

@@ -264,6 +264,7 @@ export function beforeAndAfter(rows, ...effects) {
 }
 
 /** Ask a question, with `details` below it, which begin with `beforeAndAfter`.
+ * If one of them has the attribute `data-no-effect`, the question can only be declined.
  *
  * @returns {Promise<Record<string, any> | null>} null if the user declines; otherwise the named fields among the
  * details, where a checkbox is true or false */
@@ -295,6 +296,7 @@ export function askToConfirm(question, label, ...details) {
     box.oncancel = end(false);
     document.body.append(box);
     box.showModal();
+    box.scrollTop = 0; // the focus is on a button at its end
   });
 }
 

@@ -2,7 +2,7 @@
 
 import { range, WEEKDAYS } from "./cron.js";
 import { h } from "./dom.js";
-import { formatClock } from "./format.js";
+import { formatClock, formatDate } from "./format.js";
 import { icon } from "./icons.js";
 
 const DAY_MS = 86_400_000;
@@ -17,10 +17,10 @@ export const addDays = (day, count) => new Date(Date.parse(day) + count * DAY_MS
 /** From 0 for Monday. */
 export const weekdayOf = (day) => (new Date(day).getUTCDay() + 6) % 7;
 
-/** A date in words, by default such as "Mon, 1 Mar 2027".
- * @param {Intl.DateTimeFormatOptions} parts */
-export const formatDay = (day, parts = { weekday: "short", day: "numeric", month: "short", year: "numeric" }) =>
-  new Date(day).toLocaleDateString("en-GB", { timeZone: "UTC", ...parts });
+/** A date in words, or only some of its parts.
+ * @param {Intl.DateTimeFormatOptions} [parts] */
+export const formatDay = (day, parts) =>
+  parts ? new Date(day).toLocaleDateString("en-GB", { timeZone: "UTC", ...parts }) : formatDate(day);
 
 /** The due times of one day. */
 export const timesText = ({ times, more }, where) =>

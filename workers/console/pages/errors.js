@@ -8,6 +8,7 @@ import { formatNumber, plural } from "./format.js";
 import { icon } from "./icons.js";
 import { coloured } from "./log.js";
 import { decisionChange, decisionLabel, checkedJobChange, jobChange } from "./questions.js";
+import { unsentLink } from "./schedule_parts.js";
 
 const causes = new Map(); // the opened tracebacks, by group
 
@@ -16,7 +17,7 @@ export const title = () => "Errors";
 export const enter = () => causes.clear();
 export const load = ({ query }) => get(`/api/v1/errors${query.size ? `?${query}` : ""}`);
 
-export function view({ groups, times, suspended }, { query }, tools) {
+export function view({ groups, times, suspended, failed_pushes: pushes }, { query }, tools) {
   const sum = (field) => groups.reduce((all, group) => all + group[field], 0);
   const only = [...query.values()].join(", ");
   return [
@@ -38,7 +39,7 @@ export function view({ groups, times, suspended }, { query }, tools) {
           h(
             "ul",
             { class: "needs card" },
-            groups.map((group) => card(group, times, tools)),
+            groups.map((group) => card(group, times, pushes[group.id], tools)),
           ),
           h("small", null, "A # stands for a number, a path or a quoted name."),
         ]
@@ -99,7 +100,7 @@ function suspendedCard(group, { refresh }) {
   );
 }
 
-function card(group, times, { refresh, draw }) {
+function card(group, times, unsent, { refresh, draw }) {
   const jobs = (state, text) =>
     link(`/jobs?${new URLSearchParams({ queue: group.queue, state, error: group.id })}`, text);
   const these = group.dead === 1 ? "this one" : `these ${formatNumber(group.dead)}`;
@@ -180,7 +181,10 @@ function card(group, times, { refresh, draw }) {
         "div",
         { class: "acts" },
         group.dead
-          ? [act("Retry", "retry", "strong", "/api/v1/jobs/retry"), act("Delete", "discard", "", "/api/v1/jobs/delete")]
+          ? [
+              unsent ? unsentLink([unsent]) : act("Retry", "retry", "strong", "/api/v1/jobs/retry"),
+              act("Delete", "discard", "", "/api/v1/jobs/delete"),
+            ]
           : null,
         group.retrying ? wake : null,
       ),

@@ -10,25 +10,39 @@ export function chooseZone(name) {
   localStorage.setItem(STORAGE_KEY, name);
 }
 
-/** A time in the chosen zone or another one; without the date if it is today. */
-export function formatTime(unixMs, where = zone) {
-  if (!unixMs) return "";
-  const at = new Date(unixMs);
-  const sameDay = day(at, where) === day(new Date(), where);
-  /** @type {Intl.DateTimeFormatOptions} */
-  const clock = { hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" };
-  /** @type {Intl.DateTimeFormatOptions} */
-  const date = { year: "numeric", month: "2-digit", day: "2-digit" };
-  const shown = { timeZone: where, ...clock, ...(sameDay ? {} : date) };
-  return new Intl.DateTimeFormat("sv-SE", shown).format(at);
+const WEEKDAY_NAMES = "Sun Mon Tue Wed Thu Fri Sat".split(" ");
+const MONTH_NAMES = "Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec".split(" ");
+
+/** A date in ISO 8601 as "Sat 3 Apr", with the year unless it is the current one. */
+export function formatDate(isoDate) {
+  const date = new Date(isoDate);
+  if (Number.isNaN(date.getTime())) return isoDate;
+  const year = date.getUTCFullYear() === new Date().getFullYear() ? "" : ` ${date.getUTCFullYear()}`;
+  return `${WEEKDAY_NAMES[date.getUTCDay()]} ${date.getUTCDate()} ${MONTH_NAMES[date.getUTCMonth()]}${year}`;
 }
 
-/** A sentence of the server, with its times in the chosen zone instead of UTC. */
+/** A time such as "Sat 3 Apr, 10:00" in the chosen zone or another one; without the date if it is today. */
+export function formatTime(unixMs, where = zone) {
+  if (!unixMs) return "";
+  const [date, time] = new Date(unixMs).toLocaleString("sv-SE", { timeZone: where }).split(" ");
+  const clock = time.replace(/:00$/, "");
+  return date === day(new Date(), where) ? clock : `${formatDate(date)}, ${clock}`;
+}
+
+/** The day or days between two times, as the end of a sentence. */
+export function formatPeriod(firstUnixMs, lastUnixMs, where = zone) {
+  const [first, last] = [firstUnixMs, lastUnixMs].map((unixMs) => formatDate(day(new Date(unixMs), where)));
+  return first === last ? `on ${first}` : `from ${first} to ${last}`;
+}
+
+/** A sentence of the server with its times in the console's format. Those ending in Z move to the chosen zone. */
 export const localTimes = (text) =>
-  text.replace(
-    /(\d{4}-\d\d-\d\d) (\d\d:\d\d:\d\dZ)/g,
-    (all, date, time) => formatTime(Date.parse(`${date}T${time}`)) || all,
-  );
+  text
+    .replace(
+      /(\d{4}-\d\d-\d\d) (\d\d:\d\d:\d\dZ)/g,
+      (all, date, time) => formatTime(Date.parse(`${date}T${time}`)) || all,
+    )
+    .replace(/(\d{4}-\d\d-\d\d) (?=\d\d:\d\d)/g, (_, date) => `${formatDate(date)}, `);
 
 /** The abbreviated day of the week. */
 export const formatWeekday = (unixMs, where) =>

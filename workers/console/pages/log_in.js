@@ -4,8 +4,8 @@ import { post } from "./api.js";
 import { formValues, h } from "./dom.js";
 
 /** The log-in form. `done` is called after a successful log-in. */
-export function logInPage(done) {
-  const problem = h("p", { class: "bad", role: "alert" });
+export function logInPage(done, hasExpired = false) {
+  const problem = h("p", { class: "bad", role: "alert" }, hasExpired && "Your login has expired. Log in again.");
   const enter = async (event) => {
     event.preventDefault();
     const form = event.currentTarget;

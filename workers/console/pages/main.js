@@ -6,7 +6,7 @@ import { h, morph } from "./dom.js";
 import { hasUnkeptDrafts } from "./drafts.js";
 import { formatClock, zone } from "./format.js";
 import { logInPage } from "./log_in.js";
-import { backLink, drawNav, drawSettings, startShell, TITLES } from "./shell.js";
+import { backLink, closeMenu, drawNav, drawSettings, hasOnlySomeSchedules, startShell, TITLES } from "./shell.js";
 import { drawStatus, status } from "./status.js";
 
 // The page at /jobs is jobs.js, that of one job is job.js. Each page exports title(route), topic (of its
@@ -25,6 +25,7 @@ const PRELOAD_MS = 2_000; // then all pages are loaded, so that they can be open
 const main = document.getElementById("main");
 let shown = null; // {page, route, data, news, loadedAt}
 let latestRoute = null; // of the last call of open()
+let wasLoggedIn = false; // so a request to log in means that the login has expired
 let loading = false,
   isOutdated = false;
 
@@ -68,6 +69,7 @@ async function open({ anew = false } = {}) {
   const title = page ? page.title(route) : "Not found";
   document.title = `${title} · coord`;
   drawNav(route.part);
+  closeMenu();
   if (!page) {
     morph(main, h("main", null, h("h1", null, "This page does not exist"), link("/", "Go to the overview")));
     return;
@@ -142,7 +144,7 @@ function showLogIn(current) {
   if (main.querySelector(".log-in")) return;
   clearSession();
   current.data = null; // it may belong to the previous user
-  main.replaceChildren(logInPage(restart));
+  main.replaceChildren(logInPage(restart, wasLoggedIn));
   main.querySelector("input").focus();
   drawUser();
 }
@@ -150,12 +152,21 @@ function showLogIn(current) {
 /** Show the page again after a log-in or log-out. */
 async function restart() {
   clearSession();
-  await Promise.all([open({ anew: true }), drawUser()]);
+  wasLoggedIn = false;
+  await Promise.all([openFirstPage(), drawUser()]);
+}
+
+/** A role for some schedules starts in their calendar instead of the overview. */
+async function openFirstPage() {
+  if (!readRoute().part) await loadRights();
+  if (!readRoute().part && hasOnlySomeSchedules()) history.replaceState(null, "", `${BASE_PATH}/schedules?view=day`);
+  await open({ anew: true });
 }
 
 function draw() {
   if (!shown?.data) return;
   if (!performance.getEntriesByName("content").length) performance.mark("content"); // for measurements
+  drawNav(shown.route.part); // it depends on the rights, which load with the page
   morph(main, h("main", null, backLink(shown.route), shown.page.view(shown.data, shown.route, { draw, refresh, go })));
   if (shown.scrollY) scrollTo(0, shown.scrollY);
   shown.scrollY = 0;
@@ -163,11 +174,14 @@ function draw() {
 
 /** Show the user, with a button to log out. */
 async function drawUser() {
-  const logOut = () =>
+  const logOut = () => {
+    wasLoggedIn = false;
     post("/api/log-out")
       .then(restart)
       .catch((error) => notify(errorText(error), "bad"));
-  const { user, can_log_out: canLogOut } = await getSession();
+  };
+  const { user, can_log_out: canLogOut, logged_in: isLoggedIn } = await getSession();
+  wasLoggedIn ||= isLoggedIn;
   const isLoggingIn = main.querySelector(".log-in");
   morph(
     document.getElementById("who"),
@@ -243,7 +257,7 @@ addEventListener("popstate", () => open());
 history.scrollRestoration = "manual";
 setInterval(drawStatus, ASK_MS);
 startShell(go);
-open();
+openFirstPage();
 follow();
 setTimeout(
   () => Promise.allSettled([...Object.keys(TITLES).map(importList), ...WITH_DETAILS.map(importDetails)]),

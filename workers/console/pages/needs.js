@@ -6,6 +6,7 @@ import { askToConfirm, beforeAndAfter, change, emptyText, errorText, link, notif
 import { formatNumber, localTimes, plural } from "./format.js";
 import { icon } from "./icons.js";
 import { offerButton, reasonField } from "./questions.js";
+import { unsentLink } from "./schedule_parts.js";
 
 const ROWS = 5; // more would not fit on a screen
 const SEVERITIES = {
@@ -27,6 +28,9 @@ const counted = (needs) => needs.reduce((all, need) => all + need.count, 0);
 
 /** How many things need attention; effects count with their cause. */
 export const countNeeds = (needs) => counted(causes(needs));
+
+/** The number of rows in their list, in which equal needs are one problem. */
+export const countProblems = (needs) => grouped(causes(needs)).length;
 
 function causes(needs) {
   const subjects = new Set(needs.filter((need) => !need.cause).map(aboutOf));
@@ -66,6 +70,7 @@ const heading = (title, { severity }) => h("h3", null, title, " ", h("small", nu
 
 function equalRows(group, all, refresh) {
   const [first] = group;
+  const unsent = group.flatMap((need) => need.missed ?? []);
   const example = `${first.title || first.name}: ${localTimes(first.texts[0])}; and ${formatNumber(counted(group) - 1)} more like it`;
   return folded(
     first.pattern,
@@ -77,7 +82,13 @@ function equalRows(group, all, refresh) {
       icon("right"),
     ),
     [
-      h("li", { class: "all", "data-key": "all" }, acknowledgeButton(group, all, refresh)),
+      h(
+        "li",
+        { class: "all", "data-key": "all" },
+        unsent.length > 0 && unsentLink(unsent),
+        " ",
+        acknowledgeButton(group, all, refresh),
+      ),
       group.map((need) => row(need, all, refresh)),
     ],
   );
@@ -172,6 +183,7 @@ function row(need, all, refresh) {
         (need.dead || need.suspended
           ? link(`/errors?${queue}`, "Show the errors")
           : link(`/jobs?${queue}`, "Show the jobs")),
+      need.unsent?.length > 0 && unsentLink(need.unsent),
       need.offers.map((offer) => offerButton(offer, refresh)),
       acknowledgeButton([need], all, refresh),
     ),
@@ -190,7 +202,8 @@ function detail(text) {
   return h("details", null, h("summary", null, lines[0]), h("pre", null, text));
 }
 
-const titleOf = ({ kind, name, title }) => (name ? `${kind} ${title || name}` : kind);
+const titleOf = ({ kind, name, title }) =>
+  name ? `${kind} ${(kind === "pipeline" ? localTimes(title) : title) || name}` : kind;
 
 /** What a need is about, with a link to its page. */
 function subject(need) {

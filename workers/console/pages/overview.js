@@ -5,7 +5,8 @@ import { h } from "./dom.js";
 import { outcomeChart, timeChart } from "./charts.js";
 import { badge, emptyText, link, pageHeader, progressText, relativeTime, section, table } from "./components.js";
 import { formatDuration, formatNumber, formatShortDuration, plural } from "./format.js";
-import { countNeeds, needList } from "./needs.js";
+import { countNeeds, countProblems, needList } from "./needs.js";
+import { RETRY } from "./questions.js";
 
 const QUEUES_SHOWN = 5;
 const UPCOMING_SHOWN = 2;
@@ -16,12 +17,9 @@ export const title = () => "Overview";
 export const load = () => get("/api/v1/overview");
 
 export function view(data, _route, { refresh }) {
-  const { needs } = data;
+  const needs = data.needs.map((need) => withUnsentRuns(need, data));
   return [
-    pageHeader(
-      needs.length ? `${plural(countNeeds(needs), "item needs", "items need")} attention` : "No problems",
-      health(data),
-    ),
+    pageHeader(needs.length ? plural(countProblems(needs), "problem") : "No problems", health(data)),
     totals(data),
     h(
       "div",
@@ -47,6 +45,17 @@ export function view(data, _route, { refresh }) {
     lastHour(data.last_hour),
     liveCharts(data),
   ];
+}
+
+/** Add the periods of a need's failed or missed pushes. They are sent from the calendar, and are not retried. */
+function withUnsentRuns(need, { errors, failed_pushes: pushes }) {
+  if (need.kind === "schedule") {
+    const times = need.offers.map((offer) => Date.parse(offer.body.due)).filter(Boolean);
+    return { ...need, missed: times.map((due) => ({ first_unix_ms: due, last_unix_ms: due })) };
+  }
+  const groups = errors.filter((group) => need.kind === "queue" && group.queue === need.name && pushes[group.id]);
+  const offers = need.offers.filter((offer) => offer.path !== RETRY || sum(groups, "dead") < need.dead);
+  return { ...need, offers, unsent: groups.map((group) => pushes[group.id]) };
 }
 
 const sum = (items, field) => items.reduce((all, item) => all + item[field], 0);

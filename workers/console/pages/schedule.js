@@ -21,7 +21,7 @@ import {
 } from "./components.js";
 import { addDays } from "./dates.js";
 import { draftPlace } from "./drafts.js";
-import { plural } from "./format.js";
+import { localTimes, plural } from "./format.js";
 import { gridQuery, resetGrid, runGrid } from "./run_grid.js";
 import { pageOf, runList } from "./runs.js";
 import {
@@ -37,6 +37,7 @@ import {
 import { Draft, mayHaveSecrets, parseObject } from "./schedule_draft.js";
 import { scheduleForm, verbOf } from "./schedule_form.js";
 import { historyList, signature } from "./schedule_history.js";
+import { occurrenceButton } from "./schedule_occurrences.js";
 import { tagLinks } from "./schedule_parts.js";
 import { comparison, nextTimes, scheduleMonth } from "./schedule_preview.js";
 import { dueText, sends, withRepeatChoice } from "./schedule_questions.js";
@@ -182,7 +183,8 @@ export function view(data, route, tools) {
         ),
       editor(data, tools),
     ];
-  const parts = [editor(data, tools), runGrid(data, data.grid, data.activity.backfill, tools)];
+  const isSinglePush = !data.pipeline && "at_unix_ms" in data.rule; // it has no days to compare or to backfill
+  const parts = [editor(data, tools), !isSinglePush && runGrid(data, data.grid, data.activity.backfill, tools)];
   const skipped = data.state.skipped_in_a_row;
   return [
     pageHeader(
@@ -224,7 +226,7 @@ function summary(data, refresh) {
       ["Skips", data.skips_unix_ms.length > 0 && skips(data, refresh)],
       data.missed_unix_ms
         ? ["Last occurrence", [absoluteTime(data.missed_unix_ms), " ", badge("missed")]]
-        : ["Last run", last && [link(pageOf(last.id), last.due_text), " ", badge(last.state)]],
+        : ["Last run", last && [link(pageOf(last.id), localTimes(last.due_text)), " ", badge(last.state)]],
       ["Tags", tagLinks(data.tags)],
       ["Paused", pauses.length > 0 && pauses.map((each) => h("div", null, signature(each)))],
       ["Name", data.title && h("code", null, data.name)],
@@ -323,6 +325,7 @@ function editor(stored, tools) {
     month = other;
     refresh();
   };
+  const buttonsOf = (due) => ["skip", "move"].map((action) => occurrenceButton(action, stored, due, tools));
   const heading = data.paused
     ? "Upcoming runs if resumed"
     : isUnsaved()
@@ -342,7 +345,7 @@ function editor(stored, tools) {
             h("h2", null, "Once, now"),
             h("p", { class: "quiet" }, "The schedule runs only once, a few seconds after you confirm."),
           )
-        : nextTimes(heading, data.preview),
+        : nextTimes(heading, data.preview, !data.isNew && !data.paused && !isUnsaved() && buttonsOf),
       data.preview.days && scheduleMonth(data.preview, data.past, data.paused, showMonth),
     ),
   );

@@ -14,6 +14,7 @@ import {
 } from "./components.js";
 import { h } from "./dom.js";
 import { formatNumber, plural } from "./format.js";
+import { isPipeline } from "./schedule_parts.js";
 import {
   isPaused,
   previewDetails,
@@ -132,8 +133,11 @@ export function runButton(schedule, onDone, style = "", remark = "") {
       due && h("input", { type: "hidden", name: "due", value: due }), // a colleague may resend it first
     ];
   };
-  return actionButton("Run now", path, body, {
-    question: `Run ${nameOf(schedule)} now?`,
+  const last = schedule.last_run ?? schedule.activity?.runs.at(-1);
+  const isUnsent = schedule.missed_unix_ms || ["failed", "expired"].includes(last?.state);
+  const verb = isUnsent && !isPipeline(schedule.runs) ? "Send" : "Run"; // a resend has one name on all pages
+  return actionButton(`${verb} now`, path, body, {
+    question: `${verb} ${nameOf(schedule)} now?`,
     details,
     subject: nameOf(schedule),
     done: `A run of ${nameOf(schedule)} has started`,

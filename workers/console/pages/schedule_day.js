@@ -1,19 +1,30 @@
-// The due times of all schedules on one day, with what was sent or will be.
+// The calendar: the runs of all schedules on a day or a range of days, with what was sent or will be.
 
 import { get, isAllowed } from "./api.js";
 import { badge, emptyText, link, table } from "./components.js";
 import { addDays, formatDay, pager, todayIn, wallTime } from "./dates.js";
 import { h } from "./dom.js";
-import { formatNumber, plural, zone } from "./format.js";
+import { formatNumber, formatTime, plural, zone } from "./format.js";
 import { pageOf } from "./runs.js";
 import { rowButtons, selectionBar, selectionColumn, selectWithin } from "./schedule_occurrences.js";
-import { choice, filterForm, messageOf, pageLinks, pathWith, tagLinks } from "./schedule_parts.js";
+import {
+  choice,
+  DAYS_MAX,
+  filterForm,
+  messageOf,
+  pageLinks,
+  pathWith,
+  runsText,
+  tagLinks,
+  UNSENT,
+} from "./schedule_parts.js";
+import { forgetWeek, weekStrip } from "./schedule_week.js";
 
 const NAMES_SHOWN = 10;
 const LATE_MS = 60_000;
 const OUTCOMES = {
   "": "all",
-  "failed expired missed": "failed, expired or missed",
+  [UNSENT]: "failed, expired or missed",
   done: "done",
   "waiting running": "waiting or running",
   planned: "planned",
@@ -27,6 +38,7 @@ let counted = ""; // the list whose totals are on the page
 export const forgetDay = () => {
   counted = "";
   selectWithin("");
+  forgetWeek();
 };
 
 /** The totals need the outcome of every run, so a new list is first given to `show` without them. */
@@ -34,72 +46,88 @@ export async function loadDay(query, show) {
   const asked = new URLSearchParams({ zone: query.get("zone") || zone });
   for (const name of ["day", "search", "name"]) if (query.get(name)) asked.set(name, query.get(name));
   for (const each of query.get("outcome")?.split(" ") ?? []) if (each) asked.append("outcome", each);
-  selectWithin(String(asked));
+  const lastDay = lastDayOf(query);
+  const at = Number(query.get("at"));
+  if (lastDay) asked.set("last_day", lastDay);
+  if (at) asked.set("at_unix_ms", String(at));
+  const filters = String(asked);
+  selectWithin(filters);
+  asked.set("fold", String(!at));
   if (query.get("after")) asked.set("after", query.get("after"));
-  const subject = JSON.stringify(["zone", "day", "search", "name"].map((name) => asked.get(name)));
+  const read = async (totals) => {
+    const page = await get(`/api/v1/due-times?${asked}&totals=${totals}`);
+    const group = page.groups.find((candidate) => candidate.at_unix_ms === Number(query.get("open")));
+    if (group) group.lines = (await get(`/api/v1/due-times?${filters}&at_unix_ms=${group.at_unix_ms}`)).due_times;
+    return { ...page, at, lastDay: lastDay || page.day };
+  };
+  const subject = JSON.stringify(["zone", "day", "last_day", "search", "name"].map((name) => asked.get(name)));
   if (subject !== counted) {
-    const first = await get(`/api/v1/due-times?${asked}`);
+    const first = await read(false);
     if (!show(first)) return first;
   }
-  const page = await get(`/api/v1/due-times?${asked}&totals=true`);
+  const page = await read(true);
   counted = subject;
   // The end of a run is no change of its schedule.
   return { ...page, hasSamples: Boolean(page.totals.waiting || page.totals.running) };
 }
 
+/** The end of the range; "" for a single day, also if the first day was moved out of reach of the last. */
+function lastDayOf(query) {
+  const [first, last] = [query.get("day"), query.get("last_day")];
+  return Date.parse(first) && first < last && last < addDays(first, DAYS_MAX) ? last : "";
+}
+
+/** The lines and the groups of a page by time. The lines of an opened group follow it. */
+const rowsOf = ({ due_times: lines, groups }) =>
+  [...lines, ...groups].sort((a, b) => a.at_unix_ms - b.at_unix_ms).flatMap((row) => [row, ...(row.lines ?? [])]);
+
 export function dayList(page, query, tools) {
   const { go } = tools;
   const mayEdit = isAllowed("/api/v1/schedules");
-  const { day, zone: where, due_times: times, count } = page;
+  const { day, lastDay, zone: where, count } = page;
+  const rows = rowsOf(page);
   const today = todayIn(where);
-  const pathOf = (other) => pathWith(query, { view: "day", day: other });
-  const near = { Yesterday: -1, Today: 0, Tomorrow: 1 };
-  const nearLink = ([label, step]) => {
-    const other = addDays(today, step);
-    return h("a", { class: "button small", href: pathOf(other), "aria-current": other === day && "date" }, label);
-  };
+  const pathOf = (other) => pathWith(query, { view: "day", day: other, last_day: "", at: "", open: "" });
+  const dateField = (label, name, value, min, max) =>
+    h("label", null, label, h("input", { type: "date", name, value, min, max }));
   const zones = Object.fromEntries([where, ...ZONES].map((each) => [each, each]));
   const outcome = query.get("outcome") ?? "";
   const only = query.get("name");
-  const caption = `${count > times.length ? `${times.length} of ` : ""}${plural(count, "occurrence")}, in ${where}`;
+  const listed = page.groups.reduce((all, group) => all + group.count, page.due_times.length);
+  const caption = `${count > listed ? `${formatNumber(listed)} of ` : ""}${plural(count, "run")}, in ${where}`;
+  const title = formatDay(day) + (lastDay > day ? ` to ${formatDay(lastDay)}` : "");
   return [
     h(
       "div",
       { class: "days" },
-      pager(formatDay(day), "day", (step) => go(pathOf(addDays(day, step)))),
-      h("div", { class: "acts" }, Object.entries(near).map(nearLink)),
+      pager(title, "week", (step) => go(pathOf(addDays(day, 7 * step)))),
+      day !== today && h("a", { class: "button", href: pathOf(today) }, "Today"),
     ),
+    weekStrip(page, query, tools.draw),
     filterForm(
       query,
       go,
-      h(
-        "label",
-        null,
-        "Day",
-        h("input", { type: "date", name: "day", value: day, min: "1971-01-01", max: "8999-12-31" }),
-      ),
+      dateField("First day", "day", day, "1971-01-01", "8999-12-31"),
+      dateField("Last day", "last_day", lastDay > day ? lastDay : "", day, addDays(day, DAYS_MAX - 1)),
       choice("Time zone", "zone", zones, where),
       choice("Outcome", "outcome", { ...OUTCOMES, [outcome]: OUTCOMES[outcome] ?? outcome }, outcome),
     ),
-    totals(page, query),
+    page.at > 0 &&
+      h("p", null, `Showing only ${formatTime(page.at, where)}. `, link(pathWith(query, { at: "" }), "Show all")),
     only && h("p", null, `Showing only schedule ${only}. `, link(pathWith(query, { name: "" }), "Show all")),
-    mayEdit && count > 0 && selectionBar(page, tools),
-    times.length
+    h("div", { class: "list-head" }, totals(page, query), mayEdit && count > 0 && selectionBar(page, tools)),
+    rows.length
       ? h(
           "div",
           { class: "schedules" },
           table(
             caption,
-            [...(mayEdit ? [selectionColumn(times, tools.draw)] : []), ...columns(page, query, tools)],
-            times,
+            [...(mayEdit ? [selectionColumn(rows, page, tools)] : []), ...columns(page, query, tools)],
+            rows,
             (each) => `${each.name} ${each.at_unix_ms} ${each.id}`,
           ),
         )
-      : emptyText(
-          query.get("search") || query.get("outcome")
-            ? "No matching occurrences."
-            : "Nothing is scheduled for this day.",
-        ),
+      : emptyText(query.get("search") || query.get("outcome") ? "No matching runs." : "Nothing is scheduled."),
     pageLinks(query, page.after, { day }),
     leftOut("These schedules run too often to be listed here:", page.frequent, query),
     leftOut("The history of these schedules may no longer include this day:", page.forgotten, query),
@@ -135,13 +163,14 @@ function totals({ day, totals: counts }, query) {
 }
 
 function columns(page, query, tools) {
-  const { day, zone: where } = page;
+  const { day, lastDay, zone: where } = page;
   const clock = (unixMs) => wallTime(unixMs, where).slice(11).replace(/:00$/, "");
   const moment = (unixMs) => `${formatDay(wallTime(unixMs, where).slice(0, 10))}, ${clock(unixMs)}`;
-  const when = (unixMs) => (wallTime(unixMs, where).startsWith(day) ? clock(unixMs) : moment(unixMs));
+  const when = (unixMs) =>
+    day === lastDay && wallTime(unixMs, where).startsWith(day) ? clock(unixMs) : moment(unixMs);
   const time = ({ at_unix_ms: at, due_unix_ms: due, started_unix_ms: started, original_unix_ms: original, cause }) => [
-    h("strong", null, h("time", { datetime: new Date(at).toISOString() }, clock(at))),
-    due !== at && h("small", null, `for ${moment(due)}`),
+    h("strong", null, h("time", { datetime: new Date(at).toISOString() }, when(at))),
+    due > 0 && due !== at && h("small", null, `for ${moment(due)}`),
     original > 0 && h("small", null, `originally ${when(original)}`),
     started > at + LATE_MS && h("small", null, `started ${when(started)}`),
     ["run", "backfill"].includes(cause) && h("small", null, "manual run"),
@@ -158,17 +187,43 @@ function columns(page, query, tools) {
       h(
         "small",
         null,
-        link(pathWith(query, { day: wallTime(movedTo, where).slice(0, 10), outcome: "" }), `to ${when(movedTo)}`),
+        link(
+          pathWith(query, { day: wallTime(movedTo, where).slice(0, 10), last_day: "", at: "", outcome: "" }),
+          `to ${when(movedTo)}`,
+        ),
       ),
     note && h("small", null, note),
     (by || why) && h("small", { dir: "auto" }, [by && `by ${by}`, why].filter(Boolean).join(": ")),
   ];
+  const groupTitle = ({ at_unix_ms: at, runs, lines }) =>
+    h(
+      "a",
+      {
+        class: "fold",
+        href: pathWith(query, { day, after: query.get("after"), open: !lines && at }),
+        "aria-expanded": String(Boolean(lines)),
+      },
+      runsText(runs),
+    );
+  const groupRest = ({ at_unix_ms: at, count, lines }) =>
+    lines?.length < count && [
+      `The first ${lines.length} are below. `,
+      link(pathWith(query, { day, at, open: "" }), `Show all ${formatNumber(count)}`),
+    ];
+  const groupOutcome = ({ outcomes, note }) => [
+    Object.entries(outcomes ?? {}).map(([state, count]) => [
+      h("span", { class: "badge", "data-state": state }, `${formatNumber(count)} ${state}`),
+      " ",
+    ]),
+    note && h("small", null, note),
+  ];
+  const either = (ofLine, ofGroup) => (row) => (row.count ? ofGroup(row) : ofLine(row));
   return [
     ["time", time],
-    ["schedule", named],
-    ["text", messageOf, "message"],
-    ["outcome", outcome],
-    ["", (line) => rowButtons(line, page, tools), "acts"],
+    ["schedule", either(named, groupTitle)],
+    ["text", either(messageOf, groupRest), "message"],
+    ["outcome", either(outcome, groupOutcome)],
+    ["", (row) => rowButtons(row, page, tools), "acts"],
   ];
 }
 

@@ -6,10 +6,11 @@ import { h } from "./dom.js";
 import { formatNumber, plural, zone } from "./format.js";
 import { pageOf } from "./runs.js";
 import { actOnMany, pauseBadge, pauseOrResume, runButton } from "./schedule_actions.js";
-import { choice, filterForm, messageOf, pageLinks, tagLinks } from "./schedule_parts.js";
+import { choice, filterForm, messageOf, pageLinks, pathWith, tagLinks } from "./schedule_parts.js";
+import { isPaused } from "./schedule_questions.js";
 import { exportSchedules, forgetChanges } from "./schedule_sheets.js";
 
-const STATES = { "": "all", false: "active", true: "paused" };
+const STATES = { "": "all", false: "active", true: "paused", removed: "removed" };
 const LAST_RUNS = { "": "any", true: "failed or missed" };
 const ORDERS = { "": "name", title: "title", next: "next run", edited: "last edit" };
 const ACTIONS = {
@@ -42,8 +43,15 @@ export async function loadList(query) {
   return { ...page, hasSamples: page.schedules.some((each) => ["waiting", "running"].includes(each.last_run?.state)) };
 }
 
+/** The filter by state alone, where the other filters do not apply. */
+export function stateFilter(state, go) {
+  const onchange = ({ target }) => go(pathWith([], { paused: target.value }));
+  return h("div", { class: "filters" }, choice("State", "paused", STATES, state, { onchange }));
+}
+
 export function scheduleList({ schedules, count, after }, query, tools) {
-  if (!count && !Object.keys(filtersOf(query)).length) return emptyText("There are no schedules yet.");
+  if (!count && !Object.keys(filtersOf(query)).length)
+    return [stateFilter("", tools.go), emptyText("There are no schedules yet.")];
   const mayEdit = isAllowed("/api/v1/schedules");
   const order = ORDERS[query.get("sort")] ?? "name";
   const caption = `${count > schedules.length ? `${schedules.length} of ` : ""}${plural(count, "schedule")}, by ${order}`;
@@ -55,7 +63,7 @@ export function scheduleList({ schedules, count, after }, query, tools) {
       choice("Last run", "failed", LAST_RUNS, query.get("failed")),
       choice("Sort by", "sort", ORDERS, query.get("sort")),
     ),
-    count > 0 && bulkBar(count, query, mayEdit, tools),
+    count > 0 && bulkBar(schedules, count, query, mayEdit, tools),
     schedules.length
       ? h(
           "div",
@@ -131,9 +139,8 @@ function driftMark(declared) {
   return declared.conflicts.length ? h("span", { class: "bad" }, " · conflict") : " · edited";
 }
 
-/** It is there without a selection too, so that the rows do not move when one is made. */
-function bulkBar(count, query, mayEdit, { draw, refresh, go }) {
-  const button = (label, work, isDisabled) => {
+function bulkBar(schedules, count, query, mayEdit, { draw, refresh, go }) {
+  const button = (label, work) => {
     const onclick = async () => {
       isBusy = true;
       draw();
@@ -142,8 +149,9 @@ function bulkBar(count, query, mayEdit, { draw, refresh, go }) {
       draw();
       refresh();
     };
-    return h("button", { type: "button", class: "small", onclick, disabled: isBusy || isDisabled }, label);
+    return h("button", { type: "button", class: "small", onclick, disabled: isBusy }, label);
   };
+  const mayBePaused = schedules.filter((row) => selected.has(row.name) && !isPaused(row)).length < selected.size;
   const edit = async () => {
     forgetChanges();
     go("/schedules?view=edit");
@@ -151,13 +159,15 @@ function bulkBar(count, query, mayEdit, { draw, refresh, go }) {
   return h(
     "div",
     { class: "acts bulk", "data-key": "bulk" },
-    button(`Export ${formatNumber(count)}`, () => exportSchedules(filtersOf(query)), false),
-    mayEdit && [
-      button(`Select all ${formatNumber(count)}`, () => selectAll(query), false),
-      button("Select none", async () => selected.clear(), !selected.size),
-      h("small", { role: "status" }, `${formatNumber(selected.size)} selected`),
-      button("Edit…", edit, !selected.size),
-      Object.entries(ACTIONS).map(([action, label]) => button(label, () => actOnSelected(action), !selected.size)),
+    button(`Export ${formatNumber(count)}`, () => exportSchedules(filtersOf(query))),
+    mayEdit && selected.size < count && button(`Select all ${formatNumber(count)}`, () => selectAll(query)),
+    selected.size > 0 && button("Select none", async () => selected.clear()),
+    h("small", { role: "status", "data-key": "count" }, selected.size > 0 && `${formatNumber(selected.size)} selected`),
+    selected.size > 0 && [
+      button("Edit…", edit),
+      Object.entries(ACTIONS).map(
+        ([action, label]) => (action !== "resume" || mayBePaused) && button(label, () => actOnSelected(action)),
+      ),
     ],
   );
 }

@@ -1,33 +1,35 @@
-// Selects occurrences in the list of a day, and sends, skips, moves or restores them after a preview.
+// Selects occurrences in the calendar, and sends, skips, moves or restores them after a preview.
 
 import { get, isAllowed, post, withoutEffect } from "./api.js";
 import { askToConfirm, beforeAndAfter, errorText, isSecondClick, notify } from "./components.js";
-import { addDays, formatDay, wallTime } from "./dates.js";
+import { addDays, wallTime } from "./dates.js";
 import { h } from "./dom.js";
-import { formatNumber, plural } from "./format.js";
+import { formatDate, formatNumber, formatPeriod, formatTime, plural } from "./format.js";
 import { apiPath } from "./schedule_actions.js";
+import { countRuns, isPipeline, runsText } from "./schedule_parts.js";
 import { sentence, warningLines } from "./schedule_questions.js";
 
 const PATH = "/api/v1/bulk/occurrences";
 const ANSWER_MS = 600_000; // an action can cover 20,000 schedules
 const ROWS_SHOWN = 8;
+const UNFOLDED_MAX = 3; // runs in a confirmation
 const ACTIONS = {
   send: {
     label: "Send now",
     done: "started",
-    effect: "These occurrences are sent now, with the current text. You cannot undo this.",
+    effect: "These runs are sent now, with the current text. You cannot undo this.",
   },
   skip: {
     label: "Skip",
     done: "skipped",
-    effect: "These occurrences are not sent. Other occurrences are not affected.",
+    effect: "These runs are not sent. Other runs are not affected.",
   },
   move: {
     label: "Move…",
     done: "moved",
-    effect: "These occurrences are sent at the new time only. The schedules do not change.",
+    effect: "These runs are sent at the new time only. The schedules do not change.",
   },
-  restore: { label: "Restore", done: "restored", effect: "These occurrences are no longer skipped or moved." },
+  restore: { label: "Restore", done: "restored", effect: "These runs are no longer skipped or moved." },
 };
 const ROW_ACTIONS = {
   planned: ["skip", "move"],
@@ -39,7 +41,7 @@ const ROW_ACTIONS = {
   cancelled: ["send", "move"],
 };
 
-const selected = new Set(); // also on other pages of the list
+const selected = new Map(); // lines by their occurrence, also on other pages of the list
 let filters = "";
 let isBusy = false;
 
@@ -52,31 +54,77 @@ export function selectWithin(newFilters) {
 const isSelectable = (line) =>
   Boolean(line.occurrence) && !line.moved_to_unix_ms && !line.is_removed && isAllowed(`${apiPath(line)}/skip`);
 
-export function selectionColumn(lines, draw) {
+/** A run whose time an edit has removed is only sent if somebody selects its own line. */
+const isSelectableInBulk = (line) => isSelectable(line) && !line.is_dropped;
+
+/** The actions that can apply to a line. Its own buttons are only the usual ones among these. */
+function actionsOf(line) {
+  const isUpcoming = line.due_unix_ms > Date.now();
+  return [
+    ...(ROW_ACTIONS[line.outcome] ?? []),
+    ["planned", "done", "unknown"].includes(line.outcome) && !line.is_overdue && "send",
+    isUpcoming && line.outcome === "paused" && "skip",
+    isUpcoming && (line.outcome === "skipped" || line.original_unix_ms > 0) && "restore",
+  ];
+}
+
+function select(lines) {
+  for (const line of lines) selected.set(line.occurrence, line);
+}
+
+function deselect(matches) {
+  for (const line of [...selected.values()].filter(matches)) selected.delete(line.occurrence);
+}
+
+/** `rows` are lines, and groups of lines with the same time. */
+export function selectionColumn(rows, page, tools) {
+  select(rows.filter((row) => isSelectable(row) && selected.has(row.occurrence))); // their outcomes may have changed
+  const times = new Set([...selected.values()].map((line) => line.at_unix_ms));
+  const isSelected = (row) => (row.count ? times.has(row.at_unix_ms) : selected.has(row.occurrence));
   const box = (label, some) => {
-    const onchange = ({ target }) => {
-      for (const line of some) selected[target.checked ? "add" : "delete"](line.occurrence);
-      draw();
+    const groups = some.filter((row) => row.count).map((group) => group.at_unix_ms);
+    const lines = some.filter((row) => !row.count);
+    const ids = new Set(lines.map((line) => line.occurrence));
+    const onchange = ({ target: { checked } }) => {
+      if (checked) select(lines);
+      else deselect((line) => ids.has(line.occurrence) || groups.includes(line.at_unix_ms));
+      if (checked && groups.length) perform(tools, async () => select(await readLines(groups)));
+      else tools.draw();
     };
-    const checked = some.length > 0 && some.every((line) => selected.has(line.occurrence));
+    const checked = some.length > 0 && some.every(isSelected);
     return h("input", { type: "checkbox", "aria-label": label, checked, onchange });
   };
+  const ownBox = (row) =>
+    row.count
+      ? box(`Select the runs at ${formatTime(row.at_unix_ms, page.zone)}`, [row])
+      : isSelectable(row) && box(`Select ${row.name}`, [row]);
   return [
-    box("Select all on this page", lines.filter(isSelectable)),
-    (line) => isSelectable(line) && box(`Select ${line.name}`, [line]),
+    box(
+      "Select all on this page",
+      rows.filter((row) => row.count || isSelectableInBulk(row)),
+    ),
+    ownBox,
     "mark",
   ];
 }
 
 export function selectionBar(page, tools) {
+  const lines = [...selected.values()];
+  const possible = new Set(lines.flatMap(actionsOf));
+  const startsPipeline = (line) => isPipeline(line.runs);
   return h(
     "div",
     { class: "acts bulk", "data-key": "bulk" },
-    button(`Select all ${formatNumber(page.count)}`, tools, selectAll),
-    button("Select none", tools, async () => selected.clear(), !selected.size),
-    h("small", { role: "status" }, `${formatNumber(selected.size)} selected`),
-    Object.entries(ACTIONS).map(([action, { label }]) =>
-      button(label, tools, () => act(action, [...selected], page), !selected.size),
+    h("small", { role: "status" }, lines.length > 0 && `${runsText(countRuns(lines))} selected`),
+    lines.length < page.count &&
+      button(`Select all ${formatNumber(page.count)}`, tools, async () => select(await readLines())),
+    lines.length > 0 && button("Select none", tools, async () => selected.clear()),
+    lines.some(startsPipeline) &&
+      !lines.every(startsPipeline) &&
+      button("Deselect pipelines", tools, async () => deselect(startsPipeline)),
+    Object.entries(ACTIONS).map(
+      ([action, { label }]) =>
+        possible.has(action) && button(label, tools, () => act(action, [...selected.keys()], page)),
     ),
   );
 }
@@ -91,29 +139,46 @@ export function rowButtons(line, page, tools) {
   );
 }
 
-function button(label, { draw, refresh }, work, isDisabled = false) {
-  const onclick = async (event) => {
-    if (isSecondClick(event)) return;
-    isBusy = true;
-    draw();
-    await work().catch((error) => notify(errorText(error), "bad"));
-    isBusy = false;
-    draw();
-    refresh();
+/** The calendar's button for one scheduled time, for the page of its schedule. */
+export function occurrenceButton(action, { name, rule: { zone } }, dueUnixMs, tools) {
+  const work = async () => {
+    const day = wallTime(dueUnixMs, zone).slice(0, 10);
+    const page = await get(
+      `/api/v1/due-times?${new URLSearchParams({ name, day, zone, at_unix_ms: dueUnixMs })}`,
+    ).catch(withoutEffect);
+    const line = page.due_times.find(isSelectable);
+    if (!line) throw new Error("This run is no longer scheduled at that time.");
+    await act(action, [line.occurrence], page);
   };
-  return h("button", { type: "button", class: "small", onclick, disabled: isBusy || isDisabled }, label);
+  return isAllowed(`${apiPath({ name })}/skip`) && button(ACTIONS[action].label, tools, work);
 }
 
-async function selectAll() {
+function button(label, tools, work) {
+  const onclick = (event) => isSecondClick(event) || perform(tools, work);
+  return h("button", { type: "button", class: "small", onclick, disabled: isBusy }, label);
+}
+
+async function perform({ draw, refresh }, work) {
+  isBusy = true;
+  draw();
+  await work().catch((error) => notify(errorText(error), "bad"));
+  isBusy = false;
+  draw();
+  refresh();
+}
+
+/** The lines on all pages of the list, or those at some times. None if the list changes meanwhile. */
+async function readLines(times = null) {
   const asked = filters;
+  const query = new URLSearchParams(`${asked}&limit=1000`);
+  if (times?.length === 1) query.set("at_unix_ms", times[0]);
   const lines = [];
-  let after = "";
   do {
-    const page = await get(`/api/v1/due-times?${asked}&${new URLSearchParams({ limit: "1000", after })}`);
-    lines.push(...page.due_times.filter(isSelectable));
-    after = page.after;
-  } while (after);
-  if (asked === filters) for (const line of lines) selected.add(line.occurrence);
+    const page = await get(`/api/v1/due-times?${query}`).catch(withoutEffect);
+    lines.push(...page.due_times.filter(isSelectableInBulk));
+    query.set("after", page.after);
+  } while (query.get("after"));
+  return asked === filters ? lines.filter((line) => !times || times.includes(line.at_unix_ms)) : [];
 }
 
 /** Only the occurrences that the preview has accepted are sent to the server. The others stay selected. */
@@ -132,13 +197,17 @@ async function act(action, occurrences, { day, zone }) {
   }
   const { done, effect } = ACTIONS[action];
   if (!preview.done.length) return notify(`Nothing can be ${done}. ${rejections(preview).join(" ")}`, "bad");
-  const label = `${sentence(action)} ${plural(preview.done.length, "occurrence")}${body.again ? " again" : ""}`;
+  const label = `${sentence(action)} ${plural(preview.done.length, "run")}${body.again ? " again" : ""}`;
+  const times = preview.done.map((outcome) => outcome.before_unix_ms);
+  const period = formatPeriod(Math.min(...times), Math.max(...times), zone);
   const answers = await askToConfirm(
-    `${label}?`,
+    `${sentence(action)} ${runsText(countRuns(preview.done))} ${action === "send" || action === "move" ? "scheduled " : ""}${period}?`,
     label,
-    beforeAndAfter(previewRows(preview.done, action, zone), effect),
+    h("p", { class: "effect" }, body.to && `New date: ${formatDate(body.to.slice(0, 10))}. `, effect),
+    action === "skip" && pipelineWarning(preview.done),
+    previewList(preview.done, action, zone),
     preview.rejected.length > 0 && [
-      h("p", null, `${plural(preview.rejected.length, "occurrence")} will not be ${done}:`),
+      h("p", null, `${plural(preview.rejected.length, "run")} will not be ${done}:`),
       h(
         "ul",
         { class: "listed" },
@@ -160,15 +229,12 @@ async function act(action, occurrences, { day, zone }) {
   const result = await post(PATH, { ...body, ...answers, occurrences: agreed }, ANSWER_MS);
   for (const outcome of result.done) selected.delete(outcome.occurrence);
   const remarks = [...rejections(result), ...result.warnings.slice(0, 1)];
-  notify(
-    [`${plural(result.done.length, "occurrence")} ${done}.`, ...remarks].join(" "),
-    remarks.length ? "bad" : "good",
-  );
+  notify([`${plural(result.done.length, "run")} ${done}.`, ...remarks].join(" "), remarks.length ? "bad" : "good");
 }
 
 async function askForTime(count, day, zone) {
   const answers = await askToConfirm(
-    `Move ${plural(count, "occurrence")} to when?`,
+    `Move ${plural(count, "run")} to when?`,
     "Preview",
     h("label", null, "New day", h("input", { type: "date", name: "day", value: addDays(day, 1), required: true })),
     h(
@@ -181,18 +247,25 @@ async function askForTime(count, day, zone) {
   return answers && [answers.day, answers.time].filter(Boolean).join("T");
 }
 
-function previewRows(outcomes, action, zone) {
-  const moment = (unixMs) => {
-    const local = wallTime(unixMs, zone);
-    return `${formatDay(local.slice(0, 10))}, ${local.slice(11, 16)}`;
-  };
+function pipelineWarning(outcomes) {
+  const names = new Set(outcomes.filter(({ runs }) => isPipeline(runs)).map(({ name, title }) => title || name));
+  const text = `Pipelines that will not run: ${[...names].join(", ")}. Their days will be listed as missing.`;
+  return names.size > 0 && h("p", { class: "bad" }, text);
+}
+
+/** Each run before and after. A long list is folded, and is only built when it is opened. */
+function previewList(outcomes, action, zone) {
+  const texts = new Map(); // formatting a time is slow, and thousands of runs share a few times
+  const moment = (unixMs) => texts.get(unixMs) ?? texts.set(unixMs, formatTime(unixMs, zone)).get(unixMs);
   const row = (outcome) => [
     [h("bdi", null, outcome.title || outcome.name), h("small", { dir: "auto" }, outcome.text)],
     moment(outcome.before_unix_ms),
     { send: "Sent now", skip: "Skipped" }[action] ?? moment(outcome.after_unix_ms),
   ];
-  const more = outcomes.length - ROWS_SHOWN;
-  return [...outcomes.slice(0, ROWS_SHOWN).map(row), more > 0 && [`and ${formatNumber(more)} more`, "", ""]];
+  const list = () => h("div", { class: "run-list" }, beforeAndAfter(outcomes.map(row)));
+  if (outcomes.length <= UNFOLDED_MAX) return list();
+  const ontoggle = ({ target }) => target.children.length > 1 || target.append(list());
+  return h("details", { ontoggle }, h("summary", null, `Show all ${formatNumber(outcomes.length)}`));
 }
 
 /** One sentence for each reason. */

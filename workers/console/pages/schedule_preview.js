@@ -8,13 +8,15 @@ import { toJson } from "./json.js";
 import { pageOf } from "./runs.js";
 import { changeRows, dueList, movesIt, nextEffect, occurrenceList, sends, warningLines } from "./schedule_questions.js";
 
-/** The rule in words, and its next due times. */
-export function nextTimes(title, { after, error }) {
+/** The rule in words, and its next due times, each with `buttonsOf(time)` if that is given. */
+export function nextTimes(title, { after, error }, buttonsOf) {
   return h(
     "aside",
     { "aria-live": "polite" },
     h("h2", null, title),
-    error ? h("p", { class: "bad" }, error) : [h("p", { class: "quiet" }, after.rule_words), dueList(after.next, 5)],
+    error
+      ? h("p", { class: "bad" }, error)
+      : [h("p", { class: "quiet" }, after.rule_words), dueList(after.next, 5, undefined, buttonsOf)],
   );
 }
 

@@ -5,9 +5,10 @@ import { changedMembers, labelOf, valueText } from "./argument_fields.js";
 import { absoluteTime, badge, beforeAndAfter, change } from "./components.js";
 import { formatDay } from "./dates.js";
 import { h } from "./dom.js";
-import { formatClock, formatDuration, formatNumber, formatWeekday, plural, zone } from "./format.js";
+import { formatClock, formatDuration, formatNumber, formatWeekday, localTimes, plural, zone } from "./format.js";
 import { isEncoded, toJson } from "./json.js";
 import { OVERLAP } from "./schedule_form.js";
+import { runsText } from "./schedule_parts.js";
 
 const IN_RULE_WORDS = ["cron", "every_ms", "anchor", "repeat", "start", "at", "zone"];
 const WORDS = { overlap: (each) => OVERLAP[each], forget_after_ms: (ms) => (ms ? formatDuration(ms) : "never") };
@@ -17,10 +18,10 @@ const QUOTED_MAX = 120;
 
 /** A due time as the form shows it. */
 export const dueText = ({ there, zone: own }) =>
-  `${formatDay(there.slice(0, 10))} ${there.slice(11, 19).replace(/:00$/, "")} (${own})`;
+  `${formatDay(there.slice(0, 10))}, ${there.slice(11, 19).replace(/:00$/, "")} (${own})`;
 
 /** The first due times. */
-export function dueList(next, count, none = h("p", { class: "bad" }, "There are no upcoming runs.")) {
+export function dueList(next, count, none = h("p", { class: "bad" }, "There are no upcoming runs."), buttonsOf = null) {
   if (!next.length) return none;
   const item = ({ there, unix_ms: at, zone: own }) =>
     h(
@@ -31,6 +32,7 @@ export function dueList(next, count, none = h("p", { class: "bad" }, "There are 
       h("strong", null, there.slice(11, 19).replace(/:00$/, "")),
       " ",
       own !== zone && h("small", null, `${formatWeekday(at, zone)} ${formatClock(at, zone)} in ${zone}`),
+      buttonsOf && h("div", { class: "acts" }, buttonsOf(at)),
     );
   return h("ol", { class: "due" }, next.slice(0, count).map(item));
 }
@@ -39,7 +41,7 @@ export function dueList(next, count, none = h("p", { class: "bad" }, "There are 
 export const sentence = (text) =>
   text
     .replace(/^[^\s:]+(?=\s|$)/, (word) => word[0].toUpperCase() + word.slice(1))
-    .replace(/(\d{4}-\d\d-\d\d)T(\d\d:\d\d)[\d:.]*(Z|[+-][\d:]+)/g, (_, day, time) => `${time} on ${formatDay(day)}`);
+    .replace(/(\d{4}-\d\d-\d\d)T(\d\d:\d\d)[\d:.]*(Z|[+-][\d:]+)/g, (_, day, time) => `${formatDay(day)}, ${time}`);
 
 export const warningLines = (warnings) => warnings.map((each) => h("p", { class: "bad" }, sentence(each)));
 
@@ -130,7 +132,8 @@ function changeDetails(preview, isUntil) {
     ? beforeAndAfter(rowsOfOne(schedules[0], isUntil), effectOfOne(schedules[0], isUntil))
     : count > 0 && beforeAndAfter(rowsOfMany(preview, isUntil), effectOfMany(preview, isUntil));
   return [
-    table || h("p", { class: "effect" }, "Nothing would change."),
+    count > 1 && h("p", { class: "effect" }, `This affects the schedules of ${runsText(preview.runs)}.`),
+    table || h("p", { class: "effect", "data-no-effect": !leftCount }, "Nothing would change."),
     isOne && occurrenceList(schedules[0].occurrences, warnings),
     leftCount > 0 && [
       h("p", null, `${plural(leftCount, "schedule")} will not be changed:`),
@@ -151,7 +154,7 @@ export function unendedRuns({ unended, unended_count: count }, isStopping = true
     );
   const run = (each) => [
     each.name && [h("bdi", null, each.title || each.name), ", "],
-    `${each.due_text} `,
+    `${localTimes(each.due_text)} `,
     badge(each.state),
   ];
   const remark = isStopping ? "" : ", and will continue unchanged";

@@ -1,11 +1,23 @@
 // Schedules as a spreadsheet: the export, and imports and edits of many with their preview and progress.
 
 import { get, post, withoutEffect } from "./api.js";
-import { badge, beforeAndAfter, emptyText, errorText, link, notify, progressText, table } from "./components.js";
+import { labelOf } from "./argument_fields.js";
+import {
+  askToConfirm,
+  badge,
+  beforeAndAfter,
+  emptyText,
+  errorText,
+  link,
+  notify,
+  progressText,
+  table,
+} from "./components.js";
 import { formValues, h } from "./dom.js";
 import { formatBytes, formatNumber, formatTime, plural, zone } from "./format.js";
+import { absentRows, sendingSummary } from "./schedule_absent_rows.js";
 import { choice } from "./schedule_parts.js";
-import { occurrenceList } from "./schedule_questions.js";
+import { occurrenceList, sentence } from "./schedule_questions.js";
 import { undoOfferButton } from "./schedule_undo.js";
 
 const PATH = "/api/v1/schedule-changes";
@@ -24,7 +36,7 @@ const ENCODINGS = {
   "windows-1251": "Cyrillic",
 };
 const DATE_ORDERS = { "": "Detect automatically", dmy: "day/month/year", mdy: "month/day/year" };
-const COLUMNS = ["time", "days", "date", "zone", "title", "first_day", "last_day", "args.text"];
+const COLUMNS = ["time", "days", "date", "zone", "title", "first_day", "last_day", "text"];
 
 /** The import or edit on the page: {kind, body, answers, rowsShown} and one of progress, error, preview and result. */
 let current = null;
@@ -33,16 +45,35 @@ export function forgetChanges() {
   current = null;
 }
 
-/** Save the schedules that match as a file, with the separator that spreadsheets expect in this language. */
-export async function exportSchedules(filters) {
+export const exportSchedules = (filters) => download("schedule-export", filters, "schedules.csv");
+
+/** Save a CSV file, with the separator that spreadsheets expect in this language. */
+async function download(route, parameters, name) {
   const separator = (1.5).toLocaleString().includes(",") ? ";" : ",";
-  const { file } = await get(`/api/v1/schedule-export?${new URLSearchParams({ ...filters, separator })}`).catch(
+  const { file } = await get(`/api/v1/${route}?${new URLSearchParams({ ...parameters, separator })}`).catch(
     withoutEffect,
   );
   const bytes = Uint8Array.from(atob(file), (each) => each.charCodeAt(0));
   const href = URL.createObjectURL(new Blob([bytes], { type: "text/csv" }));
-  h("a", { href, download: "schedules.csv" }).click();
+  h("a", { href, download: name }).click();
   URL.revokeObjectURL(href);
+}
+
+async function downloadTemplate() {
+  const { offered } = await get("/api/v1/signature").catch(withoutEffect);
+  const functions = choice("Job function", "job", Object.fromEntries(offered.map((name) => [name, name])));
+  const answers =
+    offered.length > 1
+      ? await askToConfirm("Which job will the rows start?", "Download", functions)
+      : { job: offered[0] ?? "" };
+  if (answers) await download("schedule-template", { ...answers, zone }, "template.csv");
+}
+
+/** Whether an option for reading the file is in use, or the response has mentioned it. */
+function needsOption(name, mention) {
+  const { body, error, preview } = current ?? {};
+  const messages = [error, ...(preview?.warnings ?? []), ...(preview?.bad_rows ?? []).map((row) => row.error)];
+  return Boolean(body?.[name]) || messages.some((message) => mention.test(message ?? ""));
 }
 
 export function importForm({ draw, go }) {
@@ -51,14 +82,11 @@ export function importForm({ draw, go }) {
     const { elements } = event.currentTarget;
     const [file] = elements.file.files;
     if (!file) return;
-    const options = {
-      zone,
-      encoding: elements.encoding.value,
-      dates: elements.dates.value,
-      sheet: elements.sheet.value,
-    };
+    const { encoding = "", dates = "", sheet = "" } = formValues(event.currentTarget);
+    const options = { zone, encoding, dates, sheet, source: sheet ? `${file.name} (${sheet})` : file.name };
     await preview("import", async () => ({ file: await base64Of(file), ...options }), draw);
   };
+  const chosen = current?.body ?? {};
   const own = { "data-own": true };
   // Otherwise, choosing the same file again after fixing it would be no change.
   const onclick = ({ target }) => (target.value = "");
@@ -67,9 +95,12 @@ export function importForm({ draw, go }) {
       "p",
       { class: "description" },
       "Each row of an Excel or CSV file creates or changes one schedule. You can review all changes before you apply them. ",
-      "An import never removes or resumes a schedule, and applies only what has changed in the file. New rows without a time zone use ",
-      `${zone}. To get the right columns, start from `,
-      h("button", { type: "button", class: "small", onclick: () => exportSchedules({}).catch(report) }, "an export"),
+      `New rows without a time zone use ${zone}. `,
+      h(
+        "button",
+        { type: "button", class: "small", onclick: () => downloadTemplate().catch(report) },
+        "Download a template",
+      ),
     ),
     h(
       "form",
@@ -87,14 +118,17 @@ export function importForm({ draw, go }) {
           ...own,
         }),
       ),
-      h(
-        "label",
-        null,
-        "Sheet",
-        h("input", { name: "sheet", placeholder: "Detect automatically", disabled: isSaving(), ...own }),
-      ),
-      choice("Encoding", "encoding", ENCODINGS, "", { disabled: isSaving(), ...own }),
-      choice("Date order", "dates", DATE_ORDERS, "", { disabled: isSaving(), ...own }),
+      needsOption("sheet", /several sheets|no sheet|only the sheet/) &&
+        h(
+          "label",
+          { "data-key": "sheet" },
+          "Sheet",
+          h("input", { name: "sheet", value: chosen.sheet, disabled: isSaving(), ...own }),
+        ),
+      needsOption("encoding", /encoding|UTF-8/) &&
+        choice("Encoding", "encoding", ENCODINGS, chosen.encoding, { disabled: isSaving() }),
+      needsOption("dates", /date order/) &&
+        choice("Date order", "dates", DATE_ORDERS, chosen.dates, { disabled: isSaving() }),
     ),
     outcome("import", { draw, go }),
   ];
@@ -119,7 +153,7 @@ export function editOfMany({ names, columns }, { draw, go }) {
     form(
       "set",
       ({ column, cell }) => ({ cells: { [column]: cell } }),
-      field("Column, such as time or args.text", "column", { required: true, list: "columns" }),
+      field("Column, such as time or text", "column", { required: true, list: "columns" }),
       h("datalist", { id: "columns" }, options),
       field("New value (leave empty for the default)", "cell"),
     ),
@@ -207,7 +241,7 @@ function outcome(kind, { draw, go }) {
   return work.preview && part("preview", previewOf(work, draw));
 }
 
-function resultOf({ action, created, changed, warnings }, go) {
+function resultOf({ action, created, changed, removed, warnings }, go) {
   const undo = {
     label: "Undo",
     path: `/api/v1/schedule-actions/${action}/undo`,
@@ -216,24 +250,49 @@ function resultOf({ action, created, changed, warnings }, go) {
   };
   const showActions = () => {
     forgetChanges();
-    go("/schedules?view=actions");
+    go("/activity");
   };
   return [
-    h("h2", { role: "status" }, `Done: ${formatNumber(created)} created, ${formatNumber(changed)} changed`),
+    h(
+      "h2",
+      { role: "status" },
+      `Done: ${formatNumber(created)} created, ${formatNumber(changed)} changed`,
+      removed > 0 && `, ${formatNumber(removed)} removed`,
+    ),
     warningsOf(warnings),
     h(
       "div",
       { class: "acts" },
-      h("a", { class: "button", href: "/schedules?view=day" }, "Show today's runs"),
+      h("a", { class: "button", href: "/schedules?view=day" }, "Show the calendar"),
       action && undoOfferButton(undo, "", showActions),
     ),
   ];
 }
 
+const countRemoved = (work) => work.preview.absent.filter((row) => row.is_removed).length;
+
+/** A file that has rows of another sheet may be a renamed copy of it. Only its author knows. */
+const renameOffers = (work, revise) =>
+  work.preview.other_sources.map((source) =>
+    h(
+      "p",
+      null,
+      `This file has rows that were imported from ${source}. `,
+      h(
+        "button",
+        { type: "button", class: "small", onclick: () => revise({ source, remove: [], choices: {} }) },
+        "It is a new version of that file",
+      ),
+    ),
+  );
+
 function previewOf(work, draw) {
-  const { changes, bad_rows: bad, unchanged, warnings, conflicts, to_record: toRecord } = work.preview;
+  const { changes, bad_rows: bad, unchanged, warnings, conflicts, to_record: toRecord, absent } = work.preview;
+  const removed = countRemoved(work);
+  const hasChanges = changes.length + removed > 0;
+  const revise = (revised) => preview("import", async () => ({ ...work.body, ...revised }), draw);
   const created = changes.filter((each) => each.is_new).length;
-  const counts = `${formatNumber(created)} to create, ${formatNumber(changes.length - created)} to change`;
+  const counts = `${formatNumber(created)} to create, ${formatNumber(changes.length - created)} to change${removed ? `, ${formatNumber(removed)} to remove` : ""}`;
   const rowColumn = work.kind === "import" ? [["row", (each) => each.row]] : [];
   const showMore = () => {
     work.rowsShown *= 10;
@@ -242,16 +301,18 @@ function previewOf(work, draw) {
   const badColumns = [...rowColumn, ["name", (each) => each.name], ["error", (each) => each.error, "bad"]];
   const warned = changes.toSorted((a, b) => b.warnings.length - a.warnings.length);
   const shown = (bad.length ? bad : warned).slice(0, work.rowsShown);
-  const hidden = (bad.length || changes.length) - shown.length;
+  const hidden = (bad.length || Math.max(changes.length, absent.length)) - work.rowsShown;
   const key = (each) => `${each.row} ${each.name}`;
   return [
+    work.kind === "import" &&
+      !bad.length && [sendingSummary(work.preview), renameOffers(work, revise), absentRows(work, revise)],
     bad.length
       ? h("h2", { class: "bad" }, `${plural(bad.length, "invalid row")}; nothing is changed until all are fixed`)
-      : h("h2", null, changes.length ? `${counts}, ${formatNumber(unchanged)} unchanged` : "Nothing would change"),
+      : h("h2", null, hasChanges ? `${counts}, ${formatNumber(unchanged)} unchanged` : "Nothing would change"),
     warningsOf(warnings.slice(conflicts.length)),
     !bad.length && conflictChoices(work, draw),
     !bad.length &&
-      !changes.length &&
+      !hasChanges &&
       toRecord > 0 &&
       h(
         "p",
@@ -259,7 +320,7 @@ function previewOf(work, draw) {
         h("button", { type: "button", onclick: () => apply(work, draw) }, "Remember this file"),
         " The next import then applies only what you change in it.",
       ),
-    !bad.length && changes.length > 0 && applyForm(work, draw),
+    !bad.length && hasChanges && applyForm(work, draw),
     bad.length > 0 && table("Invalid rows", badColumns, shown, key),
     !bad.length &&
       changes.length > 0 &&
@@ -268,7 +329,8 @@ function previewOf(work, draw) {
   ];
 }
 
-const columnLabel = (column) => column.replace(/^args\./, "");
+const FORM_LABELS = { title: "Schedule title", job: "Job function", zone: "Time zone" };
+const columnLabel = (column) => FORM_LABELS[column] ?? labelOf(column.replace(/^args\./, ""));
 const cellChanges = (cells) =>
   beforeAndAfter(cells.map(({ column, before, after }) => [columnLabel(column), before, after]));
 
@@ -343,7 +405,7 @@ const CHANGE_COLUMNS = [
           ])
         : cellChanges(cells),
       occurrenceList(occurrences, warnings),
-      warningsOf(warnings),
+      warningsOf(warnings.map(sentence), "bad"),
     ],
     "cells",
   ],
@@ -363,14 +425,14 @@ function applyForm(work, draw) {
     preview(work.kind, async () => ({ ...work.body, next_period: target.checked }), draw);
   const first = Math.min(...changes.map((each) => each.next_unix_ms ?? Infinity));
   return [
-    h(
-      "p",
-      null,
-      first < Infinity
-        ? `The earliest upcoming run is at ${formatTime(first)} in ${zone}. `
-        : "These schedules have no upcoming runs. ",
-      "Paused schedules stay paused.",
-    ),
+    changes.length > 0 &&
+      h(
+        "p",
+        null,
+        first < Infinity
+          ? `The earliest upcoming run is ${formatTime(first)} in ${zone}. `
+          : "These schedules have no upcoming runs. ",
+      ),
     "next_period" in work.body &&
       h(
         "label",
@@ -378,7 +440,7 @@ function applyForm(work, draw) {
         h("input", { type: "checkbox", checked: work.body.next_period, onchange }),
         "Do not send an occurrence again if it has already run",
       ),
-    changes.some((each) => !each.is_new) &&
+    (countRemoved(work) > 0 || changes.some((each) => !each.is_new)) &&
       h(
         "label",
         { class: "choice" },
@@ -389,13 +451,14 @@ function applyForm(work, draw) {
       "form",
       { class: "filters", id: "apply", onsubmit },
       h("label", { class: "wide" }, "Reason (saved in the history)", h("input", { name: "why", ...why })),
-      h("button", { class: "strong" }, `Apply to ${plural(changes.length, "schedule")}`),
+      h("button", { class: "strong" }, `Apply to ${plural(changes.length + countRemoved(work), "schedule")}`),
     ),
   ];
 }
 
-const warningsOf = (warnings) => [
-  warnings.slice(0, ROWS_SHOWN).map((each) => h("p", { class: "bad" }, each)),
+/** Only the warnings of a changed row are red, because they are about what it will or will not send. */
+const warningsOf = (warnings, style = "notice") => [
+  warnings.slice(0, ROWS_SHOWN).map((warning) => h("p", { class: style }, warning)),
   warnings.length > ROWS_SHOWN &&
-    h("p", { class: "bad" }, `and ${plural(warnings.length - ROWS_SHOWN, "more warning")}`),
+    h("p", { class: style }, `and ${plural(warnings.length - ROWS_SHOWN, "more warning")}`),
 ];

@@ -26,8 +26,7 @@ const STATES = {
   "rolled back": "failed, and changed nothing",
 };
 
-export async function loadTaken(query) {
-  const [shown, after] = [query.get("view"), query.get("after")];
+export async function loadTaken(shown, after) {
   const path = shown === "removed" ? "/api/v1/removed-schedules" : "/api/v1/schedule-actions";
   return { shown, ...(await get(after ? `${path}?after=${encodeURIComponent(after)}` : path)) };
 }
@@ -39,7 +38,7 @@ export function viewTaken({ shown, actions, schedules, count, after }, { refresh
   ];
 }
 
-function actionTable(actions, refresh) {
+export function actionTable(actions, refresh) {
   if (!actions.length) return emptyText("There were no bulk actions in the last 30 days.");
   const names = ({ names, count }) => [
     names.slice(0, NAMES_SHOWN).map((name, at) => [at > 0 && ", ", link(`/schedules/${name}`, name)]),

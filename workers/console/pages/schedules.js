@@ -1,10 +1,10 @@
-// All schedules: as a list, by day, and from a spreadsheet.
+// All schedules: as a list, as a calendar, and from a spreadsheet.
 
 import { isAllowed } from "./api.js";
 import { pageHeader, tabs } from "./components.js";
 import { h } from "./dom.js";
 import { dayList, forgetDay, loadDay } from "./schedule_day.js";
-import { clearSelection, loadList, scheduleList, selection } from "./schedule_list.js";
+import { clearSelection, loadList, scheduleList, selection, stateFilter } from "./schedule_list.js";
 import { editOfMany, forgetChanges, importForm } from "./schedule_sheets.js";
 import { loadTaken, viewTaken } from "./schedule_undo.js";
 
@@ -20,9 +20,10 @@ export function enter() {
 }
 
 export async function load({ query }, show) {
-  const shown = FORMER_VIEWS[query.get("view")] ?? query.get("view");
+  const asked = query.get("paused") === "removed" ? "removed" : query.get("view");
+  const shown = FORMER_VIEWS[asked] ?? asked;
   if (shown === "import" || shown === "edit") return { shown };
-  if (shown === "removed" || shown === "actions") return { ...(await loadTaken(query)), shown };
+  if (shown === "removed" || shown === "actions") return loadTaken(shown, query.get("after"));
   if (shown === "day") return { shown, ...(await loadDay(query, (page) => show({ shown, ...page }))) };
   return { shown: "", ...(await loadList(query)) };
 }
@@ -32,12 +33,12 @@ export function view(data, { query }, tools) {
   const tab = (name, title) => ({
     title,
     path: `/schedules${name && `?view=${name}`}`,
-    isCurrent: name === data.shown,
+    isCurrent: name === (data.shown === "removed" ? "" : data.shown),
   });
   const content = {
     "": () => scheduleList(data, query, tools),
     day: () => dayList(data, query, tools),
-    removed: () => viewTaken(data, tools),
+    removed: () => [stateFilter("removed", tools.go), viewTaken(data, tools)],
     actions: () => viewTaken(data, tools),
     import: () => importForm(tools),
     edit: () => editOfMany(selection(), tools),
@@ -54,10 +55,9 @@ export function view(data, { query }, tools) {
       "Schedule views",
       [
         tab("", "List"),
-        tab("day", "By day"),
+        tab("day", "Calendar"),
         mayEdit && tab("import", "Import"),
-        tab("actions", "Bulk actions"),
-        tab("removed", "Removed"),
+        data.shown === "actions" && tab("actions", "Bulk actions"), // for bookmarks; Activity has the same
         data.shown === "edit" && tab("edit", "Bulk edit"),
       ].filter(Boolean),
     ),

@@ -1,6 +1,6 @@
 // What surrounds every page: the search, the navigation and the settings.
 
-import { getSession } from "./api.js";
+import { allowedNames, getSession } from "./api.js";
 import { h, morph } from "./dom.js";
 import { browserZone, chooseZone, zone } from "./format.js";
 import { icon } from "./icons.js";
@@ -19,6 +19,7 @@ const GROUPS = {
 };
 // The pages of the access keys 0 to 9.
 const ACCESS_KEYS = "activity,,jobs,schedules,queues,gates,pipelines,workers,errors,functions".split(",");
+const SCHEDULE_PAGES = ["schedules", "activity"]; // all that a role for some schedules usually needs
 const THEME_KEY = "coord-theme";
 
 /** The title of each page in the navigation, by its path. */
@@ -51,6 +52,9 @@ export function startShell(go) {
   menuButton.onclick = () => showMenu(menuButton.getAttribute("aria-expanded") === "false");
 }
 
+export const closeMenu = () => showMenu(false);
+export const hasOnlySomeSchedules = () => allowedNames("schedules").length > 0;
+
 export function drawNav(part) {
   const item = ([path, title]) =>
     h(
@@ -63,11 +67,20 @@ export function drawNav(part) {
       icon(path || "overview"),
       title,
     );
+  const main = hasOnlySomeSchedules() ? SCHEDULE_PAGES : [];
+  const others = (pages) => Object.entries(pages).filter(([path]) => !main.includes(path));
   const groups = Object.entries(GROUPS).map(([name, pages]) =>
-    h("div", null, name && h("p", null, name), Object.entries(pages).map(item)),
+    h("div", null, name && h("p", null, name), others(pages).map(item)),
   );
-  morph(document.getElementById("nav"), h("nav", null, groups));
-  showMenu(false);
+  const folded = () => [
+    h(
+      "div",
+      null,
+      main.map((path) => item([path, PAGES[path]])),
+    ),
+    h("details", { open: !main.includes(part) }, h("summary", null, "Other pages"), groups),
+  ];
+  morph(document.getElementById("nav"), h("nav", null, main.length ? folded() : groups));
 }
 
 /** The link from the page of a single thing to its list. */

@@ -176,6 +176,8 @@ class ChangePlan:
         stopping: the names of those that have an upcoming run, and will have none.
         continuing: how many schedules have an upcoming run both before and after, including those
             in `absent` that stay.
+        other_sources: the sheets from which this one takes rows. If the file is a renamed copy of
+            one of them, plan again with that `source`.
     """
 
     what: Literal["import", "edit"]
@@ -192,6 +194,7 @@ class ChangePlan:
     starting: tuple[str, ...] = ()
     stopping: tuple[str, ...] = ()
     continuing: int = 0
+    other_sources: tuple[str, ...] = ()
 
     @property
     def removed(self) -> tuple[str, ...]:
@@ -282,7 +285,13 @@ class SheetPlanner:
         if any(rows[row.name].get(REVISION) == "" for row in kept):
             plan = evolve(plan, warnings=(*plan.warnings, _EMPTY_REVISION))
         staying = sum(row.next_unix_ms is not None and not row.is_removed for row in absent)
-        return evolve(plan, absent=tuple(absent), continuing=plan.continuing + staying)
+        others = sorted({result.other_source for result in results.values()} - {""})
+        return evolve(
+            plan,
+            absent=tuple(absent),
+            other_sources=tuple(others),
+            continuing=plan.continuing + staying,
+        )
 
     async def _absent_rows(
         self, stored: Mapping[str, Schedule], in_file: Collection[str], options: ImportOptions

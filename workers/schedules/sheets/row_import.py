@@ -43,6 +43,7 @@ class RowResult:
         base: what to record for the next import; None if there is nothing new to record.
         is_exported: whether the row was merged against its export.
         is_new_to_sheet: whether a named sheet becomes an owner of the schedule.
+        other_source: in that case, the sheet that last imported it; "" if there is none.
     """
 
     merged: MergedRow
@@ -50,6 +51,7 @@ class RowResult:
     base: Schedule | None = None
     is_exported: bool = False
     is_new_to_sheet: bool = False
+    other_source: str = ""
 
     @property
     def schedule(self) -> Schedule | None:
@@ -83,8 +85,11 @@ class RowImporter:
             result = evolve(self._choose(name, merged), is_exported=True)
         else:
             result = self._import_without_revision(name, history, present)
-        is_owner = self.source in Owners(version.edit for version in history).sources
-        return evolve(result, is_new_to_sheet=bool(self.source and present and not is_owner))
+        sources = Owners(version.edit for version in history).sources
+        if not self.source or present is None or self.source in sources:
+            return result
+        other_source = next(filter(None, reversed(sources)), "")
+        return evolve(result, is_new_to_sheet=True, other_source=other_source)
 
     def _import_without_revision(
         self, name: str, history: Sequence[Version], present: Schedule | None

@@ -1,0 +1,79 @@
+// The start of an import's preview: what starts, stops and keeps sending, and the rows that are gone.
+
+import { link, table } from "./components.js";
+import { h } from "./dom.js";
+import { formatNumber, formatTime, plural } from "./format.js";
+
+const NAMES_SHOWN = 3;
+
+export function sendingSummary({ starting, stopping, continuing, absent }) {
+  const some = (names) =>
+    names.slice(0, NAMES_SHOWN).join(", ") +
+    (names.length > NAMES_SHOWN ? ` and ${formatNumber(names.length - NAMES_SHOWN)} more` : "");
+  const withoutRow = absent.filter((row) => row.next_unix_ms && !row.is_removed).length;
+  const tile = (count, label, remark) =>
+    h("li", { class: "card" }, h("strong", null, formatNumber(count)), ` will ${label}`, h("small", null, remark));
+  return h(
+    "ul",
+    { class: "sending" },
+    tile(starting.length, "start sending", some(starting)),
+    tile(stopping.length, "stop sending", some(stopping)),
+    tile(continuing, "keep sending", withoutRow > 0 && `including ${formatNumber(withoutRow)} without a row`),
+  );
+}
+
+/** The schedules without a row. `revise(changes)` loads the preview of a changed request. */
+export function absentRows({ preview: { absent }, body: { source, remove = [] }, rowsShown }, revise) {
+  const button = (label, changes) => h("button", { type: "button", onclick: () => revise(changes) }, label);
+  const removing = (rows) => ({ remove: [...new Set([...remove, ...rows.map((row) => row.name)])] });
+  const othersOf = (row) => row.sources.filter((other) => other && other !== source);
+  const columns = [
+    [
+      "schedule",
+      (row) => [
+        link(`/schedules/${row.name}`, h("bdi", null, row.title || row.name)),
+        othersOf(row).length > 0 && h("small", null, `imported from ${othersOf(row).join(", ")}`),
+      ],
+    ],
+    ["text", (row) => h("bdi", null, row.text), "long"],
+    ["next run", (row) => (row.is_removed ? "none: it will be removed" : formatTime(row.next_unix_ms) || "paused")],
+    [
+      "",
+      (row) =>
+        row.is_removed
+          ? button("Keep", { remove: remove.filter((name) => name !== row.name) })
+          : button("Remove", removing([row])),
+      "acts",
+    ],
+  ];
+  const list = (id, rows, title, open, ...actions) =>
+    rows.length > 0 &&
+    h(
+      "details",
+      { id, open, "data-key": id },
+      h("summary", null, title),
+      h("div", { class: "acts" }, actions),
+      table("They keep sending unless you remove them", columns, rows.slice(0, rowsShown)),
+    );
+  const own = absent.filter((row) => row.sources.includes(source));
+  const foreign = absent.filter((row) => !row.sources.includes(source));
+  // A row that has moved to another sheet is only removed by its own button.
+  const removable = own.filter((row) => !row.is_removed && [source, ""].includes(row.sources.at(-1)));
+  const sheets = [...new Set(foreign.flatMap(othersOf))];
+  return [
+    list(
+      "absent",
+      own,
+      `${plural(own.length, "row was", "rows were")} deleted from ${source}`,
+      true,
+      removable.length > 1 && button(`Remove all ${formatNumber(removable.length)}`, removing(removable)),
+      remove.length > 1 && button("Keep all", { remove: [] }),
+    ),
+    list(
+      "other-sheets",
+      foreign,
+      `${plural(foreign.length, "schedule")} from ${sheets.join(", ") || "earlier imports"} without a row in this file`,
+      foreign.length <= NAMES_SHOWN || foreign.some((row) => row.is_removed),
+    ),
+  ];
+}

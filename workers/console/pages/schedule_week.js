@@ -1,0 +1,67 @@
+// The seven days above the calendar's list, each with its totals.
+
+import { get } from "./api.js";
+import { addDays, formatDay, weekdayOf } from "./dates.js";
+import { h } from "./dom.js";
+import { formatNumber } from "./format.js";
+import { pathWith } from "./schedule_parts.js";
+
+const FAST_MS = 500; // totals that take longer are not counted again for every change
+const REST_FACTOR = 10; // they are then kept for this many times as long as they took
+
+let week = null; // {asked, totals, error, page, isLoading, keptUntil}
+
+export function forgetWeek() {
+  week = null;
+}
+
+/** Monday to Sunday. If the chosen days continue into the next week, the strip begins with them. */
+function daysAround({ day, lastDay }) {
+  const monday = addDays(day, -weekdayOf(day));
+  const first = lastDay > addDays(monday, 6) ? day : monday;
+  return Array.from({ length: 7 }, (_, offset) => addDays(first, offset));
+}
+
+/** Count the week in the background, after the list has loaded, so that it never delays the list. */
+async function countWeek(days, page, query, draw) {
+  const filters = { search: query.get("search") ?? "", name: query.get("name") ?? "" };
+  const asked = String(new URLSearchParams({ day: days[0], last_day: days[6], zone: page.zone, ...filters }));
+  if (week?.asked !== asked) week = { asked, totals: {}, keptUntil: 0 };
+  const current = week;
+  if (!page.at) Object.assign(current.totals, page.day_totals);
+  if (!page.totals || current.page === page || current.isLoading || Date.now() < current.keptUntil) return;
+  Object.assign(current, { page, isLoading: true });
+  const began = Date.now();
+  try {
+    current.totals = (await get(`/api/v1/due-times?${asked}&totals=true&limit=1`)).day_totals;
+    current.error = "";
+  } catch (error) {
+    current.error = error.message;
+  }
+  const tookMs = Date.now() - began;
+  Object.assign(current, { isLoading: false, keptUntil: tookMs > FAST_MS ? Date.now() + REST_FACTOR * tookMs : 0 });
+  if (current === week) draw();
+}
+
+export function weekStrip(page, query, draw) {
+  const days = daysAround(page);
+  countWeek(days, page, query, draw);
+  const total = ([outcome, count]) =>
+    h("small", { "data-state": outcome }, h("b", null, formatNumber(count)), " ", h("span", null, outcome));
+  const cell = (day) => {
+    const totals = week.totals[day] && Object.entries(week.totals[day]);
+    return h(
+      "a",
+      {
+        href: pathWith(query, { view: "day", day, last_day: "", at: "", open: "" }),
+        "aria-current": page.day <= day && day <= page.lastDay && "date",
+      },
+      h("strong", null, h("span", null, formatDay(day, { weekday: "short" })), " ", Number(day.slice(8))),
+      totals?.length ? totals.map(total) : h("small", null, totals ? "none" : "…"),
+    );
+  };
+  return [
+    h("div", { class: "week", role: "group", "aria-label": "Runs by day" }, days.map(cell)),
+    week.error && h("p", { class: "quiet" }, `The totals of the week may be out of date: ${week.error}`),
+  ];
+}
