@@ -6,7 +6,7 @@ Each figure is for one request to a console: the time until its answer, and the 
 console and member have used for it, which depends less on other work on the machine.
 
 With --against, only the first request is measured: new consoles of this and of another environment
-take turns, with the same member.
+take turns, with the same member. This one folds the day, as the calendar's first screen does.
 """
 
 import asyncio
@@ -15,6 +15,7 @@ import statistics
 import sys
 import tempfile
 import time
+from datetime import UTC, datetime, timedelta
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
@@ -41,9 +42,14 @@ from coord.workers.timetable.times import dues
 
 TICK_S = 0.01  # of CPU times
 ZONES = ("Europe/Berlin", "Asia/Shanghai", "Asia/Kolkata", "America/New_York")
+TODAY = datetime.now(UTC).date()
 REQUESTS = {
     "yesterday": "due-times?day=yesterday",
     "today": "due-times",
+    "today, folded as in the calendar": "due-times?fold=true",
+    "the totals of a week": (
+        f"due-times?day={TODAY - timedelta(3)}&last_day={TODAY + timedelta(3)}&totals=true&limit=1"
+    ),
     "tomorrow, in India": "due-times?day=tomorrow&zone=Asia/Kolkata",
     "yesterday, with totals": "due-times?day=yesterday&totals=true",
     "yesterday, with a search": "due-times?day=yesterday&search=offer+1234",
@@ -115,8 +121,9 @@ def first_request_s(endpoints: str, member: int, python: str, path: str) -> floa
 def compare(endpoints: str, member: int, other: str, rounds: int) -> None:
     """Print the medians of both environments, and that of their ratios with its range."""
     for day in ("today", "yesterday"):
-        first_s = partial(first_request_s, endpoints, member, path=f"due-times?day={day}")
-        pairs = [(first_s(sys.executable), first_s(other)) for _ in range(rounds)]
+        first_s = partial(first_request_s, endpoints, member)
+        path = f"due-times?day={day}"
+        pairs = [(first_s(sys.executable, f"{path}&fold=true"), first_s(other, path)) for _ in range(rounds)]
         own_s, other_s = map(statistics.median, zip(*pairs, strict=True))
         ratios = sorted(own / max(theirs, TICK_S) for own, theirs in pairs)
         click.echo(

@@ -6,7 +6,7 @@ import time
 import pytest
 
 from coord.simulation.jobs.harness.steward_term import new_term
-from coord.workers import Cron, JobTemplate, Pipeline, Schedule, ScheduleStore, Stage, State, listed
+from coord.workers import Cron, Pipeline, Schedule, ScheduleStore, Stage, State, listed
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.run_info import local_time
 from coord.workers.schedules.starting.chore import ScheduleChore
@@ -14,6 +14,7 @@ from coord.workers.testing.hand_timer import HandTimer
 from tests.violations import guaranteed
 from tests.waiting import until_async
 from tests.workers.console.gallery import SIZES
+from tests.workers.console.pushes_app import step
 from tests.workers.console.served import IN_BROWSER, bury
 from tests.workers.console.test_accessible import OVERFLOWS, axe, faults  # noqa: F401
 from tests.workers.console.test_day_and_sheet_pages import choose_file
@@ -49,13 +50,13 @@ class Campaign:
 
     async def prepare(self, jobs):
         async def have_failed():
-            await bury(jobs, "ConnectionError: 503")
+            await bury(jobs, "HTTP Error 503")
             return await count_jobs(jobs, State.DEAD) == len(self.names(0))
 
         store = ScheduleStore(jobs.client, jobs.places, HandTimer(self.outage_unix_ms - 1000))
         await store.apply_plan(await store.plan_import(self.sheet(), source="pushes.csv"))
         await run_steward(jobs, HandTimer(self.outage_unix_ms), have_failed)
-        pipeline = Pipeline("nightly", (Stage("report", listed(JobTemplate("report"))),))
+        pipeline = Pipeline("nightly", (Stage("report", listed(step.call("sales"))),))
         nightly = Schedule.of_pipeline("nightly", pipeline, Cron("30 23 * * *"))
         await ScheduleStore(jobs.client, jobs.places).set(nightly)
 
@@ -111,10 +112,10 @@ def test_what_is_sent_equals_each_preview(served, page, axe, size, count, reques
     page.emulate(*SIZES[size])
 
     page.open(served.address)
-    page.wait_for(".needs", "ConnectionError: 503")
+    page.wait_for(".needs", "HTTP Error 503")
     assert not page.shows("button", "Retry")
     page.click(".needs a", "Show the runs to send")
-    page.wait_for("td", "ConnectionError: 503")
+    page.wait_for("td", "HTTP Error 503")
     assert not page.shows(".bulk button", "Send now")
     page.click("a.fold", f"{count // 8} push jobs")
     page.wait_for("td.message", "Offer p0")
