@@ -15,8 +15,8 @@ import statistics
 import sys
 import tempfile
 import time
-from datetime import UTC, datetime, timedelta
 from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -123,7 +123,10 @@ def compare(endpoints: str, member: int, other: str, rounds: int) -> None:
     for day in ("today", "yesterday"):
         first_s = partial(first_request_s, endpoints, member)
         path = f"due-times?day={day}"
-        pairs = [(first_s(sys.executable, f"{path}&fold=true"), first_s(other, path)) for _ in range(rounds)]
+        pairs = [
+            (first_s(sys.executable, f"{path}&fold=true"), first_s(other, path))
+            for _ in range(rounds)
+        ]
         own_s, other_s = map(statistics.median, zip(*pairs, strict=True))
         ratios = sorted(own / max(theirs, TICK_S) for own, theirs in pairs)
         click.echo(

@@ -108,8 +108,8 @@ def test_what_is_sent_equals_each_preview(served, page, axe, size, count, reques
 
     campaign = Campaign(count)
     served.do(campaign.prepare)
-    request.addfinalizer(lambda: page.emulate(0, 0))  # other tests share the window
-    page.emulate(*SIZES[size])
+    request.addfinalizer(lambda: page.resize(1280, 900))  # other tests share the window
+    page.resize(*SIZES[size])
 
     page.open(served.address)
     page.wait_for(".needs", "HTTP Error 503")

@@ -24,8 +24,8 @@ MAPS, LOCATIONS = re.findall(r"```nginx\n(.*?)```", DOCS.read_text(), re.DOTALL)
 GROUPS = 'map $cookie_login $groups { ann "staff,marketing"; bob operations; eve ex-marketing; }'
 IDENTITY_SERVICE = """location / {
     if ($cookie_login = "") { return 401; }
-    add_header X-Auth-Request-Email "$cookie_login@bücher.example";
-    add_header X-Auth-Request-Groups $groups;
+    add_header X-Auth-Request-Email "$cookie_login@bücher.example" always;
+    add_header X-Auth-Request-Groups $groups always;
     return 202;
 }"""
 

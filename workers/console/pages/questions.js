@@ -95,7 +95,11 @@ export async function checkedJobChange(action, path, body, subject, state, optio
       { class: "listed" },
       refused.slice(0, 3).map(({ error }) => h("li", null, error)),
     ),
-    h("p", null, "To resend scheduled runs, select them under Schedules → By day and press Send now."),
+    h(
+      "p",
+      { "data-no-effect": !ready && !after },
+      "To resend scheduled runs, select them under Schedules → Calendar and press Send now.",
+    ),
     rest,
   ];
 }

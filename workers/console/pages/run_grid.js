@@ -111,7 +111,7 @@ export function runGrid(schedule, { stages, days, offers }, backfill, { draw, re
         h(
           "tbody",
           null,
-          row(stages.length ? "Whole run" : "Run", runCell),
+          row(stages.length ? "Whole run" : "Run", (day) => runCell(day, schedule)),
           stages.map((name) => row(name, (day) => stageCell(day, name))),
         ),
       ),
@@ -177,7 +177,9 @@ function cell(subject, state, href = null, hasGaps = false) {
   );
 }
 
-function runCell({ day, run, runs, has_gaps: hasGaps }) {
+function runCell({ day, run, runs, has_gaps: hasGaps, has_skips: hasSkips }, { name, rule: { zone } }) {
+  const calendar = `/schedules?${new URLSearchParams({ view: "day", day, name, zone })}`; // where a skipped run can be sent
+  if (!run && hasSkips) return cell(`${formatDay(day)}, skipped`, "missing", calendar);
   if (!run) return hasGaps && cell(formatDay(day), "missing");
   return cell(
     formatDay(day) + (runs > 1 ? `, the worst of ${runs} runs` : ""),

@@ -2,8 +2,9 @@
 
 import { h } from "./dom.js";
 import { actionButton, badge, beforeAndAfter, emptyText, link, section, table } from "./components.js";
-import { formatShortDuration } from "./format.js";
+import { formatShortDuration, localTimes } from "./format.js";
 import { repairPlan } from "./questions.js";
+import { occurrenceButton } from "./schedule_occurrences.js";
 
 const RUNS_SHOWN = 7;
 const CAUSES = {
@@ -18,13 +19,13 @@ const CAUSES = {
 export const pageOf = (id) => (id.includes(":") ? `/jobs/${id}` : `/pipelines/${id}`);
 
 /** The runs, given oldest first; all but the newest are folded. */
-export function runList(schedule, runs, refresh) {
+export function runList(schedule, runs, tools) {
   if (!runs.length) return section("Runs", emptyText("This schedule has not run yet."));
   const earlier = runs.slice(0, -RUNS_SHOWN);
   return section(
     "Runs",
-    runTable(schedule, runs.slice(-RUNS_SHOWN), refresh),
-    earlier.length > 0 && h("details", null, h("summary", null, "Earlier runs"), runTable(schedule, earlier, refresh)),
+    runTable(schedule, runs.slice(-RUNS_SHOWN), tools),
+    earlier.length > 0 && h("details", null, h("summary", null, "Earlier runs"), runTable(schedule, earlier, tools)),
   );
 }
 
@@ -35,7 +36,7 @@ function againButton(schedule, run, refresh) {
   const [path, body] = [`/api/v1/schedules/${schedule.name}/run`, { due: run.due, revision: schedule.revision }];
   const details = async () => [
     beforeAndAfter(
-      [[`Run of ${run.due_text}`, run.state, "starts now"]],
+      [[`Run of ${localTimes(run.due_text)}`, run.state, "starts now"]],
       run.state === "done"
         ? "This run has already succeeded. Anything that it sent will be sent a second time."
         : "A failed pipeline or durable function continues. Any other job runs from the beginning, with the current settings.",
@@ -48,7 +49,7 @@ function againButton(schedule, run, refresh) {
       "Start from the beginning: repeat all finished jobs, and repeat durable steps with new idempotency keys",
     ),
   ];
-  const question = `Run ${run.due_text} again?`;
+  const question = `Run ${localTimes(run.due_text)} again?`;
   return actionButton("Run again", path, body, {
     question,
     details,
@@ -56,12 +57,18 @@ function againButton(schedule, run, refresh) {
   });
 }
 
-function runTable(schedule, runs, refresh) {
-  const again = (run) => againButton(schedule, run, refresh);
+function runTable(schedule, runs, tools) {
+  const isFailedPush = (run) =>
+    !schedule.pipeline && schedule.expires_ms > 0 && ["failed", "expired"].includes(run.state);
+  const isLatest = (run) => runs.findLast((other) => other.due_unix_ms === run.due_unix_ms) === run;
+  const again = (run) =>
+    isFailedPush(run)
+      ? isLatest(run) && occurrenceButton("send", schedule, run.due_unix_ms, tools)
+      : againButton(schedule, run, tools.refresh);
   return table(
     "Newest first",
     [
-      ["due", (run) => [link(pageOf(run.id), run.due_text), h("small", null, CAUSES[run.cause])], "short"],
+      ["due", (run) => [link(pageOf(run.id), localTimes(run.due_text)), h("small", null, CAUSES[run.cause])], "short"],
       ["outcome", (run) => [badge(run.state), run.error && h("small", null, run.error)]],
       [
         "duration",

@@ -206,7 +206,7 @@ export function view(data, route, tools) {
       drift(data),
     ),
     data.pipeline ? parts.reverse() : parts,
-    h("div", { class: "beside" }, runList(data, data.activity.runs, refresh), history()),
+    h("div", { class: "beside" }, runList(data, data.activity.runs, tools), history()),
   ];
 }
 

@@ -200,6 +200,7 @@ class DayList:
         matching: list[Entry] = []
         frequent: set[str] = set()
         forgotten: set[str] = set()
+        total = Counter[Outcome]()
         counts: dict[str, Counter[Outcome]] = {}
         for date_text, after_unix_ms, until_unix_ms in days:
             dues = Dues(Period(after_unix_ms, until_unix_ms), OFTEN_ALONE if name else OFTEN)
@@ -212,6 +213,8 @@ class DayList:
             await self._look_up([line for line in lines if needs_all or line.is_followed])
             lines = [line for line in lines if not (line.is_followed and line.outcome in _IN_VAIN)]
             counts[date_text] = Counter(line.outcome for line in lines)
+            lines = [line for line in lines if not _is_listed_twice(line, whole)]
+            total.update(line.outcome for line in lines)
             matching += [line for line in lines if not wanted or line.outcome in wanted]
         rows, groups = _fold(matching) if fold else (matching, {})
         rest = [row for row in rows if _place(row) > last] if after else rows
@@ -229,7 +232,7 @@ class DayList:
             after="/".join(map(str, _place(shown[-1]))) if len(rest) > limit else "",
             frequent=tuple(sorted(frequent)),
             forgotten=tuple(sorted(forgotten)),
-            totals=_in_order(sum(counts.values(), Counter())) if totals else None,
+            totals=_in_order(total) if totals else None,
             day_totals={key: _in_order(own) for key, own in counts.items()} if totals else None,
             groups=tuple(_summarize(group, has_outcomes=totals) for group in folded),
         )
@@ -321,6 +324,11 @@ def _days_between(
             ErrorCode.INVALID_OPTION,
         )
     return days_from(first_date, count, zone)
+
+
+def _is_listed_twice(line: Entry, whole: Period) -> bool:
+    """Tell whether a line shows the start of a run that is also listed on the day it was due."""
+    return line.due_unix_ms != line.at_unix_ms and whole.has(line.due_unix_ms)
 
 
 def _fold(lines: Sequence[Entry]) -> tuple[list[Entry], dict[int, list[Entry]]]:

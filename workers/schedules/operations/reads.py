@@ -247,7 +247,8 @@ class ScheduleReads:
             name: only this schedule, even if it is due too often for the list of all.
             after, limit: as for `search`.
             totals: also count the day's due times by outcome, which reads that of every run.
-            last_day: also list the following days up to this one, at most 31 days in all.
+            last_day: also list the following days up to this one, at most 31 days in all. A run
+                is then listed only once.
             at_unix_ms: only the lines with this time.
             fold: summarize four or more lines with the same time in `groups`, where they count as
                 one line for `limit`.
