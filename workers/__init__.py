@@ -64,6 +64,7 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.jobs.calls.options": "Unique",
         "coord.workers.jobs.lifecycle.events": "EventType LifecycleEvent",
         "coord.workers.jobs.calls.order": "Order",
+        "coord.workers.app.job_log": "AttemptLog",
         "coord.workers.app.publications": "StreamItem",
         "coord.workers.jobs.quota": "Quota QuotaView",
         "coord.workers.quotas.store": "QuotaStore",

@@ -23,6 +23,7 @@ from coord.workers.app.hooks import Hooks as Hooks
 from coord.workers.app.hooks import Loss as Loss
 from coord.workers.app.hooks import RunningStep as RunningStep
 from coord.workers.app.hooks import process_index as process_index
+from coord.workers.app.job_log import AttemptLog as AttemptLog
 from coord.workers.app.job_progress import JobProgress as JobProgress
 from coord.workers.app.json_form import as_json as as_json
 from coord.workers.app.log_fields import JobLogFields as JobLogFields
