@@ -139,15 +139,22 @@ def compare(systems: dict[str, System], size_kb: int, stored_mb: int) -> None:
 @click.option("--stored-mb", type=click.IntRange(1), default=300, help="Total size of the results.")
 @click.option("--memory-mib", type=int, default=512, help="Memory limit of coord's member.")
 @click.option("--bulk", is_flag=True, help="Enqueue and fetch 100 jobs in one call.")
+@click.option("--only", type=click.Choice(["coord", "celery"]), help="Measure only this system.")
 @click.option("--base-port", type=int, default=27300)
 def main(
-    sizes_kb: tuple[int, ...], stored_mb: int, memory_mib: int, base_port: int, bulk: bool
+    sizes_kb: tuple[int, ...],
+    stored_mb: int,
+    memory_mib: int,
+    base_port: int,
+    bulk: bool,
+    only: str | None,
 ) -> None:
     """Print the CPU time per job in ms, the server's memory, and its disk writes per byte."""
     click.echo("    KB  system  producer    server    worker     total  server MiB  written/byte")
     for size_kb in sizes_kb:
         with ExitStack() as stack:
-            compare(start_systems(stack, base_port, memory_mib, is_bulk=bulk), size_kb, stored_mb)
+            systems = start_systems(stack, base_port, memory_mib, is_bulk=bulk)
+            compare({only: systems[only]} if only else systems, size_kb, stored_mb)
 
 
 if __name__ == "__main__":
