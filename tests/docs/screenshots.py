@@ -1,5 +1,6 @@
 """Takes the pictures of the console for the README and the docs: `make screenshots`."""
 
+import shutil
 import tempfile
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -57,6 +58,7 @@ def take_pushes() -> None:
     rows = [row for row in EXAMPLE.read_bytes().splitlines() if not row.startswith(b"weekend,")]
     rows.append(b"brunch,Sunday brunch,push,,Sun,09:30,Europe/Berlin,Brunch until two,members,")
     with tempfile.TemporaryDirectory() as home, terminal(Path(home)) as shell:
+        shutil.copytree(EXAMPLE.parent, home, dirs_exist_ok=True)
         shell.follow(steps)
         schedules = f"{shell.wait_for_console()}/schedules"
         today = datetime.now(UTC).date()
