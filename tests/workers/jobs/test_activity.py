@@ -1,9 +1,13 @@
 """What is recorded, for whom, and for how long."""
 
+from pathlib import Path
+
+import msgspec
 import pytest
 
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.errors import UnknownJob
+from coord.workers.jobs.activity import Activity
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.store import JobStore
 
@@ -58,3 +62,8 @@ async def test_a_change_is_recorded_although_the_lease_of_the_last_record_is_gon
     await client.revoke((await client.get(store.places.activity, prefix=True)).kvs[0].lease)
     await store.resume("q")
     assert await told(store) == [("program", "resume", 1, "")]
+
+
+def test_the_stored_format_is_stable():
+    stored = (Path(__file__).parents[2] / "golden" / "activity-5.json").read_bytes().strip()
+    assert msgspec.json.encode(msgspec.json.decode(stored, type=Activity)) == stored
