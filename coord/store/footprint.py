@@ -110,11 +110,11 @@ class Footprint:
     @property
     def unpacked_large_disk_bytes(self) -> int:
         """The same for unpacked keys."""
+        self._refresh()
         return max(self._unpacked_large_bytes - self._space.large_values.memory_bytes, 0)
 
     @property
     def _unpacked_large_bytes(self) -> int:
-        self._refresh()
         return self._live_large_bytes - self._space.packed.large_bytes
 
     @property
