@@ -86,7 +86,6 @@ async def _of_schedule(site: Site, schedule: Schedule) -> IncompleteRuns | None:
     later = await site.client.get(
         opening_key(site.places, name, last + 1),
         range_end=opening_key(site.places, name, UNIX_MS_MAX),
-        keys_only=True,
         limit=OPENINGS_READ,
     )
     passed = {kv.key.rpartition(b"/")[2].decode() for kv in later.kvs}

@@ -92,7 +92,9 @@ def job_flags(names: Iterable[str]) -> Callable[[F], F]:
 
 
 def _flags(name: str) -> list[Callable[[Any], Any]]:
-    row, kind = OPTIONS[name], attrs.fields_dict(JobOptions)[name].type
+    row = OPTIONS[name]
+    field = attrs.fields_dict(JobOptions)[name]
+    kind = field.type
     if not row.flags:
         return []
     settings: dict[str, Any]
@@ -109,7 +111,7 @@ def _flags(name: str) -> list[Callable[[Any], Any]]:
     elif get_origin(kind) is dict:
         settings = {"multiple": True, "metavar": "NAME=VALUE", "callback": _pairs}
         note = "May be repeated."
-    elif kind is bool:
+    elif isinstance(field.default, bool):
         settings = {"is_flag": True, "default": None}
     elif kind is str:
         settings = {"metavar": "NAME"}

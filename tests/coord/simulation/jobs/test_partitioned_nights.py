@@ -5,9 +5,11 @@ import pytest
 from coord.simulation.jobs.combinations.partitioned_nights import run_partitioned
 from coord.workers.gates import partitions
 from coord.workers.jobs.lifecycle.partition_records import PartitionKeys
+from coord.workers.jobs.queries import newer_jobs
 from coord.workers.pipelines.gating import outdated
 
 pytestmark = pytest.mark.long
+NEWEST = newer_jobs.PartitionPosition(is_recorded=True, was_requeued=False, newer=frozenset())
 
 
 @pytest.mark.parametrize("seed", range(8))
@@ -25,6 +27,7 @@ async def finds_nothing(*_):
     [
         (outdated, "succeeded_after", finds_nothing, "nightly of"),
         (outdated._CheckedRun, "inherit", lambda *_: None, "bill"),
+        (newer_jobs, "PartitionPosition", lambda *_: NEWEST, "an older upload"),
         (PartitionKeys, "partition_of", lambda _, key: key.decode(), "2026-03"),
         (partitions, "ACCEPTED", partitions.LeafState(0, 1), "is waiting"),
     ],

@@ -90,6 +90,18 @@ def test_a_failing_job_gives_way_to_its_correction(uploads):
     assert status.ending.cause == "superseded by a newer job of partition 2026-03-01/north"
 
 
+def test_a_job_that_returns_does_not_run_after_a_newer_one_that_failed(uploads):
+    builder = PipelineBuilder("load")
+    builder.stage(uploads.upload)(DAY, "north", 999)
+    uploads.kit.fail_next("upload", NoRetry("the disk is full"))
+    pipeline = uploads.app.pipelines.start(builder.build())
+    uploads.kit.run()
+    uploads.send_dead(1)  # it may have written a part of its data
+    uploads.app.pipelines.retry(pipeline)
+    uploads.kit.run()
+    assert uploads.written == []
+
+
 def test_a_correction_cannot_overtake_but_other_partitions_can(uploads):
     uploads.send(999, delay=3600)
     uploads.send(1, priority=9)
