@@ -243,6 +243,8 @@ RUNS = (
         "workers.fleet backlog-one-attempt --seconds 0.1",
         "backlog-one-attempt coord # ms # ms # ms # ms # # 1 100% #$",
     ),
+    Run("jobs.unattended_year --days 31 --shops 2", "daily 31 0 .* seven-day 25 0"),
+    Run("jobs.recompute_costs correction --runs 4 8", "8 stored runs 2 runs # requests"),
 )  # fmt: skip
 
 NOT_RUN = {

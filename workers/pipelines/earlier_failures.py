@@ -25,6 +25,7 @@ from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.spec import KEEP_MS_DEFAULT
 
+LEVEL = 5  # the format level from which a pipeline lists its earlier failures
 LISTED_MAX = 10
 
 
@@ -49,7 +50,8 @@ async def keep_failures(
         error = short_headline(ending.cause, ERROR_CHARS_MAX)
         steps: list[TxnOp] = [step for step in purge.ops if step != ops.delete(key)]
         steps.append(ops.put(key, record, lease=lease))
-        steps.append(ops.put(prefix + job_id.encode(), error, lease=lease))
+        if await site.levels.is_reached(LEVEL):
+            steps.append(ops.put(prefix + job_id.encode(), error, lease=lease))
         await send(site.client, places, [*guards, *purge.compare], steps)
 
     keys = [places.queue(job.queue).dead + job.item.encode() for job in jobs]

@@ -36,6 +36,9 @@ def test_a_repair_on_corrected_input_keeps_the_failure(sales):
     assert sales.last_run.state == "done"
     failures = app.pipelines.explain(sales.last_run.id).stage("build").earlier_failures
     assert failures[dead.id].endswith("Failure in test range")
+    assert sales.kit.client.get(
+        f"coord/pipeline/jobs/{sales.last_run.id}/:failed/build/{dead.id}"
+    ).kvs
     assert "row 17" in app.jobs.find(dead.id).ending.log
     assert doctor(sales.kit, "queue") == []
     with pytest.raises(NotReplayable):
