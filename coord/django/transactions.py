@@ -1,7 +1,9 @@
 """Enqueues tasks and jobs together with the commit of a transaction."""
 
+import logging
 from functools import partial
 from typing import Any, cast
+from weakref import WeakSet
 
 from django.db import DEFAULT_DB_ALIAS, connections, migrations, transaction
 
@@ -17,6 +19,9 @@ from coord.workers.jobs.admission.quota_guard import accepted_work
 from coord.workers.outbox.databases import DIALECTS
 from coord.workers.outbox.outbox import Outbox, Pending
 from coord.workers.outbox.rows import TABLE, Table
+
+log = logging.getLogger("coord.django")
+_checked_apps: WeakSet[App] = WeakSet()
 
 
 def enqueue_on_commit(task: Any, /, *args: Any, using: str | None = None, **kwargs: Any) -> None:
@@ -61,7 +66,7 @@ def enqueue_in_transaction(
     using = using or DEFAULT_DB_ALIAS
     if isinstance(task, JobType):
         app, call = cast("App", task.app), task.call(*args, **kwargs)
-        _check_relayed(app, task.name, using)
+        _warn_if_no_relay_is_known(app, task.name, using)
         pending = Outbox(app).add(connections[using], call)
         if call.options.order is None:
             take_shortcut(app, pending.id, using)
@@ -72,17 +77,22 @@ def enqueue_in_transaction(
     return None
 
 
-def _check_relayed(app: App, name: str, using: str) -> None:
-    """Reject a row that the backends' relays would ignore, unless its application has a relay."""
-    if app._outboxes or app._relays:
+def _warn_if_no_relay_is_known(app: App, name: str, using: str) -> None:
+    """Warn once if the backends' relays ignore the rows of an application that has no outbox.
+
+    This is not an error, because another process may relay them.
+    """
+    if app._outboxes or app._relays or app in _checked_apps:
         return
+    _checked_apps.add(app)
     backends = coord_backends()
     if backends and all(backend.app.places != app.places for backend in backends):
-        raise Misuse(
-            f"job {name} belongs to an App in another space, whose rows coord_worker and"
-            f' coord_relay do not relay; add Outbox(app, database="django:{using}") next to that'
-            " App, so that its workers relay them",
-            ErrorCode.INVALID_OPTION,
+        log.warning(
+            "job %s belongs to an App in another space, whose rows coord_worker and coord_relay"
+            " do not relay; unless you run a relay for that App, add"
+            ' Outbox(app, database="django:%s") next to it',
+            name,
+            using,
         )
 
 

@@ -40,6 +40,10 @@ _OUTDATED = (
     "`coord outbox create`, or `manage.py migrate` in Django; the application can keep "
     "running"
 )
+_NOT_RELAYED = (
+    "%s has overdue rows of another space (%d), which this relay cannot enqueue; run "
+    "`coord outbox relay -A MODULE DATABASE` with the application that has added them"
+)
 _ERROR_CHARS_MAX = 1_000
 
 log = logging.getLogger("coord.workers")
@@ -107,6 +111,7 @@ class Relay:
         self._name = report_name(self._table, database)
         self._next_report_s = 0.0
         self._has_checked_table = False
+        self._has_warned_of_other_spaces = False
         self._left: set[str] = set()
         """The rows of the last batch that waited for another relay."""
         self._connection: TimedConnection | None = None
@@ -234,6 +239,8 @@ class Relay:
             found = self.waiting()
         except Exception as error:  # noqa: BLE001 - each driver has errors of its own
             found, failure = [], type(error).__name__
+        else:
+            self._warn_of_other_spaces(found)
         report = RelayReport(
             self._name,
             self._app.timer.now_unix_ms(),
@@ -247,6 +254,13 @@ class Relay:
         except CoordError as error:  # `coord doctor` tells of missing reports
             log.info("the relay of %s cannot report its status: %s", self._name, error)
         self._next_report_s = time.monotonic() + REPORT_S
+
+    def _warn_of_other_spaces(self, waiting: Sequence[Waiting]) -> None:
+        """Warn of overdue rows that need another relay, once until they are gone."""
+        count = sum(group.rows for group in waiting if group.reason == OTHER_SPACE)
+        if count and not self._has_warned_of_other_spaces:
+            log.warning(_NOT_RELAYED, self._table.name, count)
+        self._has_warned_of_other_spaces = count > 0
 
     def _alone(self, work: Callable[[Any], Any]) -> Any:
         """Do work in a transaction of its own connection, beside a relay that runs."""

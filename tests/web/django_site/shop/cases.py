@@ -663,15 +663,14 @@ class StrictInKit(TestCase):
                 charge.enqueue(5)
         assert ["job charge is enqueued within" in each for each in logs.output] == [True]
 
-    def test_an_app_in_another_space_needs_its_own_relay(self):
+    def test_an_app_in_another_space_works_with_one_warning(self):
         billing = App(space="billing/")
         charge = billing.job(name="charge")(lambda order: order)
         with Kit(billing):
-            with self.assertRaisesMessage(Misuse, 'database="django:default"'):
-                enqueue_in_transaction(charge, 7)
-            assert not OutboxRow.objects.exists()
-            Outbox(billing, database="django:default")
-            assert billing.handle(enqueue_in_transaction(charge, 7).id).result() == 7
+            with self.assertLogs("coord.django") as logs:
+                rows = [enqueue_in_transaction(charge, order) for order in (7, 8)]
+            assert ['database="django:default"' in line for line in logs.output] == [True]
+            assert [billing.handle(row.id).result() for row in rows] == [7, 8]
 
     def test_an_eager_kit_runs_a_task_that_is_left_to_the_relay(self):
         with Kit(get_app(), eager=True):
