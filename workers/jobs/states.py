@@ -11,7 +11,7 @@ from coord.errors import ErrorCode, error_from
 
 
 class State(Enum):
-    """The state of a job. It also equals its name as a string: `state == "done"`."""
+    """The state of a job. It also equals its `label`: `state == "done"`."""
 
     LATER = "later"  #: waits for a time
     PARKED = "parked"  #: waits for a limit, or for a worker that can run it
@@ -23,21 +23,23 @@ class State(Enum):
     CANCELLED = "cancelled"  #: cancelled by request
     EXPIRED = "expired"  #: was not started in time
 
+    def __init__(self, value: str) -> None:
+        self._label = "running" if value == "held" else value
+
     @property
     def label(self) -> str:
         """The display name. `State(label)` converts it back to the state."""
-        return "running" if self is State.HELD else self.value
+        return self._label
 
     if not TYPE_CHECKING:  # type checkers do not narrow an enum that has its own equality
 
         def __eq__(self, other: object) -> bool:
             if isinstance(other, str):
-                return other in (self._value_, self.label)
+                return other == self._label
             return self is other or NotImplemented
 
         def __hash__(self) -> int:
-            # Only one of HELD's two spellings can find it in a set or dict.
-            return hash("running" if self._value_ == "held" else self._value_)
+            return hash(self._label)
 
     @classmethod
     def _missing_(cls, value: object) -> "State | None":

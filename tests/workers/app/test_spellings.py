@@ -139,3 +139,11 @@ def test_a_stage_in_another_form_is_told_the_right_one() -> None:
         for fields, advice in guesses:
             with pytest.raises(Misuse, match=advice):
                 app.pipelines.start(Pipeline("p", (Stage("b", **fields),)))
+
+
+@pytest.mark.parametrize("state", State)
+def test_a_state_equals_only_what_has_its_hash(state: State) -> None:
+    candidates: list[object] = [*State, state.label, state.value, state.name, None]
+    for other in candidates:
+        is_equal = other is state or other is state.label
+        assert (state == other) is (other == state) is (state in {other}) is is_equal
