@@ -14,6 +14,7 @@ from flask import Blueprint, Flask, abort, redirect, render_template, request, s
 from flask_sqlalchemy import SQLAlchemy
 from sqlalchemy.orm import Mapped, mapped_column
 
+from coord.errors import CoordError
 from coord.integrations.flask import init_app
 from coord.workers import App, Context, Outbox, UnknownJob
 
@@ -99,9 +100,11 @@ def status(export_id: int):
         return {"state": "done", "done": 0, "total": 0}
     db.session.close()  # frees its connection, because coord may need one to read the outbox
     try:
-        return jobs.progress(export.job_id)
+        return jobs.progress(export.job_id, timeout="1s")
     except UnknownJob:  # it ended without a file, and coord no longer keeps it
         return {"state": "expired", "done": 0, "total": 0}
+    except CoordError:  # coord is down or slow, and the page will ask again
+        return {"state": "reconnecting", "done": 0, "total": 0}, 503
 
 
 @views.get("/exports/<int:export_id>/file")

@@ -1,5 +1,6 @@
 """A status page can follow a job from its outbox row to its end."""
 
+import socket
 from contextlib import closing
 
 import pytest
@@ -59,6 +60,15 @@ def test_an_unreadable_table_is_reported(shop, row_id):
         shop.app.progress(row_id)
     with pytest.raises(UnknownJob, match="cannot be read"):
         shop.app.handle(row_id)
+
+
+def test_an_outage_ends_at_the_timeout():
+    with socket.socket() as unanswered:
+        unanswered.bind(("127.0.0.1", 0))
+        with App(f"127.0.0.1:{unanswered.getsockname()[1]}") as app:
+            for job_id in ("0" * 32, "default:5" + "0" * 20):
+                with pytest.raises(Unavailable, match=r"within 0\.05 s"):
+                    app.progress(job_id, timeout="50ms")
 
 
 def test_progress_has_no_argument_message_or_error():

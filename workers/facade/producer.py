@@ -26,7 +26,7 @@ from attrs import evolve
 
 from coord.aliases import Duration, to_seconds
 from coord.client.concurrency.event_loop import refuse_to_stop_loop
-from coord.errors import ErrorCode, Misuse
+from coord.errors import ErrorCode, Misuse, Unavailable
 from coord.workers.app.call import Call, Sending, hooked, new_jobs
 from coord.workers.app.context import DurableContext, body_here, refuse_in_body
 from coord.workers.app.handle import (
@@ -354,7 +354,9 @@ class Producer(AppBase):
         """
         return self._blocking(self.wait(self.handle_async(job_id)))
 
-    async def progress_async(self, job_id: JobId | str) -> JobProgress:
+    async def progress_async(
+        self, job_id: JobId | str, *, timeout: Duration | None = None
+    ) -> JobProgress:
         """Return a job's state and progress, such as `{"state": "running", "done": 3, "total": 9}`.
 
         Use this for a status page, after checking that the job belongs to the user. The state is
@@ -363,17 +365,30 @@ class Producer(AppBase):
         You can also pass the ID of an outbox row or of a Django task. A committed row that has not
         been relayed yet is "waiting", provided that the outbox has a `database`.
 
+        In a view, pass a short `timeout`, such as "1s". Without it, each call blocks for the
+        client's request timeout (10 s by default) while the cluster is down.
+
         Raises:
             UnknownJob: the job does not exist, or its result has expired.
-            CoordError: the cluster or the outbox table cannot be read.
+            CoordError: the cluster or the outbox table cannot be read. After `timeout`, the error
+                is Unavailable.
         """
+        timeout_s = to_seconds("timeout", timeout, None)
+        try:
+            async with asyncio.timeout(timeout_s):
+                return await self._read_progress(job_id)
+        except TimeoutError as error:
+            detail = f"the progress of job {job_id} could not be read within {timeout_s} s"
+            raise Unavailable(detail, ErrorCode.TIMED_OUT) from error
+
+    async def _read_progress(self, job_id: JobId | str) -> JobProgress:
         try:
             own = await resolve_id(self, job_id, needs_job=False)
         except NotRelayed:
             return JobProgress(state="waiting", done=0, total=0)
         return await read_progress(AsyncJobHandle[Any](self.store, own))
 
-    def progress(self, job_id: JobId | str) -> JobProgress:
+    def progress(self, job_id: JobId | str, *, timeout: Duration | None = None) -> JobProgress:
         """Return a job's state and progress, such as `{"state": "running", "done": 3, "total": 9}`.
 
         Use this for a status page, after checking that the job belongs to the user. The state is
@@ -382,11 +397,15 @@ class Producer(AppBase):
         You can also pass the ID of an outbox row or of a Django task. A committed row that has not
         been relayed yet is "waiting", provided that the outbox has a `database`.
 
+        In a view, pass a short `timeout`, such as "1s". Without it, each call blocks for the
+        client's request timeout (10 s by default) while the cluster is down.
+
         Raises:
             UnknownJob: the job does not exist, or its result has expired.
-            CoordError: the cluster or the outbox table cannot be read.
+            CoordError: the cluster or the outbox table cannot be read. After `timeout`, the error
+                is Unavailable.
         """
-        return self.wait(self.progress_async(job_id))
+        return self.wait(self.progress_async(job_id, timeout=timeout))
 
     async def workers_async(self) -> list["WorkerEntry"]:
         """Return the live workers, each with its `name`, `host`, `queues` and `slots`.
