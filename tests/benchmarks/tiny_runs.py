@@ -231,6 +231,11 @@ RUNS = (
         },
     ),
     Run(
+        "workers.ordinary_failures --scale 0.02",
+        "model: # s.* gather: # s.* database: # s, # MiB, # children started, 0 dead, 0 repeated",
+        needs=("import asyncpg", "postgresql"),
+    ),
+    Run(
         "workers.worker_size --waiting 3",
         "preload'.: # MiB.* 3 waiting, children: #% of a core, # MiB",
         {"REPLACED": 1, "IDLE_S": 0.1},
