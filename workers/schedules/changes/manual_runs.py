@@ -535,7 +535,7 @@ class BackfillRequest:
             stage_names(self.removed),
             self.stage,
             kind="backfill",
-            selects=selects,
+            selects=tuple(selects),
             skip_replaced=self.skip_replaced,
         )
 

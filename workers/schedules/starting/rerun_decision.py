@@ -7,7 +7,7 @@ Some facts are expensive to read. Their defaults raise no objection, so a caller
 cheap facts first, and read the others only for a run that is still allowed.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from enum import Enum, auto
 from typing import Literal, TypeAlias
 
@@ -58,7 +58,7 @@ class Rerun:
     removed: tuple[str, ...] | None = None
     stage: str = ""
     kind: Literal["run", "send", "backfill"] = "run"
-    selects: Collection[Selection] = ()
+    selects: tuple[Selection, ...] = ()
     may_overlap: bool = False
     skip_replaced: bool = False
 
