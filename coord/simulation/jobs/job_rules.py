@@ -10,6 +10,7 @@ Call `feed` with the events of whole revisions, starting with the first. It rais
 from collections import Counter, defaultdict
 from collections.abc import Container, Iterable
 from enum import Enum
+from operator import attrgetter
 from typing import NoReturn
 
 from attrs import define, field
@@ -194,6 +195,8 @@ class JobRules:
             if spot.kind is not Kind.DONE:
                 continue
             ending = decode_ending(event.kv.value)
+            if ending is not None and _keeps_failure(entry, ending):
+                continue
             if ending is None or entry.state in ENDED or entry.state is Gone.GONE:
                 self._fail(job_id, f"ended a second time: {ending}")
             entry.endings.append(ending)
@@ -265,3 +268,11 @@ class JobRules:
 
     def _fail(self, job_id: JobId, what: str) -> NoReturn:
         raise Violation(f"revision {self.revision}: job {job_id} {what}")
+
+
+def _keeps_failure(entry: Entry, ending: JobOutcome) -> bool:
+    """Tell whether a repair has turned a stage's dead job into a cancelled one, with its error."""
+    if entry.state is not State.DEAD or not entry.job.is_staged:
+        return False
+    attempt_of = attrgetter("token", "attempt", "cause", "log", "history", "ended_unix_ms")
+    return ending.state is State.CANCELLED and attempt_of(ending) == attempt_of(entry.endings[-1])

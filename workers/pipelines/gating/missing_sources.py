@@ -42,6 +42,8 @@ PAGE_RECORDS = 200
 class Names(msgspec.Struct, frozen=True):
     """How many names there are, and the first 100 of them in alphabetical order."""
 
+    since: ClassVar[int] = 5
+
     count: int
     names: tuple[str, ...]
 
@@ -64,6 +66,8 @@ class Shortfall(msgspec.Struct, frozen=True, omit_defaults=True):
         sources: those that were absent, failed or unfinished, as far as they are known.
         is_before_first: whether all partitions of the queue are later than the run's dates.
     """
+
+    since: ClassVar[int] = 5
 
     queue: str
     succeeded: int
