@@ -1,8 +1,12 @@
 """A repair that restarts a stage keeps the error and the log of its failed job."""
 
+from itertools import groupby
+
 import pytest
 from msgspec.structs import replace
 
+from coord.recipes.parts.interfaces import next_batch
+from coord.simulation.jobs.job_rules import JobRules
 from coord.workers import NoRetry, PipelineBuilder, State, all_done
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import encode_ending
@@ -45,3 +49,23 @@ def test_a_repair_on_corrected_input_keeps_the_failure(sales):
         app.jobs.replay(dead.id)
     sales.kit.advance(days=4)
     assert app.jobs.find(dead.id) is None
+
+
+def test_keeping_a_failure_obeys_the_rules_of_the_simulator(sales):
+    async def check_history():
+        client = sales.kit._world.client
+        last = (await client.put("coord/end", "")).revision
+        async with client.watch("coord/", prefix=True, start_revision=1) as watch:
+            while rules.revision < last:
+                batch = await next_batch(watch)
+                for _, events in groupby(batch.events, lambda event: event.kv.mod_revision):
+                    rules.feed(events)
+
+    sales.kit.fail_next("scan", NoRetry("a bad file"))
+    sales.send(1, north=1, south=1)
+    sales.kit.advance(hours=4)
+    sales.app.pipelines.retry(sales.last_run.id, "scan", again=True)
+    sales.kit.run()
+    rules = JobRules(sales.app.places)
+    sales.kit._wait_for(check_history())
+    assert rules.counts()[State.CANCELLED] == 1
