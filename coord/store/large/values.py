@@ -125,7 +125,8 @@ def large_value_of(kv: KeyValue | None) -> LargeValue | None:
 
 def has_large(rows: Iterable[KeyValue | None]) -> bool:
     """Whether any of some versions has a `LargeValue`."""
-    return LargeValue in {type(kv.value) for kv in rows if kv is not None}
+    types: set[type] = {type(kv.value) for kv in rows if kv is not None}
+    return LargeValue in types
 
 
 def large_bytes_of(kv: KeyValue | None) -> int:
