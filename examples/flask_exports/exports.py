@@ -14,7 +14,7 @@ from flask import Blueprint, Flask, abort, redirect, render_template, request, s
 from flask_sqlalchemy import SQLAlchemy
 from sqlalchemy.orm import Mapped, mapped_column
 
-from coord.errors import CoordError
+from coord import CoordError
 from coord.integrations.flask import init_app
 from coord.workers import App, Context, Outbox, UnknownJob
 
