@@ -73,6 +73,7 @@ def test_a_cancelled_command_gets_sigterm_and_does_not_count_as_done(tmp_path: P
 
     class Cancelling:
         id, has_run = "default:1", False
+        key = "0" * 32
         cancelled = property(lambda _: ready.exists())
 
     with pytest.raises(ChildProcessError, match="exited with status 0"):

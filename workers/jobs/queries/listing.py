@@ -153,7 +153,8 @@ def place_of(site: Site, queue: str, state: State) -> bytes:
         State.CANCELLED: at.done,
         State.EXPIRED: at.done,
     }
-    if state not in places:
+    # A label would find its state in `places`, but bypass the callers' checks with `is`.
+    if type(state) is not State:
         allowed = ", ".join(map(str, places))
         raise error_from(ErrorCode.INVALID_OPTION, f"state {state!r:.100}: {allowed}")
     return places[state]

@@ -120,7 +120,7 @@ async def test_endings_are_listed_by_how_jobs_ended() -> None:
     assert (await store.list("mail", State.DONE)).jobs == ()
 
 
-@pytest.mark.parametrize("state", ["ready", "later", "done", "nonsense", None])
+@pytest.mark.parametrize("state", [*(state.label for state in State), "held", "nonsense", None])
 @in_loop
 async def test_a_state_that_is_none_is_refused_and_nothing_is_purged(state: Any) -> None:
     store = store_of(LocalCluster())
