@@ -11,6 +11,7 @@ from coord.workers.errors import Repetition
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.schedules.pauses.gaps import gaps_of
 from coord.workers.schedules.schedule import Overlap
+from coord.workers.timetable.calendar import Gap
 
 app = App()
 sent = []
@@ -183,6 +184,20 @@ async def test_an_edit_sends_once_while_an_older_worker_runs(world):
     await store.set(daily("0 14,15 * * *"))  # now 15:00 is a second occurrence
     await world.advance_to("2026-11-23T15:01")
     assert (await world.dues())[2:] == ["2026-11-23T15:00:00Z"]
+
+
+def test_a_skip_that_an_edit_stored_at_format_level_3_still_prevents_a_second_run(kit, monkeypatch):
+    store = kit.schedules
+    store.set(daily("0 9 * * *"))
+    kit.advance(hours=2)
+    with monkeypatch.context() as level_3:
+        level_3.setattr(Gap, "move", lambda slot, due: Gap.skip(slot))
+        store.set(daily("0 13 * * *"))
+    store.unskip("s")
+    assert [gap.kind for gap in gaps_of(store.find("s").schedule.rule)] == ["skip"]
+    store.set(daily("0 14 * * *"))
+    kit.advance(hours=29)
+    assert sent == ["03 09:00", "04 14:00"]
 
 
 @pytest.mark.parametrize("work", [push.call(), PIPELINE], ids=["job", "pipeline"])
