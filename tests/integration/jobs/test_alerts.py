@@ -79,10 +79,12 @@ def test_each_incident_causes_one_message_and_one_more_when_it_ends(tmp_path, ti
         start("worker", "coord worker start -A shop -Q mail,reports -c 1")
         host.python(BREAK)
         host.run("coord gate set release --signal go")
-        host.run("coord schedule set morning --every 5s --job report --queue reports --start-by 4s")
+        schedule = "coord schedule set morning --every 3s --job report --queue reports"
+        host.run(f"{schedule} --start-by 1s")
         expect(SUBJECTS, "new")
 
         stop(copies[0])
+        host.run(f"{schedule} --start-by 1h")  # a busy machine must not miss later deadlines
         (tmp_path / "fixed").touch()
         start("video", "coord worker start -A shop -Q video -c 1")
         host.run("coord queue replay mail --all --yes")
