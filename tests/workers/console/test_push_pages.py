@@ -210,7 +210,7 @@ def test_many_pushes_are_found_paged_and_paused(served, page):
     page.click("button", "Search")
     page.click("button", "Select all 115")
     page.wait_for(".bulk", "115 selected")
-    page.click(".bulk button:nth-last-child(2)", "Pause")
+    page.click(".bulk button:nth-last-child(3)", "Pause")
     page.wait_for("dialog th", "每周优惠 0")
     page.click("dialog button", "Pause")
     page.wait_for("#message", "Pause: done for 115 schedules")

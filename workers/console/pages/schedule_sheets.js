@@ -17,7 +17,7 @@ import { formValues, h } from "./dom.js";
 import { formatBytes, formatNumber, formatTime, plural, zone } from "./format.js";
 import { absentRows, sendingSummary } from "./schedule_absent_rows.js";
 import { choice } from "./schedule_parts.js";
-import { occurrenceList, sentence } from "./schedule_questions.js";
+import { occurrenceList } from "./schedule_questions.js";
 import { undoOfferButton } from "./schedule_undo.js";
 
 const PATH = "/api/v1/schedule-changes";
@@ -405,7 +405,7 @@ const CHANGE_COLUMNS = [
           ])
         : cellChanges(cells),
       occurrenceList(occurrences, warnings),
-      warningsOf(warnings.map(sentence), "bad"),
+      warningsOf(warnings, "bad"),
     ],
     "cells",
   ],

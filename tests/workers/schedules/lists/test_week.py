@@ -81,3 +81,9 @@ def test_a_push_that_reaches_its_total_limit_shows_its_last_error(kit, is_queue_
     assert len(kit.jobs("push")) == 1
     (line,) = kit.schedules.day().due_times
     assert (line.outcome, line.note) == ("failed", "ConnectionError: the provider answered 503")
+
+
+def test_a_time_that_an_edit_has_removed_is_marked(kit):
+    app.schedule("lunch", "0 9,18 * * *", push.call())
+    kit.schedules.edit("lunch", cron="0 9 * * *")
+    assert [line.is_dropped for line in kit.schedules.day().due_times] == [False, True]
