@@ -42,6 +42,8 @@ from coord.workers.child_protocol import (
 )
 from coord.workers.errors import SoftLimitExceeded, WorkerStopping
 
+LOG_COPIES_MAX = 256  # of a long log; more would slow the call down, and use up the log budget
+
 
 class SharedTail(PagedTail):
     """The output of a call, which can be followed for each of its jobs."""
@@ -361,7 +363,7 @@ def begin_any(
     if batch is not None:
         jobs = [begin(functions, each, send, stopping=stopping) for each in run.members]
         attempt = BatchExecution(attempt, batch, jobs, send, log_bytes)
-        log_head_bytes //= len(jobs)  # each job stores a copy
+        log_head_bytes = log_head_bytes // len(jobs) if len(jobs) <= LOG_COPIES_MAX else 0
     if log_head_bytes:
         attempt.send_pages(send, log_head_bytes)
     return attempt

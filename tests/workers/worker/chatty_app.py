@@ -92,6 +92,11 @@ def talk_in_batch(items: list[Item]) -> None:
     say(items[0].count)
 
 
+@app.batch(Item, size=257, wait="1m")
+def talk_in_large_batch(items: list[Item]) -> None:
+    say(items[0].count)
+
+
 @app.job
 def talk_durably(flow: Flow) -> None:
     say(1_000, "before")

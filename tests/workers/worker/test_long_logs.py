@@ -177,6 +177,16 @@ async def test_each_job_of_a_batch_has_the_log_of_the_call(store):
 
 
 @in_loop
+async def test_a_large_batch_stores_no_copies_of_its_log(store):
+    job = Job("talk_in_large_batch", {"count": 100})
+    for _ in range(256):
+        await store.enqueue("default", job)
+    (text,) = await texts(store, await run(store, job))
+    assert text.startswith("…")
+    assert not await stored_keys(store)
+
+
+@in_loop
 async def test_a_durable_function_does_not_repeat_replayed_output(store):
     job_id = await store.enqueue("default", Job("talk_durably"))
     async with working(store.client, APP), asyncio.timeout(TIMEOUT_S):
