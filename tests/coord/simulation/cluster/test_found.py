@@ -35,6 +35,12 @@ FOUND = {
 }
 
 
+@pytest.fixture(autouse=True)
+def real_limit_of_values(monkeypatch):
+    """These seeds found their bugs in runs without large values."""
+    monkeypatch.setattr("coord.simulation.cluster.campaign._INLINE_BYTES", (0,))
+
+
 @pytest.mark.parametrize("seed", FOUND)
 def test_seeds_that_found_something_stay_quiet(seed: int) -> None:
     assert run_seed(seed, packs=False, kind="long").failure == ""
