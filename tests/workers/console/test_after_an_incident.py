@@ -45,7 +45,7 @@ def test_no_wrong_price_goes_out_unless_the_question_says_so(endpoints, tmp_path
         page.until("!document.querySelector('[data-stale]')")
         page.type("[name=why]", "new price")
         page.run("document.querySelector('.changes').dataset.stale = ''")
-        page.choose("[name=dates]", "dmy")  # another preview takes its place
+        page.click("#conflicts button", "Keep current")  # another preview takes its place
         page.until("!document.querySelector('[data-stale]')")
         page.wait_for("[name=why]")
         assert page.run("return document.forms.apply.why.value") == "new price"

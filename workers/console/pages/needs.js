@@ -202,8 +202,7 @@ function detail(text) {
   return h("details", null, h("summary", null, lines[0]), h("pre", null, text));
 }
 
-const titleOf = ({ kind, name, title }) =>
-  name ? `${kind} ${(kind === "pipeline" ? localTimes(title) : title) || name}` : kind;
+const titleOf = ({ kind, name, title }) => (name ? `${kind} ${title || name}` : kind);
 
 /** What a need is about, with a link to its page. */
 function subject(need) {
