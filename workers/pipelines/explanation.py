@@ -33,6 +33,7 @@ from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.earlier_failures import read_earlier_failures
 from coord.workers.pipelines.gating.approvals import unfinished_stages
+from coord.workers.pipelines.gating.incomplete_upstream import describe_upstream_gaps
 from coord.workers.pipelines.gating.missing_sources import read_missing_at
 from coord.workers.pipelines.gating.run_gates import RunGates, needs_reading
 from coord.workers.pipelines.gating.stage_partitions import PartitionReport, partition_reports
@@ -140,7 +141,7 @@ class StageExplanation(msgspec.Struct, frozen=True, omit_defaults=True):
         errors: the first of them with function, arguments and error.
         partitions: for each partitioned queue in its gate, the partitions of this run.
         is_at_gate: whether it is waiting although the stages before it have ended.
-        missing: the input without which the run has continued; "" if it was complete.
+        missing: the input that the run or its upstream runs have lacked; "" if it was complete.
         earlier_failures: by job ID, the last errors from before a repair restarted the stage.
     """
 
@@ -277,17 +278,26 @@ async def explain(
         errors = await _errors(site, pipeline, stage.name, failed) if failed else ()
         partitions = await partition_reports(site, run, stage)
         stages.append(_stage(spec, stage, run, facts, unrun, errors, partitions))
-    stages = await asyncio.gather(*(_with_history(site, pipeline, run, stage) for stage in stages))
+    stages = await asyncio.gather(
+        *(
+            _with_history(site, pipeline, run, definition, stage)
+            for definition, stage in zip(spec.stages, stages, strict=True)
+        )
+    )
     return PipelineExplanation(pipeline, run, tuple(stages))
 
 
 async def _with_history(
-    site: Site, pipeline: str, run: Run, stage: StageExplanation
+    site: Site, pipeline: str, run: Run, definition: Stage, stage: StageExplanation
 ) -> StageExplanation:
     """Add what the stage lacked when it opened, and what had failed before a repair."""
-    if stage.partitions and run.info and stage.run.opened_unix_ms:
-        records = await read_missing_at(site, run.schedule, run.info.due_unix_ms)
-        stage = msgspec.structs.replace(stage, missing=str(records.get(stage.name, "")))
+    if run.info and stage.run.opened_unix_ms:
+        missing = await describe_upstream_gaps(site, run.info, definition)
+        if stage.partitions:
+            records = await read_missing_at(site, run.schedule, run.info.due_unix_ms)
+            if stage.name in records:
+                missing.insert(0, str(records[stage.name]))
+        stage = msgspec.structs.replace(stage, missing="; ".join(missing))
     if run.retries:
         failures = await read_earlier_failures(site, pipeline, stage.name)
         stage = msgspec.structs.replace(stage, earlier_failures=failures)

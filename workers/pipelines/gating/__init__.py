@@ -1,11 +1,12 @@
 """What the gate of a stage waits for in one run.
 
-run_gates          reads the conditions of stages that are outside their pipeline
-stage_observation  the result of that read, and what to store when the wait ends
-stage_partitions   reports a stage's partitions, and finds those that arrived too late
-missing_sources    finds and records the sources that a run lacks
-approvals          ties an approval to the results that were approved
-approve            checks and stores an approval
-outdated           finds the runs whose input has changed since they used it
-legacy_counts      frozen: guesses the run of a job that has no partition
+run_gates            reads the conditions of stages that are outside their pipeline
+stage_observation    the result of that read, and what to store when the wait ends
+stage_partitions     reports a stage's partitions, and finds those that arrived too late
+missing_sources      finds and records the sources that a run lacks
+incomplete_upstream  describes the data that upstream runs lack
+approvals            ties an approval to the results that were approved
+approve              checks and stores an approval
+outdated             finds the runs whose input has changed since they used it
+legacy_counts        frozen: guesses the run of a job that has no partition
 """

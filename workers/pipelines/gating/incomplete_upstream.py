@@ -1,0 +1,97 @@
+"""Describes the data that is missing from the upstream runs of a run with a period.
+
+Nothing is stored for this. When the data arrives, the run becomes outdated instead.
+"""
+
+from collections.abc import AsyncIterator, Iterable, Sequence
+
+import msgspec
+from msgspec.structs import replace
+
+from coord.workers.gates.conditions import RunDone, leaves
+from coord.workers.gates.run_reads import RuleVersions, RunHistory, read_schedule_as
+from coord.workers.gates.upstream_times import overlapping_periods
+from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.jobs.run_info import Period, RunInfo
+from coord.workers.jobs.site import Site
+from coord.workers.pipelines.gating.missing_sources import read_missing
+from coord.workers.pipelines.spec import Pipeline, Stage
+from coord.workers.timetable.coverage import CoverageHistory
+from coord.workers.timetable.timeline import RuleVersion, Timeline
+
+GAPS_NAMED = 5
+
+
+class _Schedule(msgspec.Struct, frozen=True):
+    pipeline: Pipeline
+
+
+async def describe_upstream_gaps(site: Site, run: RunInfo, stage: Stage) -> list[str]:
+    """Describe the incomplete and absent runs that a stage depends on, directly or indirectly."""
+    gaps: list[str] = []
+    with if_permitted():
+        gaps = [gap async for gap in _find_gaps(site, run, [stage], {run.schedule})]
+    if len(gaps) > GAPS_NAMED:
+        return [*gaps[:GAPS_NAMED], f"and {len(gaps) - GAPS_NAMED} more"]
+    return gaps
+
+
+async def _find_gaps(
+    site: Site, run: RunInfo, stages: Sequence[Stage], visited: set[str]
+) -> AsyncIterator[str]:
+    if run.covered is None:
+        return
+    conditions = (leaf for stage in stages for leaf in leaves(stage.gate))
+    names = sorted({leaf.schedule for leaf in conditions if isinstance(leaf, RunDone)} - visited)
+    visited.update(names)
+    rules = RuleVersions(site.client, site.places)
+    for name in names:
+        versions = await rules.of(name)
+        if not versions or not versions[-1].covers:
+            continue
+        coverage = CoverageHistory(versions)
+        awaited = await RunHistory(site.client, site.places, name, rules).awaited(run) or ()
+        firings = (upstream.run.firing for upstream in awaited if upstream.run)
+        periods = {
+            firing.due_unix_ms: firing.covered or coverage.period_of(firing.due_unix_ms)
+            for firing in firings
+        }
+        covered = _merge(periods.values())
+        for period in _find_uncovered(run.covered, versions[-1], covered):
+            yield f"{name} has no run for {period}"
+        if not periods:
+            continue
+        records = await read_missing(site, name, min(periods), max(periods))
+        for due in sorted(records.keys() & periods.keys()):
+            for text in sorted({str(record) for record in records[due].values()}):
+                yield f"{name} for {periods[due]} ({text})"
+        if schedule := await read_schedule_as(site.client, site.places, name, _Schedule):
+            # One search for all of these runs, because a month can have hundreds.
+            whole = replace(covered[0], end_unix_ms=covered[-1].end_unix_ms)
+            combined = RunInfo(max(periods), min(periods), schedule=name, covered=whole)
+            async for gap in _find_gaps(site, combined, schedule.pipeline.stages, visited):
+                yield gap
+
+
+def _find_uncovered(own: Period, upstream: RuleVersion, covered: Sequence[Period]) -> list[Period]:
+    """Return the periods that an upstream rule usually covers, but that have no run.
+
+    They were skipped, for example, or are older than the schedule. Holidays are not among them.
+    """
+    rule = upstream.rule
+    if rule.calendar:
+        rule = replace(rule, calendar=replace(rule.calendar, gaps=()))
+    coverage = CoverageHistory([upstream._replace(rule=rule)])
+    expected = overlapping_periods(own, Timeline(rule, (), ()), coverage, {}).values()
+    return _merge(period for period in expected if not any(map(period.overlaps, covered)))
+
+
+def _merge(periods: Iterable[Period]) -> list[Period]:
+    """Join the periods that touch or overlap, and return them in order."""
+    merged: list[Period] = []
+    for period in sorted(periods, key=lambda period: period.start_unix_ms):
+        if not merged or period.start_unix_ms > merged[-1].end_unix_ms:
+            merged.append(period)
+        elif period.end_unix_ms > merged[-1].end_unix_ms:
+            merged[-1] = replace(merged[-1], end_unix_ms=period.end_unix_ms)
+    return merged
