@@ -9,7 +9,7 @@ from coord.workers import Cron, PipelineBuilder, RunDone, RunInfo
 from coord.workers.timetable.calendar import Calendar, Gap
 from coord.workers.timetable.coverage import parse_covers
 from coord.workers.timetable.times import parse_time
-from tests.workers.pipelines.reports import BOTH_SHOPS, Reports, march
+from tests.workers.pipelines.reports import BOTH_SHOPS, UNREADABLE, Reports, march
 
 BERLIN = Cron("0 3 * * *", "Europe/Berlin")
 
@@ -157,3 +157,14 @@ def test_older_options_must_not_contradict_covers(shop, options):
 def test_dates_that_no_run_covers_cause_a_warning(shop, caplog):
     shop.nightly("0 3 * * MON-FRI")
     assert "no run covers 2026-03-06 to 2026-03-07" in caplog.text
+
+
+def test_a_manual_run_that_replaces_a_failed_job_covers_the_period_of_that_job(shop):
+    shop.app.schedule("job", "30 23 * * *", shop.app.job_type("total").call(), covers="same day")
+    shop.send(1, north=UNREADABLE)
+    shop.kit.advance(days=1)
+    shop.send(1, north=1)
+    for _ in range(2):  # the second is an additional run
+        shop.app.schedules.run("job")
+        shop.kit.run()
+    assert shop.computed == [("job", 1), ("job", 1), ("job", 2)]

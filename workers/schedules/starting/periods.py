@@ -15,13 +15,13 @@ async def with_period(site: Site, schedule: Schedule, run: Interval) -> Interval
     if not schedule.covers or run.covered:
         return run
     versions = [RuleVersion(schedule.rule, 0, owes_all=False, covers=schedule.covers)]
-    if run.is_for_the_past:
-        earlier_runs = await read_fired_for(
-            site.client, site.places, schedule.name, run.due_unix_ms
-        )
+    replaced_due = run.stands_for_unix_ms if run.is_for_now else 0
+    due = replaced_due or run.due_unix_ms
+    if run.is_for_the_past or replaced_due:
+        earlier_runs = await read_fired_for(site.client, site.places, schedule.name, due)
         for earlier in reversed(earlier_runs):
             if earlier.firing.covered:
                 return replace(run, covered=earlier.firing.covered)
-    if run.due_unix_ms <= schedule.edited_unix_ms:
+    if due <= schedule.edited_unix_ms:
         versions[:0] = await RuleVersions(site.client, site.places).of(schedule.name)
-    return replace(run, covered=CoverageHistory(versions).period_of(run.due_unix_ms))
+    return replace(run, covered=CoverageHistory(versions).period_of(due))
