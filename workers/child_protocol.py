@@ -352,12 +352,14 @@ class Lingering(msgspec.Struct, frozen=True, array_like=True, tag=52):
         kind: the kind of the work. The message is repeated whenever the work changes.
         description: the work, for people.
         step_error: the type of the exception, if a failed durable step has left the work.
+        blocks_pool: whether other calls keep waiting for a pool that the work occupies.
     """
 
     outcome: Finished | Failed | Snoozed | Stopped
     kind: Leftover
     description: str
     step_error: str = ""
+    blocks_pool: bool = False
 
 
 class ProgramMark(msgspec.Struct, frozen=True, array_like=True, tag=53):

@@ -19,6 +19,7 @@ from weakref import ref
 from attrs import frozen
 
 from coord.workers.app.context import Retry, Snooze
+from coord.workers.child.pool_backlog import is_delaying_calls
 from coord.workers.child.started_programs import StartedPrograms
 from coord.workers.child_protocol import (
     TERM_CHECK_S,
@@ -56,6 +57,7 @@ class _Ending(Enum):
 class _Running(NamedTuple):
     kind: Leftover
     name: str
+    is_delaying_calls: bool = False
 
 
 @frozen
@@ -121,8 +123,15 @@ class StartedWork:
         self._end(next(ending for ending in _Ending if ending in endings))
         step_error = max(work._step_error for work in self._with_steps())
         reported = None
+        no_backlog_s = time.monotonic()
         for running, pause_s in self._poll():
-            report = Lingering(outcome, max(running).kind, _describe(running), step_error)
+            now_s = time.monotonic()
+            if not any(item.is_delaying_calls for item in running):
+                no_backlog_s = now_s
+            blocks_pool = now_s - no_backlog_s > self._host.grace_ms / 1000
+            report = Lingering(
+                outcome, max(running).kind, _describe(running), step_error, blocks_pool
+            )
             if report != reported:
                 self._host.send(report)
                 reported = report
@@ -191,7 +200,7 @@ class StartedWork:
             for reference, (is_running, activity) in self._activities.copy().items():
                 work = reference()
                 if work is not None and is_running(work) and (kind := self._kind_of(activity)):
-                    running.append(_Running(kind, _name_of(work)))
+                    running.append(_Running(kind, _name_of(work), is_delaying_calls(work)))
         return running
 
     def _kind_of(self, activity: Activity) -> Leftover | None:

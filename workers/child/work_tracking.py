@@ -29,6 +29,7 @@ from coord.process.process_table import MARK_VARIABLE
 from coord.workers.child.capture import current
 from coord.workers.child.installed_code import is_installed
 from coord.workers.child.patching import wrap
+from coord.workers.child.pool_backlog import note_pool
 from coord.workers.child.started_work import Activity, Host, StartedWork
 from coord.workers.child_protocol import Tail, step_log
 
@@ -105,6 +106,7 @@ class WorkTracker:
             call = functools.partial(_call_for, job, step, call)
         future = submit(pool, call, *args, **kwargs)
         if owner := self._owner():
+            note_pool(future, pool)
             owner.add(future, _is_pending, Activity.POOL_CALL)
         return future
 

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from coord.workers.child_protocol import Lingering
+from coord.workers.child_protocol import Leftover, Lingering
 
 
 class AttemptStop(msgspec.Struct, gc=False):
@@ -44,6 +44,12 @@ class AttemptStop(msgspec.Struct, gc=False):
     def is_decided(self) -> bool:
         """Whether it already has an outcome, which counts even if its child is killed."""
         return bool(self.kill_cause or self.stall_cause or self.lingering)
+
+    @property
+    def has_only_unwanted_work(self) -> bool:
+        """Whether it has ended, and its job will not come back for the work that is left."""
+        wanted_kinds = (Leftover.POLLED, Leftover.SURVIVOR)
+        return self.lingering is not None and self.lingering.kind not in wanted_kinds
 
     def interrupt(self, reason: str) -> None:
         """Record an interruption, unless the attempt has already exceeded its total limit."""

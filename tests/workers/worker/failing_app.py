@@ -5,10 +5,13 @@ import fcntl
 import multiprocessing
 import os
 import threading
+import time
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import contextmanager
+from functools import cache
 from pathlib import Path
 
-from coord.workers import App, AsyncFlow, Hooks, Retry
+from coord.workers import App, AsyncFlow, Context, Hooks, Retry
 
 STEPS = 40
 connection_is_lost = threading.Event()
@@ -21,7 +24,7 @@ class Database(Hooks):
         switches = Path(os.environ["SWITCHES"])
         if (switches / "down").exists():
             (switches / "refused").touch()
-            raise RuntimeError("the database is down")
+            raise RuntimeError((switches / "down").read_text() or "the database is down")
         if (switches / "foreign loop").exists():  # as synchronous Playwright does
             asyncio._set_running_loop(asyncio.new_event_loop())
         with (switches / "device").open("w") as device:
@@ -57,6 +60,27 @@ for function in (query, pid):
 def run_commands() -> list[int]:
     with multiprocessing.get_context("fork").Pool(1) as pool:
         return pool.map(os.system, ["true", "exit 1"])
+
+
+@cache
+def small_pool(kind: str):
+    return {"threads": ThreadPoolExecutor, "processes": ProcessPoolExecutor}[kind](1)
+
+
+@shared.job
+async def leave_call(ctx: Context, kind: str = "threads") -> int:
+    if ctx.attempt == 1:
+        small_pool(kind).submit(time.sleep, 600)
+        raise TimeoutError
+    return os.getpid()
+
+
+@shared.job
+async def use_pool(ctx: Context, kind: str) -> None:
+    ctx.progress(0, message="running")
+    while not Path(os.environ["SWITCHES"], "leave").exists():  # noqa: ASYNC240
+        small_pool(kind).submit(int)
+        await asyncio.sleep(0.05)
 
 
 def meet() -> str:

@@ -132,9 +132,15 @@ class ChildPool:
         self._is_started = False
         self._not_loaded = ""
         self._memory_warning = ""
-        self.stopper = AttemptStopper(self._children, settings, self.on_spoiled, self.on_progress)
-        self.hooks = HookReports(self._children, lambda: self.application, self._now_unix_ms)
         self.replacements = Replacements(self, self._children, self._launcher)
+        self.stopper = AttemptStopper(
+            self._children,
+            settings,
+            self.on_spoiled,
+            self.on_progress,
+            self.replacements.prepare_kill,
+        )
+        self.hooks = HookReports(self._children, lambda: self.application, self._now_unix_ms)
         self._reloads = Reloads(self, self._children, self._launcher)
 
     # --- lifetime ---

@@ -6,6 +6,7 @@ treated cautiously: the child stays until there is more evidence.
 """
 
 import re
+from enum import Enum, auto
 
 from attrs import frozen
 
@@ -25,9 +26,11 @@ _UNREACHABLE = re.compile(
     re.IGNORECASE,
 )
 _RESOURCE_TAKEN = re.compile(
-    r"BlockingIOError|FileExistsError|already in use|resource busy|\block(ed)?\b|out of memory",
+    r"BlockingIOError|FileExistsError|already in use|resource busy|\block(ed)?\b|out of memory"
+    r"|memory was short",
     re.IGNORECASE,
 )
+_TIMEOUT = re.compile(r"timeout|timed out", re.IGNORECASE)
 
 
 @frozen
@@ -56,6 +59,20 @@ def read_signs(cause: str) -> ErrorSigns:
     return ErrorSigns(error_type[0] if error_type else "", is_lost_connection, is_outage)
 
 
-def is_resource_taken(cause: str) -> bool:
-    """Return whether a child could not start because another process holds what it needs."""
-    return bool(_RESOURCE_TAKEN.search(cause))
+class StartObstacle(Enum):
+    """Why a new child has not started while the old one was running."""
+
+    RESOURCE_TAKEN = auto()  #: it can probably start once the old child has exited
+    OUTAGE = auto()  #: the exit of the old child would not help
+    UNKNOWN = auto()
+
+
+def read_obstacle(cause: str) -> StartObstacle:
+    """Return what the error of a child that could not start suggests."""
+    if _RESOURCE_TAKEN.search(cause):
+        return StartObstacle.RESOURCE_TAKEN
+    # The exception's name follows a prefix, but `_LOST_CONNECTION` expects it to begin a line.
+    lines = cause.replace(": ", "\n")
+    if any(pattern.search(lines) for pattern in (_UNREACHABLE, _LOST_CONNECTION, _TIMEOUT)):
+        return StartObstacle.OUTAGE
+    return StartObstacle.UNKNOWN

@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 from attrs import Factory, define, frozen
 
-from coord.workers.worker.children.error_signs import ErrorSigns
+from coord.workers.worker.children.error_signs import ErrorSigns, StartObstacle
 
 FAILURES_AFTER_SUCCESS = 3
 FAILURES_WITHOUT_SUCCESS = 6  # more than one job with a bug causes by default
@@ -21,6 +21,7 @@ JOBS_MAX = 200
 COINCIDENCE = 1e-9  # the accepted probability that ordinary failures form a long enough streak
 HISTORY_JOBS = 2000  # after so many, older jobs count half
 OUTAGE_S = 30.0  # after that, the unreachable server may be one that the child has started
+RETRIES_COUNT_AFTER_S = 300.0  # new jobs may be rare, or be waiting behind the failing ones
 MINIMUM_AGES_S = (0, 15, 60, 240, 900, 3600)
 RESET_AFTER_S = 2 * MINIMUM_AGES_S[-1]
 
@@ -66,6 +67,8 @@ class ChildRecord:
     failures_left: dict[str, int] = Factory(dict)
     streaks: dict[str, Streak] = Factory(dict)
     started_s: float = 0.0
+    successor_obstacle: StartObstacle | None = None
+    """Why the last child that was to replace it has not started."""
 
     def add(self, function: str, *, has_failed: bool) -> bool:
         """Count an attempt; return whether the function has now failed too often."""
@@ -155,6 +158,13 @@ class ReplacementPolicy:
         signs = failure.signs
         if signs.is_outage and failure.ended_s - streak.since_s < OUTAGE_S:
             return False
+        is_long = failure.ended_s - streak.since_s >= RETRIES_COUNT_AFTER_S
+        if (
+            is_long
+            and streak.follows_success
+            and (signs.is_lost_connection or len(streak.jobs) > 1)
+        ):
+            return True
         usual = self._usual[failure.function]
         if signs.error_type in usual.error_types:
             return streak.first_attempts >= usual.unlikely_length

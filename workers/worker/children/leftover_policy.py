@@ -34,6 +34,7 @@ class Situation:
         is_shared: whether it is in the shared child.
         is_exclusive: whether the job is exclusive, ordered or under a concurrency limit.
         has_neighbours: whether other jobs are making progress in its child.
+        blocks_pool: whether other calls keep waiting for a pool that the work occupies.
     """
 
     kind: Leftover
@@ -42,6 +43,7 @@ class Situation:
     is_shared: bool = False
     is_exclusive: bool = False
     has_neighbours: bool = False
+    blocks_pool: bool = False
 
 
 def decide(situation: Situation, settings: PoolSettings) -> Action:
@@ -62,6 +64,8 @@ def _plan(situation: Situation, settings: PoolSettings) -> tuple[Action, int]:
     if situation.is_exclusive:
         is_worth_waiting = situation.has_neighbours and situation.kind is Leftover.CALL
         return Action.KILL, long_grace_ms if is_worth_waiting else grace_ms
+    if situation.blocks_pool:  # released calls that never end would fill the pool permanently
+        return Action.KILL, long_grace_ms
     is_server = situation.kind is Leftover.SERVER
     if situation.has_neighbours:
         return Action.RELEASE, grace_ms if is_server else settings.leftover_wait_ms

@@ -23,6 +23,7 @@ from coord.workers.worker.held_job import HeldJob
 from coord.workers.worker.settings import PoolSettings
 
 CHECK_S = 0.1
+DEFER_S_MAX = 300.0  # half of `stopper.RETIRE_S_MAX`, so that the child's last jobs can finish
 
 log = structlog.get_logger("workers")
 
@@ -34,6 +35,8 @@ class _Wait:
     since_s: float
     is_shown: bool = False
     is_logged: bool = False
+    deferred_cause: str = ""
+    deferred_until_s: float = 0.0
 
 
 class LeftoverWatch:
@@ -41,6 +44,7 @@ class LeftoverWatch:
 
     Attributes:
         is_exclusive: returns whether a job must never overlap its retry; set by each session.
+        needs_successor: whether the worker still needs a shared child for new jobs.
         warning: names an attempt that has waited for unusually long, or is "".
     """
 
@@ -49,12 +53,15 @@ class LeftoverWatch:
         settings: PoolSettings,
         kill: Callable[[HeldJob, str], None],
         show: Callable[[HeldJob, ProgressReport], None],
+        prepare_kill: Callable[[ChildProcess, bool], bool],
     ) -> None:
         self.is_exclusive: Callable[[HeldJob], bool] = lambda held: True
+        self.needs_successor = True
         self.warning = ""
         self._settings = settings
         self._kill = kill
         self._show = show
+        self._prepare_kill = prepare_kill
         self._waits: dict[HeldJob, _Wait] = {}
         self._timer: asyncio.TimerHandle | None = None
 
@@ -77,6 +84,19 @@ class LeftoverWatch:
         wait = self._waits.get(held)
         return wait is not None and wait.child.concurrent and wait.report.kind is Leftover.SERVER
 
+    def defer_kill(self, held: HeldJob, cause: str) -> bool:
+        """Take over a kill that must wait for other jobs anyway; return False for any other kill.
+
+        The shared child then keeps taking jobs until its successor is ready.
+        """
+        wait = self._waits.get(held)
+        if wait is None or not wait.child.concurrent or len(wait.child.assigned) == 1:
+            return False
+        if not wait.deferred_cause:
+            wait.deferred_cause = cause
+            wait.deferred_until_s = asyncio.get_running_loop().time() + DEFER_S_MAX
+        return True
+
     def _check_all(self) -> None:
         loop = asyncio.get_running_loop()
         self._waits = {
@@ -87,13 +107,21 @@ class LeftoverWatch:
         self._timer = loop.call_later(CHECK_S, self._check_all) if self._waits else None
         self.warning = ""
         children = {wait.child for wait in self._waits.values()}
-        working = {child: set(filter(_is_working, child.assigned.values())) for child in children}
+        working = {child: _list_working(child) for child in children}
         for held, wait in list(self._waits.items()):
             if not wait.is_shown:
                 wait.is_shown = True
                 held.last_report = _as_progress(held, wait)
                 self._show(held, held.last_report)
-            self._apply(held, wait, self._assess(held, wait, working[wait.child]))
+            situation = self._assess(held, wait, working[wait.child])
+            if not wait.deferred_cause:
+                self._apply(held, wait, situation)
+            elif (
+                not situation.has_neighbours
+                or loop.time() >= wait.deferred_until_s
+                or self._may_kill(held, wait.child, situation)
+            ):
+                self._kill(held, wait.deferred_cause)
 
     def _assess(self, held: HeldJob, wait: _Wait, working: set[HeldJob]) -> Situation:
         child = wait.child
@@ -108,12 +136,21 @@ class LeftoverWatch:
             is_shared=child.concurrent,
             is_exclusive=any(map(self.is_exclusive, jobs_of(held))),
             has_neighbours=not (working <= {held} or blocks_loop),
+            blocks_pool=wait.report.blocks_pool,
         )
+
+    def _may_kill(self, held: HeldJob, child: ChildProcess, situation: Situation) -> bool:
+        """Return False while a kill would leave the other async jobs without a process."""
+        if not (child.concurrent and self.needs_successor) or self._settings.kill_leftovers:
+            return True
+        if child.loop_watch.blocker is held:  # no other job can run there anyway
+            return True
+        return self._prepare_kill(child, situation.waited_ms >= self._settings.leftover_wait_ms)
 
     def _apply(self, held: HeldJob, wait: _Wait, situation: Situation) -> None:
         action = decide(situation, self._settings)
         about = {"job": held.id, "name": held.job.name, "work": wait.report.description}
-        if action is Action.KILL:
+        if action is Action.KILL and self._may_kill(held, wait.child, situation):
             log.warning("an attempt has left work running, so its child is killed", **about)
             self._kill(held, "work started by the job did not end")
         elif action is Action.RELEASE:
@@ -136,10 +173,9 @@ class LeftoverWatch:
                 )
 
 
-def _is_working(held: HeldJob) -> bool:
-    """Return whether a kill of its child would destroy work that a job still wants."""
-    report = held.stop.lingering
-    return report is None or report.kind in (Leftover.POLLED, Leftover.SURVIVOR)
+def _list_working(child: ChildProcess) -> set[HeldJob]:
+    """Return the jobs for which a kill of the child would destroy work that they still want."""
+    return {held for held in child.assigned.values() if not held.stop.has_only_unwanted_work}
 
 
 def _as_progress(held: HeldJob, wait: _Wait) -> ProgressReport:

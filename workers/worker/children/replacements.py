@@ -1,4 +1,4 @@
-"""Replaces a child that `failure_streaks` considers broken.
+"""Replaces a child that `failure_streaks` considers broken, or that has leftover work.
 
 The failures may come from an outage, in which a new child's hook cannot connect either. So the old
 child keeps running its other functions until the new child is ready.
@@ -16,7 +16,7 @@ import structlog
 from coord.workers.child_protocol import Failed, Finished, Outcome, Recall
 from coord.workers.worker.children.candidate import Candidate, CandidatePool
 from coord.workers.worker.children.child_process import ChildProcess
-from coord.workers.worker.children.error_signs import is_resource_taken, read_signs
+from coord.workers.worker.children.error_signs import StartObstacle, read_obstacle, read_signs
 from coord.workers.worker.children.failure_streaks import (
     Failure,
     ReplacementBackoff,
@@ -74,6 +74,26 @@ class Replacements:
                 if self._policy.add_failure(child.record, failure, count_running):
                     self._begin(child, failure.function, failure.ended_s)
 
+    def prepare_kill(self, child: ChildProcess, is_overdue: bool) -> bool:
+        """Start a successor for the shared child; return whether the child may be killed now.
+
+        Call this repeatedly. Once the kill `is_overdue`, only a recognised outage delays it,
+        because the successor may need something that the child holds.
+        """
+        if child.retiring or child.pid is None or self._pool.is_stopping or _holds_device(child):
+            return True
+        obstacle = child.record.successor_obstacle
+        if self._trial is not None:
+            return False
+        if obstacle is StartObstacle.RESOURCE_TAKEN:
+            return True
+        if obstacle is StartObstacle.UNKNOWN and is_overdue:
+            return True
+        if asyncio.get_running_loop().time() >= self._retry_at_s:
+            log.warning("replacing a child in which an attempt has left work running")
+            self._start_trial(child, function=None)
+        return False
+
     async def cancel(self) -> None:
         """Abandon the replacement that is starting, if there is one."""
         async with self._launching:  # a fork that is interrupted would leave a process behind
@@ -84,18 +104,21 @@ class Replacements:
     def _begin(self, child: ChildProcess, function: str, now_s: float) -> None:
         if child.retiring or child.is_spoiled or child.pid is None:  # the test kit has no process
             return
-        if self._suspect or not self._pool.is_settled or now_s < self._retry_at_s:
+        if self._trial or not self._pool.is_settled or now_s < self._retry_at_s:
             return
         if not self._backoffs[function].request(child.record, now_s):
             return
         log.warning("replacing a child in which a function keeps failing", name=function)
         if not child.concurrent:
             child.send([Recall()])
-        holds_index = child.application.has_process_hook and child.application.uses_index
-        if holds_index and not _is_busy_shared(child):  # two processes must not share a device
+        if _holds_device(child):
             self._pool.replace(child)
             return
         self._suspect = (child, function)
+        self._start_trial(child, function)
+
+    def _start_trial(self, child: ChildProcess, function: str | None) -> None:
+        """Start a successor because `function` keeps failing, or with None, for leftover work."""
         self._trial = asyncio.create_task(
             self._try_successor(child, function), name="replace a child"
         )
@@ -105,7 +128,7 @@ class Replacements:
         self._suspect = None
         self._trial = None
 
-    async def _try_successor(self, old: ChildProcess, function: str) -> None:
+    async def _try_successor(self, old: ChildProcess, function: str | None) -> None:
         candidate = Candidate()
         needs_own_index = old.application.has_process_hook and _is_busy_shared(old)
         timeout_s = max(START_S_MIN, START_FACTOR * (old.record.ready_s - old.record.started_s))
@@ -119,7 +142,7 @@ class Replacements:
                 await asyncio.wait_for(new.imported(), timeout_s)
             except TimeoutError:
                 # It may be waiting for a lock, or for a server that is down.
-                is_useless = not _has_working_function(old)
+                is_useless = function is not None and not _has_working_function(old)
                 self._on_failed_start(
                     old, f"not ready after {timeout_s:.0f} s", must_exit=is_useless
                 )
@@ -127,10 +150,11 @@ class Replacements:
                 self._on_failed_start(old, str(error), must_exit=False)
             else:
                 if not new.is_ready:
-                    may_exit = not (_is_busy_shared(old) and _has_working_function(old))
-                    must_exit = may_exit and is_resource_taken(new.cause_of_death)
+                    is_in_use = _is_busy_shared(old) and _has_working_function(old)
+                    is_taken = read_obstacle(new.cause_of_death) is StartObstacle.RESOURCE_TAKEN
+                    must_exit = function is not None and is_taken and not is_in_use
                     self._on_failed_start(old, new.cause_of_death, must_exit=must_exit)
-                elif old.is_ready and function in old.record.streaks:  # it has not recovered
+                elif old.is_ready and _needs_successor(old, function):
                     candidate.child = None
                     self._retry_delay_s = RETRY_S_MIN
                     old.retire()
@@ -139,6 +163,7 @@ class Replacements:
                 await candidate.discard()
 
     def _on_failed_start(self, old: ChildProcess, cause: str, *, must_exit: bool) -> None:
+        old.record.successor_obstacle = read_obstacle(cause)
         if must_exit:
             log.warning("the replacement cannot start until the old child has exited", cause=cause)
             self._pool.replace(old)
@@ -154,7 +179,21 @@ def _count_running(child: ChildProcess, function: str) -> int:
 
 
 def _is_busy_shared(child: ChildProcess) -> bool:
-    return child.concurrent and bool(child.assigned)
+    stops = (held.stop for held in child.assigned.values())
+    return child.concurrent and not all(stop.has_only_unwanted_work for stop in stops)
+
+
+def _holds_device(child: ChildProcess) -> bool:
+    """Return whether a successor would get the same device, which two processes must not share."""
+    application = child.application
+    return application.has_process_hook and application.uses_index and not _is_busy_shared(child)
+
+
+def _needs_successor(child: ChildProcess, function: str | None) -> bool:
+    """Return False if the function has recovered, or the leftover work has ended."""
+    if function is None:
+        return any(held.stop.lingering for held in child.assigned.values())
+    return function in child.record.streaks
 
 
 def _has_working_function(child: ChildProcess) -> bool:

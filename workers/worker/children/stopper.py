@@ -43,10 +43,11 @@ class AttemptStopper:
         settings: PoolSettings,
         replace: Callable[[ChildProcess], None],
         show: Callable[[HeldJob, ProgressReport], None],
+        prepare_kill: Callable[[ChildProcess, bool], bool],
     ) -> None:
         """Prepare; `children` is the pool's own list, and `replace` retires one of them."""
         self.cleanup_s = CLEANUP_S
-        self.leftovers = LeftoverWatch(settings, self.kill_for, show)
+        self.leftovers = LeftoverWatch(settings, self.kill_for, show, prepare_kill)
         self._children = children
         self._grace_s = settings.cancel_grace_ms / 1000
         self._replace = replace
@@ -148,6 +149,7 @@ class AttemptStopper:
 
     def announce_stop(self) -> None:
         """Tell running jobs that the worker stops, and take back those that have not started."""
+        self.leftovers.needs_successor = False
         for child in self._children:
             if child.assigned:
                 child.send([Recall(), Stopping()])
@@ -217,7 +219,9 @@ class AttemptStopper:
 
         if self.leftovers.waits_for_server(held):
             return
-        if child.concurrent or child.head is held:
+        if self.leftovers.defer_kill(held, cause):
+            self._later(RETIRE_S_MAX, held, self._kill_doomed)
+        elif child.concurrent or child.head is held:
             child.note_stack(held, kill)
 
     def _kill_for(self, child: ChildProcess, held: HeldJob, cause: str) -> None:

@@ -29,6 +29,7 @@ CREW = {"cancel_grace_ms": 0, "processes": 1}
         (Leftover.CALL, ALONE, Action.KILL, 60),
         (Leftover.CALL, BUSY, Action.RELEASE, 600),
         (Leftover.CALL, EXCLUSIVE, Action.KILL, 60),
+        (Leftover.CALL, {**BUSY, "blocks_pool": True}, Action.KILL, 60),
         (Leftover.OTHER, BUSY, Action.RELEASE, 600),
         (Leftover.OTHER, EXCLUSIVE, Action.KILL, 5),
         (Leftover.SERVER, BUSY, Action.RELEASE, 5),

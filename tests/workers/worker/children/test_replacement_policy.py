@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from coord.workers.worker.children.error_signs import read_signs
+from coord.workers.worker.children.error_signs import StartObstacle, read_obstacle, read_signs
 from coord.workers.worker.children.failure_streaks import ChildRecord, Failure, ReplacementPolicy
 
 BAD_INPUT = "ValueError: n/a"
@@ -62,6 +62,32 @@ def test_a_steady_share_of_failures_replaces_nothing_but_hides_no_breakage(share
         else:
             child.succeed()
     assert child.count_jobs_until_replaced(cause) <= 25 / (1 - share)
+
+
+@pytest.mark.parametrize(
+    ("cause", "jobs", "is_replaced"),
+    [(CLOSED, 1, True), (BAD_INPUT, 2, True), (BAD_INPUT, 1, False)],
+)
+def test_retries_count_after_five_minutes_without_a_success(cause, jobs, is_replaced):
+    child = Child()
+    child.fail(cause, "harmless")
+    child.succeed()
+    assert not any(child.fail(cause, second % jobs, attempt=2) for second in range(300))
+    assert child.fail(cause, 0, attempt=2) is is_replaced
+
+
+@pytest.mark.parametrize(
+    ("error", "obstacle"),
+    [
+        (REFUSED, StartObstacle.OUTAGE),
+        ("ConnectionResetError: [Errno 104]", StartObstacle.OUTAGE),
+        ("PoolTimeout: pool initialization incomplete", StartObstacle.OUTAGE),
+        ("OperationalError: database is locked", StartObstacle.RESOURCE_TAKEN),
+        (BAD_INPUT, StartObstacle.UNKNOWN),
+    ],
+)
+def test_why_a_successor_has_not_started(error, obstacle):
+    assert read_obstacle(f"its hook around_process failed: {error}") is obstacle
 
 
 def test_attempts_that_fail_together_count_once():

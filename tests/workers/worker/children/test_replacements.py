@@ -6,7 +6,7 @@ import pytest
 
 from coord.testing.local import in_loop
 from coord.workers import Backoff, Job, State
-from coord.workers.testing.running_worker import ended, result, working
+from coord.workers.testing.running_worker import ended, result, shows, working
 from coord.workers.worker.children import replacements
 from tests.waiting import until_async
 from tests.workers.worker.failing_app import STEPS
@@ -59,6 +59,84 @@ async def test_a_broken_child_exits_first_if_its_hook_holds_a_lock(store, switch
         await ended(store, query("disconnect"))
         ending = await ended(store, query())
     assert (ending.state, ending.attempt) == (State.DONE, 4)
+
+
+def leave_call(kind="threads"):
+    return Job("leave_call", {"kind": kind}, backoff=Backoff(base_ms=0))
+
+
+@in_loop
+async def test_a_kill_for_leftover_work_waits_until_an_outage_is_over(store, switches):
+    crew = {"cancel_grace_ms": 0}
+    async with working(store.client, "failing_app:shared", slots=2, crew=crew) as worker:
+        pid = result(await ended(store, Job("pid")))
+        (switches / "down").write_text("connection refused")
+        job_id = await store.enqueue("default", leave_call())
+        await until_async((switches / "refused").exists)
+        assert worker.pids == (pid,)
+        assert result(await ended(store, Job("pid"))) == pid
+        (switches / "down").unlink()
+        assert result(await store.wait(job_id)) != pid
+        assert pid not in worker.pids
+
+
+@pytest.mark.parametrize(("error", "is_kept"), [("connection refused", True), ("no seat", False)])
+@in_loop
+async def test_only_a_recognised_outage_delays_an_overdue_kill(store, switches, error, is_kept):
+    crew = {"cancel_grace_ms": 0, "leftover_wait_ms": 0}
+    async with working(store.client, "failing_app:shared", crew=crew) as worker:
+        pid = result(await ended(store, Job("pid")))
+        (switches / "down").write_text(error)
+        await store.enqueue("default", leave_call())
+        for _ in range(2):
+            await until_async((switches / "refused").exists)
+            (switches / "refused").unlink()
+        assert (pid in worker.pids) is is_kept
+
+
+@in_loop
+async def test_a_cancelled_jobs_work_does_not_stop_a_busy_child_during_an_outage(store, switches):
+    crew = {"cancel_grace_ms": 0}
+    async with working(store.client, "failing_app:shared", slots=3, crew=crew) as worker:
+        pid = result(await ended(store, Job("pid")))
+        await store.enqueue("default", Job("use_pool", {"kind": "processes"}))
+        await shows(store, "running")
+        (switches / "down").write_text("connection refused")
+        job_id = await store.enqueue("default", leave_call())
+        await shows(
+            store,
+            "the attempt failed (TimeoutError); "
+            "waiting for work that it started: a call in a thread pool or process pool",
+        )
+        await store.cancel(job_id)
+        await until_async((switches / "refused").exists)
+        assert result(await ended(store, Job("pid"))) == pid
+        (switches / "leave").touch()
+        assert (await store.wait(job_id)).state is State.CANCELLED
+        assert pid not in worker.pids
+
+
+@in_loop
+async def test_leftover_work_is_killed_first_if_the_hook_holds_a_lock(store, switches):
+    (switches / "exclusive").touch()
+    async with working(store.client, "failing_app:shared", crew={"cancel_grace_ms": 0}):
+        assert (await ended(store, leave_call())).state is State.DONE
+
+
+@pytest.mark.parametrize("kind", ["threads", "processes"])
+@in_loop
+async def test_a_leftover_call_that_blocks_a_shared_pool_replaces_the_child(store, switches, kind):
+    crew = {"cancel_grace_ms": 0}
+    async with working(store.client, "failing_app:shared", slots=3, crew=crew) as worker:
+        pid = result(await ended(store, Job("pid")))
+        neighbour = await store.enqueue("default", Job("use_pool", {"kind": kind}))
+        await shows(store, "running")
+        job_id = await store.enqueue("default", leave_call(kind))
+        await until_async(lambda: len(worker.pids) == 2)
+        assert result(await ended(store, Job("pid"))) != pid
+        (switches / "leave").touch()
+        assert (await store.wait(neighbour)).attempt == 1
+        assert result(await store.wait(job_id)) != pid
 
 
 @in_loop
