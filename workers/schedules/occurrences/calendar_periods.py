@@ -5,7 +5,7 @@ from enum import IntEnum
 from itertools import pairwise
 
 from coord.workers.schedules.occurrences.slots import local_day, upcoming_slots
-from coord.workers.schedules.schedule import Rule
+from coord.workers.schedules.schedule import Cron, Rule
 
 _EPOCH = date(1970, 1, 1)
 _LAST_DAY = (date.max - _EPOCH).days
@@ -39,6 +39,12 @@ def common_period(old: Rule, new: Rule, now_unix_ms: int) -> CalendarPeriod | No
     return period if period is _period_of(new, now_unix_ms) else None
 
 
+def follows_days_of_month(rule: Rule, now_unix_ms: int) -> bool:
+    """Tell whether a weekly or rarer rule names days of the month, such as the 1st and the 15th."""
+    weekdays = {day % CalendarPeriod.WEEK for day in _upcoming_days(rule, now_unix_ms)}
+    return isinstance(rule, Cron) and len(weekdays) > 1
+
+
 def shifts_by_one_day(old: Rule, new: Rule, now_unix_ms: int) -> bool:
     """Tell whether every slot moves to a neighbouring day, as from Sunday to Monday."""
     new_days = _upcoming_days(new, now_unix_ms)
@@ -48,18 +54,27 @@ def shifts_by_one_day(old: Rule, new: Rule, now_unix_ms: int) -> bool:
 
 
 def is_much_later(old: Rule, old_slot: int, new: Rule, new_slot: int) -> bool:
-    """Tell whether a slot moves forward by more than half a week, month or year."""
+    """Tell whether a slot moves forward by more than half a week, month or year.
+
+    It must also move at least halfway to the next slot, which is further for a quarterly rule.
+    """
     days = local_day(new_slot, new.zone) - local_day(old_slot, old.zone)
     period = common_period(old, new, old_slot) if days > 1 else None
-    return period is not None and days > period // 2
+    if period is None or days <= period // 2:
+        return False
+    return 2 * days >= min(_fewest_days(old, old_slot), _fewest_days(new, old_slot))
 
 
 def _period_of(rule: Rule, now_unix_ms: int) -> CalendarPeriod:
     """Return the longest period that fits between any two upcoming slots of a rule."""
-    days = _upcoming_days(rule, now_unix_ms)
-    fewest_days = min((later - earlier for earlier, later in pairwise(days)), default=0)
+    fewest_days = _fewest_days(rule, now_unix_ms)
     fitting = (period for period in CalendarPeriod if period <= fewest_days)
     return max(fitting, default=CalendarPeriod.DAY)
+
+
+def _fewest_days(rule: Rule, now_unix_ms: int) -> int:
+    days = _upcoming_days(rule, now_unix_ms)
+    return min((later - earlier for earlier, later in pairwise(days)), default=0)
 
 
 def _upcoming_days(rule: Rule, now_unix_ms: int) -> list[int]:

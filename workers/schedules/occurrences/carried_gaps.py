@@ -44,7 +44,8 @@ def carry_gaps(
         new_due = slot
         if has_started:
             if next_period is None and old_slot <= now:
-                runs_again = is_much_later(old, old_slot, new.rule, slot)
+                # An earlier edit may have put its slot before the day on which it ran.
+                runs_again = is_much_later(old, max(old_slot, due), new.rule, slot)
             else:  # a slot in the future is already suppressed, and stays so by default
                 runs_again = next_period is False
             new_due = slot if runs_again else due

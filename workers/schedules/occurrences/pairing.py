@@ -2,7 +2,8 @@
 
 An occurrence stays in its calendar period, in which the nearest pairs are made first. Only a small
 shift crosses into another period: up to three hours, or one day for every slot of a weekly or
-rarer rule. Rules with different periods are paired by nearness alone.
+rarer rule. Rules with different periods are paired by nearness alone. So is an upcoming occurrence
+whose period has no free slot, as when a fortnightly rule changes to the other week.
 
 Only occurrences near the present, and those with a skip, a move or a record, are paired. All others
 have nothing to carry over.
@@ -18,6 +19,7 @@ from coord.workers.jobs.job import DAY_MS
 from coord.workers.schedules.occurrences.calendar_periods import (
     CalendarPeriod,
     common_period,
+    follows_days_of_month,
     shifts_by_one_day,
 )
 from coord.workers.schedules.occurrences.series import Series
@@ -136,6 +138,9 @@ class _Matcher:
         self._period = common_period(old, rule, at_unix_ms)
         is_weekly_or_rarer = self._period not in (None, CalendarPeriod.DAY)
         self._is_day_shift = is_weekly_or_rarer and shifts_by_one_day(old, rule, at_unix_ms)
+        self._is_several_times_a_month = self._period is CalendarPeriod.WEEK and all(
+            follows_days_of_month(version, at_unix_ms) for version in (old, rule)
+        )
 
     def match(self, candidates: dict[int, Occurrence], slots: Set[int]) -> list[Pair]:
         ranked = sorted(
@@ -169,11 +174,13 @@ class _Matcher:
         old_day = local_day(was, rule.zone)
         new_day = local_day(slot, self._zone)
         days = 0
+        leaves_period = False
         if distance_ms > _CLOSE_MS:
             days = abs(new_day - old_day)
             distance_ms = abs(local_ms(slot, self._zone) - local_ms(was, rule.zone))
-            if not self._may_move(old_day, new_day):
-                return ()
+            leaves_period = not self._is_same_period(old_day, new_day)
+        if leaves_period and not self._may_leave_period(occurrence, slot):
+            return ()
         if slot != was and distance_ms >= self._reach_ms:
             return ()
         loses_run = False
@@ -185,17 +192,28 @@ class _Matcher:
             if new_day != old_day and (loses_run or is_daily_load):
                 return ()
         # Of two equally near slots, it returns to its original one, or else takes the later.
-        return 2, is_leftover, days, loses_run, distance_ms, slot != occurrence.id, slot < was
+        tie_breakers = slot != occurrence.id, slot < was
+        return 2, leaves_period, is_leftover, days, loses_run, distance_ms, *tie_breakers
 
     @cached_property
     def _is_more_frequent(self) -> bool:
         return is_more_frequent(self._rule, self._series.schedule.rule, self._series.now_unix_ms)
 
-    def _may_move(self, old_day: int, new_day: int) -> bool:
+    def _may_leave_period(self, occurrence: Occurrence, slot: int) -> bool:
+        """Tell whether an occurrence may take a slot that no occurrence of that period needs."""
+        now = self._series.now_unix_ms
+        is_upcoming = max(occurrence.slot_unix_ms, occurrence.due_unix_ms) > now
+        return is_upcoming and slot > now and self._reach_ms > DAY_MS
+
+    def _is_same_period(self, old_day: int, new_day: int) -> bool:
         if self._period is None:
             return True
         if self._is_day_shift:
             return abs(new_day - old_day) <= 1
+        if self._is_several_times_a_month:  # the start of a week means nothing to such rules
+            month = CalendarPeriod.MONTH
+            is_near = abs(new_day - old_day) < CalendarPeriod.WEEK
+            return is_near and month.first_day(old_day) == month.first_day(new_day)
         return self._period.first_day(old_day) == self._period.first_day(new_day)
 
 

@@ -236,9 +236,22 @@ class _Comparison:
             elif change.effect == "dropped" and gaps.is_skipped(old, change.before_unix_ms):
                 skipped = iso(change.before_unix_ms, old.zone)
                 yield f"the skipped due time {skipped} no longer exists, and no other is skipped"
+            elif change.effect == "skipped" and change.before_unix_ms:
+                yield from self._skip_warnings(change.before_unix_ms, change.after_unix_ms)
         until = gaps.paused_until(new, self._now)
         if until and iso(until, old.zone) != iso(until, new.zone):
             yield f"in the new zone, its pause ends at {iso(until, new.zone)}"
+
+    def _skip_warnings(self, before: int, after: int) -> Iterator[str]:
+        """Warn if the edit skips a moved occurrence, or takes a skip to a distant day."""
+        old = self._old
+        new = self._new.rule
+        skipped = iso(after, new.zone)
+        if gaps.is_skipped(old, before):
+            if is_much_later(old, before, new, after) or is_much_later(new, after, old, before):
+                yield f"the skip of {iso(before, old.zone)} now applies to {skipped}"
+        elif after in self._moves.values():
+            yield f"the occurrence that was moved to {skipped} is skipped until you restore it"
 
     def _spacing_warnings(
         self, paired: Sequence[Pair], changes: Sequence[OccurrenceChange]

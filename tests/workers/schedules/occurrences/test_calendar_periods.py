@@ -51,6 +51,11 @@ def outcomes(day):
         ("9 25 * *", "9 5 * *", "03-25 09", "04-05 09", "04-05 09"),
         ("9 1 * *", "9 5 * *", "03-01 09", "04-05 09", "04-05 09"),
         ("9 1 * *", "9 20 * *", "03-01 09", "03-20 09", "04-20 09"),
+        ("9 1 3,6,9,12 *", "9 20 3,6,9,12 *", "03-01 09", "06-20 09", "06-20 09"),
+        # 15 March is a Saturday, and 15 April is a Tuesday.
+        ("9 1,15 * *", "9 3,17 * *", "03-15 09", "04-03 09", "04-03 09"),
+        ("9 1,15 * *", "9 5,20 * *", "04-15 09", "05-05 09", "05-05 09"),
+        ("9 14,28 * *", "9 1,15 * *", "04-28 09", "05-01 09", "05-01 09"),
         # Rules with different periods are paired by nearness.
         ("9 4 * *", "9 * * THU", "03-04 09", "03-06 09", "03-06 09"),
         ("9 * * MON,THU", "9 * * FRI", "03-06 09", "03-14 09", "03-14 09"),
@@ -179,3 +184,66 @@ def test_a_moved_single_push_gets_a_new_time_of_day(days_later):
         app.schedules.apply_plan(app.schedules.plan_edit(["s"], {"time": "15:00"}))
         kit.advance(days=6)
     assert sent == ["03-05 15"]
+
+
+def test_a_second_edit_is_measured_from_the_day_that_has_run():
+    with kit_before("03-25 09") as kit:
+        app.schedule("s", "0 9 25 * *", push.call())
+        kit.advance(days=1)
+        app.schedules.edit("s", cron="0 9 5 * *")
+        app.schedules.edit("s", cron="0 9 28 * *")
+        kit.advance(days=35)
+    assert sent == ["03-25 09", "04-28 09"]
+
+
+@pytest.mark.parametrize(
+    ("action", "options", "expected"),
+    [
+        (None, {}, ["03-24 09"]),
+        ("skip", {}, []),
+        ("move", {"to": "2031-03-22"}, ["03-22 09"]),
+        ("move", {"to": "2031-03-19"}, ["03-19 09"]),
+    ],
+)
+def test_a_fortnightly_occurrence_follows_its_rule_into_the_other_week(action, options, expected):
+    with kit_before("03-18 09") as kit:
+        app.schedule("s", Recurring(2, "weeks", "2031-03-21T09:00"), push.call())
+        if action:
+            app.schedules.act_on_occurrences(action, "s/2031-03-21T09:00Z", **options)
+        kit.advance(days=2)
+        app.schedules.edit("s", start="2031-03-24T09:00")
+        kit.advance(days=20)
+        assert "missed" not in outcomes("03-21") + outcomes("04-04")
+    assert sent == [*expected, "04-07 09"]
+
+
+def test_a_fortnightly_rule_does_not_run_twice_in_one_week():
+    with kit_before("03-03 09") as kit:
+        app.schedule("s", Recurring(2, "weeks", "2031-03-03T09:00"), push.call())
+        kit.advance(days=1)
+        app.schedule("s", Recurring(2, "weeks", "2031-03-07T09:00"), push.call())
+        kit.advance(days=20)
+    assert sent == ["03-03 09", "03-21 09"]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "warns"), [(25, 5, True), (5, 25, True), (25, 20, False), (20, 25, False)]
+)
+def test_a_skip_that_moves_far_is_a_warning(old, new, warns, caplog):
+    with kit_before("03-01 09"):
+        app.schedule("s", f"0 9 {old} * *", push.call())
+        app.schedules.skip("s")
+        app.schedules.edit("s", cron=f"0 9 {new} * *")
+    assert (f"now applies to 2031-03-{new:02}" in caplog.text) == warns
+
+
+def test_excluding_the_day_of_a_moved_occurrence_is_a_warning(caplog):
+    with kit_before("03-03 09") as kit:
+        app.schedule("s", "0 9 * * MON", push.call())
+        app.schedules.act_on_occurrences("move", "s/2031-03-03T09:00Z", to="2031-03-05")
+        app.schedules.edit("s", exclude=["2031-03-05"])
+        assert "moved to 2031-03-05T09:00:00Z is skipped until you restore it" in caplog.text
+        app.schedules.undo("s")
+        app.schedules.act_on_occurrences("restore", "s/2031-03-03T09:00Z")
+        kit.advance(days=6)
+    assert sent == ["03-05 09"]
