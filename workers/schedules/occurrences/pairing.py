@@ -34,9 +34,9 @@ from coord.workers.schedules.occurrences.slots import (
     upcoming_slots,
 )
 from coord.workers.schedules.pauses.gaps import gaps_of, is_skipped, moves_of, skipped_dues
-from coord.workers.schedules.schedule import Occurrence, Once, Rule, ScheduleState
+from coord.workers.schedules.schedule import Occurrence, Once, Recurring, Rule, ScheduleState
 from coord.workers.timetable.calendar import Gap
-from coord.workers.timetable.times import is_due
+from coord.workers.timetable.times import dues, is_due
 
 UPCOMING_SLOTS = 3  # are near the present, as are all in the next 24 hours
 _CLOSE_MS = 3 * HOUR_MS  # such a shift is the same occurrence even across midnight
@@ -80,6 +80,8 @@ def pairs(series: Series, rule: Rule) -> list[Pair]:
             for occurrence in candidates.values()
         ]
     else:
+        if last_run := _run_before_start(series, new):
+            candidates.setdefault(last_run.id, last_run)
         matcher = _Matcher(series, new, old_slots, reach_ms, now)
         matched = matcher.match(candidates, slots_around(new, spans, margin_ms))
 
@@ -233,6 +235,19 @@ def _marked(series: Series, rule: Rule, since_unix_ms: int) -> Iterator[Occurren
     if pattern_of(old) != pattern_of(rule):
         slots &= series.moves.keys()  # the others are slots of the new rule
     yield from map(series.of_slot, slots)
+
+
+def _run_before_start(series: Series, new: Rule) -> Occurrence | None:
+    """Return the last occurrence if it ran before the first date of the current rule.
+
+    That rule has no slot for it, but a new rule with an earlier first date may have one.
+    """
+    old = pattern_of(series.schedule.rule)
+    now = series.now_unix_ms
+    if not isinstance(old, Recurring) or any(dues(old, 0, now)):
+        return None
+    due = series.latest_due() if common_period(old, new, now) else None
+    return series.at(due) if due and series.has_started(due) else None
 
 
 def _horizon(old: Rule, new: Rule, now_unix_ms: int) -> int:

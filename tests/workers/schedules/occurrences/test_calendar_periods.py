@@ -247,3 +247,13 @@ def test_excluding_the_day_of_a_moved_occurrence_is_a_warning(caplog):
         app.schedules.act_on_occurrences("restore", "s/2031-03-03T09:00Z")
         kit.advance(days=6)
     assert sent == ["03-05 09"]
+
+
+def test_a_corrected_first_date_does_not_repeat_a_month_that_has_run():
+    with kit_before("03-04 09") as kit:
+        app.schedule("s", Recurring(1, "months", "2031-03-04T09:00"), push.call())
+        kit.advance(days=1)
+        app.schedules.edit("s", start="2031-04-10T09:00")
+        app.schedules.edit("s", start="2031-03-10T09:00")
+        kit.advance(days=40)
+    assert sent == ["03-04 09", "04-10 09"]
