@@ -245,7 +245,9 @@ async def reasons(store: JobStore, found: JobStatus) -> AsyncIterator[str]:
         progress = await AsyncJobHandle[object](store, found.id).progress()
         if progress is not None:
             of = f" of {progress.total}" if progress.total else ""
-            yield f"progress  {progress.done}{of} {progress.message}".rstrip()
+            is_only_message = progress.message and not (progress.done or progress.total)
+            count = "" if is_only_message else f"{progress.done}{of} "
+            yield f"progress  {count}{progress.message}".rstrip()
     if found.state not in WAITING:
         return
     async for reason in reasons_of(

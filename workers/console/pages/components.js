@@ -318,6 +318,7 @@ export function notify(text, style = "good") {
 export function progressText(progress) {
   if (!progress) return "";
   const { done, total, message } = progress;
+  if (message && !done && !total) return message;
   const bar = total ? h("progress", { value: done, max: total, "aria-hidden": "true" }) : null;
   return [bar, total ? ` ${formatNumber(done)} of ${formatNumber(total)} ` : `${formatNumber(done)} `, message];
 }
