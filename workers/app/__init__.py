@@ -11,6 +11,8 @@ handle, timeouts     the result of an enqueued job, and why it is late
 publications         the state and streams that a running job publishes
 context, log_fields  what a running job can use
 hooks, runnable      code around jobs, and a function ready to run within it
+job_log              reads and follows the whole log of a job
+step_threads         the threads in which async durable functions run their plain steps
 lazy                 attributes that are created on first use
 hidden_methods       hides internal methods from `dir` and `help`
 migration_hints      suggests the equivalent when code uses the API of another job queue

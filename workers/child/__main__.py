@@ -29,6 +29,7 @@ import msgspec
 
 # Other programs import these on first use. A child may first use them after an upgrade on disk.
 import coord.workers.app.driven
+import coord.workers.app.job_log
 import coord.workers.app.publications
 import coord.workers.pipelines.results  # noqa: F401
 from coord.process.parent_death import die_with_parent

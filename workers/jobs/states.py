@@ -49,7 +49,7 @@ class State(Enum):
 def parse_state(given: State | str) -> State:
     """Return a state that may be given by its name; raise Misuse if there is no such state."""
     try:
-        return State(given)
+        return given if isinstance(given, State) else State(given)
     except ValueError:
         allowed = ", ".join(each.label for each in State)
         raise error_from(ErrorCode.INVALID_OPTION, f"state {given!r:.100}: {allowed}") from None
