@@ -12,9 +12,10 @@ import msgspec
 from attrs import frozen
 from msgspec.structs import replace
 
-from coord.workers.alerts.check import APPROVAL, SEVERITIES, Alert
+from coord.workers.alerts.check import SEVERITIES, Alert
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.overview.acknowledgements import is_within
+from coord.workers.overview.approvals import APPROVAL
 from coord.workers.overview.backlog import HOUR_MS
 
 

@@ -1,23 +1,23 @@
 """Turns the findings of `coord doctor` and the waiting approvals into alerts."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import ClassVar
 
 import msgspec
 from attrs import frozen
+from msgspec.structs import replace
 
 from coord.diagnostics.finding import Finding, Severity
 from coord.errors import CoordError
 from coord.workers.jobs.store import JobStore
 from coord.workers.overview.acknowledgements import name_of
-from coord.workers.overview.approvals import WaitingApproval, read_required_approvals
+from coord.workers.overview.approvals import APPROVAL, find_approval_findings
 from coord.workers.overview.backlog import SEE
 from coord.workers.overview.facts import Facts, find_facts
 from coord.workers.overview.findings import findings
 from coord.workers.views.redaction import redacted
 
-APPROVAL = "approval"
 SEVERITIES = ("error", "warning", APPROVAL)
 EXAMPLES = 3  # how many similar things a message names
 TEXT_CHARS_MAX = 1_000
@@ -58,14 +58,14 @@ async def run_check(store: JobStore, *, with_approvals: bool = True) -> Check:
     approvals = []
     if with_approvals:
         try:
-            approvals = await read_required_approvals(store.site, facts.runs)
+            approvals = await find_approval_findings(store.site, facts)
         except CoordError as error:
             facts = Facts(facts.unix_ms, trouble=str(error))
     return Check(build_alerts(findings(facts), approvals), facts.overview is not None)
 
 
 def build_alerts(
-    all_findings: Iterable[Finding], approvals: Iterable[WaitingApproval] = ()
+    all_findings: Iterable[Finding], approvals: Sequence[Finding] = ()
 ) -> dict[str, Alert]:
     """Return alerts under names that stay the same for as long as a problem lasts."""
     by_name = defaultdict[str, list[Finding]](list)
@@ -76,19 +76,22 @@ def build_alerts(
             if finding.cause:
                 effects[finding.cause].append(finding)
     alerts = {name: _merge(group, effects[group[0].about]) for name, group in by_name.items()}
-    # After a day the doctor reports the same wait as a problem, which can be acknowledged.
-    stalled = {alert.about for alert in alerts.values() if alert.problem == "stalled"}
+    # After a day the doctor reports the same wait as stalled. Acknowledging either silences both.
+    stalled = {alert.about: name for name, alert in alerts.items() if alert.problem == "stalled"}
     for approval in approvals:
-        about = f"{approval.kind} {approval.name}"
-        text = f"{approval.title} is waiting for {approval.signal}".lstrip()
-        alerts[f"{approval.kind}/{approval.name}/{APPROVAL}/{approval.signal}"] = Alert(
+        alerts[name_of(approval)] = Alert(
             APPROVAL,
-            about,
+            approval.about,
             APPROVAL,
-            f"{text}; to approve: {approval.command}",
-            (approval.round,),
-            cause=about if about in stalled else "",
+            approval.text,
+            approval.extent,
+            cause=approval.about if approval.about in stalled else "",
+            is_acknowledged=bool(approval.acknowledged_by),
         )
+    unacknowledged = {approval.about for approval in approvals if not approval.acknowledged_by}
+    for about in {approval.about for approval in approvals} - unacknowledged:
+        if stall := stalled.get(about):
+            alerts[stall] = replace(alerts[stall], is_acknowledged=True)
     return alerts
 
 

@@ -3,17 +3,22 @@
 import shlex
 from collections.abc import Collection
 
-from attrs import frozen
+from attrs import evolve, frozen
 
+from coord.diagnostics.finding import Finding, warning
 from coord.errors import Misuse
 from coord.workers.errors import UnknownPipeline
 from coord.workers.gates.conditions import Condition, Signal, approval_names_of, holds_if
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.site import Site
+from coord.workers.overview.acknowledgements import as_acknowledged
+from coord.workers.overview.facts import Facts
 from coord.workers.overview.run_health import RunHealth
 from coord.workers.pipelines.plan import at_their_gates
 from coord.workers.pipelines.run import RUN_ENDED, Run
 from coord.workers.pipelines.store import PipelineStore
+
+APPROVAL = "approval"
 
 
 @frozen
@@ -34,10 +39,20 @@ class WaitingApproval:
     round: int
     title: str = ""
 
-    @property
-    def command(self) -> str:
-        """The command that sends the signal."""
-        return shlex.join(("coord", self.kind, "signal", self.name, self.signal))
+    def finding(self) -> Finding:
+        """Return it as a problem that can be acknowledged."""
+        command = shlex.join(("coord", self.kind, "signal", self.name, self.signal))
+        text = f"{self.title} is waiting for {self.signal}; to approve: {command}".lstrip()
+        finding = warning(f"{self.kind} {self.name}", text).named(APPROVAL, self.round)
+        return evolve(finding, scope=self.signal)
+
+
+async def find_approval_findings(site: Site, facts: Facts) -> list[Finding]:
+    """Return a finding for each waiting approval. Alerts report these, but the doctor does not."""
+    return [
+        as_acknowledged(approval.finding(), facts.acknowledgements, facts.unix_ms)
+        for approval in await read_required_approvals(site, facts.runs)
+    ]
 
 
 async def read_required_approvals(site: Site, runs: RunHealth) -> list[WaitingApproval]:

@@ -20,6 +20,7 @@ from coord.workers.overview.acknowledgements import (
     name_of,
     names_of,
 )
+from coord.workers.overview.approvals import find_approval_findings
 from coord.workers.overview.facts import find_facts
 from coord.workers.overview.findings import findings
 
@@ -34,9 +35,15 @@ class ProblemStore:
     def __init__(self, jobs: JobStore) -> None:
         self._jobs = jobs
 
-    async def list(self) -> tuple[Finding, ...]:
-        """Return the errors and warnings, and then the problems that are acknowledged."""
-        found = findings(await find_facts(self._jobs))
+    async def list(self, *, with_approvals: bool = False) -> tuple[Finding, ...]:
+        """Return the errors and warnings, and then the problems that are acknowledged.
+
+        With `with_approvals`, the waiting approvals that `coord alerts` reports are appended.
+        """
+        facts = await find_facts(self._jobs)
+        found = findings(facts)
+        if with_approvals:
+            found += await find_approval_findings(self._jobs.site, facts)
         return tuple(it for it in found if it.severity is not Severity.NOTE or it.acknowledged_by)
 
     async def acknowledge(

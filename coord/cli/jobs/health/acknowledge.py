@@ -41,7 +41,8 @@ async def acknowledge(
 ) -> None:
     """Mark problems as known.
 
-    Acknowledges the problems of NAME or, without NAME, of everything of that KIND.
+    Acknowledges the problems of NAME or, without NAME, of everything of that KIND. If you name a
+    gate or pipeline, this includes its waiting approvals. It does not approve them.
 
     Use KIND and NAME as `coord doctor` prints them. Acknowledged problems are shown as notes and
     trigger no alerts, until they get worse or happen again.
@@ -54,7 +55,7 @@ async def acknowledge(
     problems, subject = ProblemStore(store), f"{kind} {name}".strip()
     chosen = [
         each
-        for each in await problems.list()
+        for each in await problems.list(with_approvals=bool(name))
         if subject in (each.about, each.about.partition(" ")[0])
         if bool(each.acknowledged_by) == withdraw
         if function in (None, each.scope.rpartition("/")[0])
