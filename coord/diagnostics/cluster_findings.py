@@ -356,8 +356,9 @@ def _contents(ours: Sequence[StatusReply], facts: ClusterFacts) -> Iterator[Find
     if len(groups[0]) == len(groups[1]):
         sides = " than ".join(_and(group) for group in groups[:2])
         text = f"different keys or values on {sides}, as of revision {revision}: find out which are"
-        helps = "right (coord get --serializable --endpoints), and replace the others"
-        yield error("cluster", f"members have diverged: {text} {helps}: coord member replace")
+        helps = "right (coord get KEY --serializable --endpoints HOST:PORT)"
+        helps += ", and replace the others: coord member replace NAME"
+        yield error("cluster", f"members have diverged: {text} {helps}")
         return
     for group in groups[1:]:
         for name in group:

@@ -5,6 +5,7 @@ The store's own history is soon compacted, and has no authors. Edits are stored 
 """
 
 import logging
+import shlex
 import time
 
 import msgspec
@@ -106,7 +107,17 @@ class SettingHistory:
     async def _read(self) -> tuple[list[Edit], int]:
         """Return the edits, and the revision of the setting's key or 0 if it is missing."""
         reads = [ops.get(self._key), ops.get(self._prefix, prefix=True)]
-        setting, history = (await self._client.txn(success=reads)).replies
+        try:
+            setting, history = (await self._client.txn(success=reads)).replies
+        except Refused as error:
+            if error.code is not ErrorCode.PERMISSION_DENIED:
+                raise
+            prefix = shlex.quote(PREFIX.decode() + self._name)
+            raise Refused(
+                f"this user may not read {self._name} or its history. To grant access to the "
+                f"history, run as root: coord role grant ROLE readwrite --prefix {prefix}",
+                error.code,
+            ) from error
         assert isinstance(history, RangeReply)
         edits = [edit for kv in history.kvs if (edit := _decode(kv))]
         last = edits[-1] if edits else Edit(0)

@@ -100,6 +100,9 @@ def _quotas(facts: Facts) -> Iterator[Finding]:
             causes = ", ".join(sorted(closed.get(view.name, ())))
             drain = f"open its queue (closed by {causes})" if causes else "add workers"
             helps = f"{drain}, cancel jobs, or raise the quota: coord quota set {view.name}"
+            # The command replaces the whole quota, so it needs each maximum.
+            helps += " --max-jobs N" if view.quota.max_jobs else ""
+            helps += " --max-bytes SIZE" if view.quota.max_bytes else ""
             text = f"is full ({view}), and rejects new jobs; {helps}"
             yield warning(f"quota {view.name}", text).named("full")
         elif view.share >= QUOTA_SHARE:

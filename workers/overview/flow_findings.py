@@ -3,6 +3,8 @@
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
+from attrs import evolve
+
 from coord.diagnostics.finding import Finding, note, warning
 from coord.recipes.parts.paging import Pages, read_keys
 from coord.workers.errors import UnknownJob
@@ -114,9 +116,15 @@ def flow_findings(view: FlowView, now_unix_ms: int) -> Iterator[Finding]:
         where = f"{short_name(step)} at {record.line}"
         waited_ms = now_unix_ms - record.started_unix_ms
         if record.is_fatal and record.kind is not Kind.ENDING and view.found.state is State.DEAD:
-            yield warning(about, f"{name} has stopped at {where}; {see}", headline(record.error))
+            finding = warning(
+                about, f"{name} has stopped at {where}; {see}", headline(record.error)
+            )
+            # The name of a step or signal may be made from the job's arguments.
+            yield evolve(finding, safe_text=f"{name} has stopped at {record.line}; {see}")
         elif record.is_unreadable and not (job and job.failed_step):
-            yield warning(about, f"{name} is waiting for a release that can read {where}; {see}")
+            text = f"{name} is waiting for a release that can read"
+            finding = warning(about, f"{text} {where}; {see}")
+            yield evolve(finding, safe_text=f"{text} the step at {record.line}; {see}")
         elif _is_endless(record, now_unix_ms) and view.found.state is State.LATER:
             waited = f"has waited {span_text(waited_ms)} for a signal, without a time limit"
             yield note(about, f"{name} {waited}: {where}")

@@ -36,7 +36,7 @@ def run_findings(health: RunHealth, now_unix_ms: int) -> Iterator[Finding]:
         text = "cannot be read by this version of coord, which will not run it"
         yield error(f"schedule {name}", text).named("unrunnable")
     for change in health.conflicts:
-        text = f"{conflict_text(change)}; see coord diff"
+        text = f"{conflict_text(change)}; see coord diff -A MODULE (or coord diff FILE)"
         yield warning(f"{change.kind} {change.name}", text).named("conflict")
     for pipeline, run in health.failed:
         where = f" in stage {', '.join(run.causes)}" if run.causes else ""
@@ -51,12 +51,12 @@ def run_findings(health: RunHealth, now_unix_ms: int) -> Iterator[Finding]:
 
 
 def _outdated(runs: OutdatedRuns) -> Finding:
-    text = f"the run of {runs.first} is outdated, because {runs.reason}"
-    if runs.count > 1:
-        text += f"; {runs.count} runs are outdated in total"
+    summary = f"the run of {runs.first} is outdated"
+    rest = f"; {runs.count} runs are outdated in total" if runs.count > 1 else ""
     origin = runs.origin
-    text += f"{FIX}schedule backfill {origin.schedule} --from {origin.day} --outdated --downstream"
-    finding = warning(f"schedule {runs.first.schedule}", text)
+    rest += f"{FIX}schedule backfill {origin.schedule} --from {origin.day} --outdated --downstream"
+    finding = warning(f"schedule {runs.first.schedule}", f"{summary}, because {runs.reason}{rest}")
+    finding = evolve(finding, safe_text=summary + rest)  # the reason may name a partition
     return finding.named("outdated", runs.count, runs.last_number)
 
 

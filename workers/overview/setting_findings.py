@@ -22,8 +22,11 @@ def _describe(key: str, programs: int) -> Finding:
     text = f"its value is rejected by {who}, so an earlier value or the default is in use"
     match key.split("/", 2):
         case ["config", app, name] if app and name:
-            arguments = shlex.join((app, name))
-            text += f"{SEE}config history {arguments}{FIX}config undo {arguments}"
+            setting = shlex.join((app, name))
+            text += f"{SEE}config history {setting}{FIX}config undo {setting}"
+            text += (
+                f"; if the previous value is invalid or unknown: coord config set {setting} VALUE"
+            )
         case _:
             text += f"{SEE}get {shlex.quote(key)}"
     return warning(f"setting {key}", text).named("rejected")

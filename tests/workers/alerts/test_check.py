@@ -1,5 +1,6 @@
 """Which alerts the states of a job space cause."""
 
+from pathlib import Path
 from unittest import mock
 
 import pytest
@@ -10,13 +11,20 @@ from coord.recipes import Config
 from coord.testing.local import in_loop, settle
 from coord.workers import (
     AnyOf,
+    App,
+    AsyncKit,
     Gate,
     GateStore,
     Order,
     Pipeline,
+    PipelineBuilder,
+    ProblemStore,
     QueueSize,
+    Quota,
+    QuotaStore,
     Signal,
     Stage,
+    all_done,
     listed,
 )
 from coord.workers.alerts.check import build_alerts, run_check
@@ -67,6 +75,65 @@ async def test_order_keys_and_exceptions_stay_out_of_alerts():
         await shop.kit.jobs()
 
 
+@in_loop
+async def test_partitions_stay_out_of_alerts():
+    app = App()
+
+    @app.job
+    async def add_up() -> None: ...
+
+    @app.job(queue="uploads", partition="{day}/{customer}")
+    async def upload(day: str, customer: str) -> None: ...
+
+    night = PipelineBuilder("night")
+    night.stage(add_up, gate=all_done("uploads", 1))()
+    app.periodic("0 9 * * *", night.build(), covers="same day")
+    async with AsyncKit(app, start="2026-01-07T08:00") as kit:
+        for _ in range(2):
+            await upload.enqueue_async("2026-01-07", "customer-7")
+            await kit.advance(hours=2)
+        assert "customer-7" in repr(findings(await find_facts(kit.store)))
+        (alert,) = (await run_check(kit.store)).alerts.values()
+        assert "customer-7" not in alert.text
+        assert "coord schedule backfill night" in alert.text
+
+
+@in_loop
+async def test_an_acknowledged_approval_is_silent_until_the_next_one():
+    shop = Shop()
+
+    async def open_problems():
+        alerts = (await run_check(shop.store)).alerts.values()
+        return [alert.problem for alert in alerts if not alert.is_acknowledged]
+
+    async with shop.kit:
+        gates = shop.of(GateStore)
+        problems = ProblemStore(shop.store)
+        await gates.set(Gate("release", Signal("go"), queue="mail", rearm="empty"))
+        await shop.enqueue()
+        assert await open_problems() == ["approval"]
+        assert await problems.list() == ()
+        await problems.acknowledge(await problems.list(with_approvals=True), duration="7d")
+        assert await open_problems() == []
+        await shop.kit.advance(days=2)
+        assert await shop.problems() == ["gate stalled"]
+        assert "stalled" not in await open_problems()
+        await gates.signal("release", "go")
+        await shop.kit.advance(minutes=1)
+        await shop.enqueue()
+        assert await open_problems() == ["approval"]
+
+
+@in_loop
+async def test_the_advice_for_a_full_quota_keeps_both_maximums():
+    shop = Shop()
+    async with shop.kit:
+        await shop.enqueue()
+        await shop.of(QuotaStore).set("queue.mail", Quota(max_jobs=1, max_bytes=10**6))
+        await shop.problems()
+        shop.says("coord quota set queue.mail --max-jobs N --max-bytes SIZE")
+
+
 def test_an_unreachable_cluster_is_one_problem():
     members = tuple(Member.of(f"tcp://n{number}", Unavailable("refused")) for number in range(3))
     alerts = build_alerts(findings(Facts(1, members, trouble="timed out")))
@@ -109,6 +176,21 @@ async def test_new_snoozing_jobs_do_not_hide_an_outage():
             await shop.kit.advance(hours=9)
             if hours >= 81:
                 assert await shop.problems() == ["queue waiting"]
+
+
+@in_loop
+async def test_the_keys_of_snoozing_jobs_are_stable():
+    shop = Shop()
+    shop.is_down = True
+    async with shop.kit:
+        jobs = {}
+        for name, hours in (("overdue", 30), ("recent", 50)):
+            jobs[name] = (await shop.call.enqueue_async(4 * 3600)).id.partition(":")[2]
+            await shop.kit.advance(hours=hours)
+        reply = await shop.store.client.get(shop.store.places.last_snoozes, prefix=True)
+        stored = [f"{kv.key.decode()} {kv.value.decode()}" for kv in reply.kvs]
+        golden = Path(__file__).parents[2] / "golden/snoozed-1.txt"
+        assert stored == golden.read_text().format(**jobs).splitlines()
 
 
 @pytest.mark.parametrize("days", [1, pytest.param(30, marks=pytest.mark.campaign)])
