@@ -5,6 +5,7 @@ debounce     ignores alerts that appear or disappear only briefly
 changes      decides what a receiver has not been told yet
 message      formats those changes
 receivers    delivers a message to a webhook, or through Apprise
+state_file   keeps what was sent in a local file while the cluster is down
 ledger       stores what a receiver has been told, and elects the process that sends
 monitor      repeats these steps
 """

@@ -10,6 +10,7 @@ saves its updates when it can. Workers never read these keys, so any format leve
 import hashlib
 from contextlib import AsyncExitStack
 from itertools import islice
+from pathlib import Path
 
 import msgspec
 import structlog
@@ -20,6 +21,7 @@ from coord.recipes.mirror import read_all
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeptLease, SessionStore, only
 from coord.workers.alerts.changes import Record, Updates
+from coord.workers.alerts.state_file import StateFile
 from coord.workers.jobs.keys import Places
 
 SENDER_TTL_MS = 20_000
@@ -31,13 +33,17 @@ log = structlog.get_logger("alerts")
 class Ledger:
     """The records of one receiver. Methods with a client raise its errors, and can be repeated."""
 
-    def __init__(self, places: Places, receiver_id: str) -> None:
+    def __init__(self, places: Places, receiver_id: str, state_dir: Path | None) -> None:
         self.records: dict[str, Record] = {}
         self._unsaved: Updates = {}
         self._sender_key = places.alerts + f"{receiver_id}/sender".encode()
         self._prefix = places.alerts + f"{receiver_id}/record/".encode()
         self._sessions = AsyncExitStack()
         self._session: KeptLease | None = None
+        self._file: StateFile | None = None
+        if state_dir is not None:
+            self._file = StateFile(state_dir / f"{_digest(self._prefix)}.json")
+            self.update(self._file.read())
 
     def update(self, updates: Updates) -> None:
         """Change records in memory."""
@@ -65,6 +71,11 @@ class Ledger:
             for name in names:
                 del self._unsaved[name]
 
+    async def save_locally(self) -> None:
+        """Write the updates that are still unsaved to the state file, if there is one."""
+        if self._file is not None:
+            await self._file.write(self._unsaved)
+
     async def elect(self, client: SessionStore) -> bool:
         """Become the sender if there is none, and tell whether this process is the sender.
 
@@ -84,7 +95,11 @@ class Ledger:
         await self._sessions.aclose()
 
     def _build_write(self, name: str) -> TxnOp:
-        key = self._prefix + hashlib.sha256(name.encode()).hexdigest()[:32].encode()
+        key = self._prefix + _digest(name.encode()).encode()
         if (record := self._unsaved[name]) is None:
             return ops.delete(key)
         return ops.put(key, msgspec.json.encode((name, record)))
+
+
+def _digest(name: bytes) -> str:
+    return hashlib.sha256(name).hexdigest()[:32]

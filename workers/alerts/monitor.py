@@ -4,6 +4,7 @@ import asyncio
 import math
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, contextmanager
+from pathlib import Path
 from typing import NoReturn
 
 import structlog
@@ -34,6 +35,7 @@ class MonitorSettings:
     delay_ms: int = 120_000
     with_approvals: bool = True
     heartbeat: Webhook | None = None
+    state_dir: Path | None = None
 
 
 class Monitor:
@@ -94,7 +96,7 @@ class _Channel:
     """One receiver. Each has its own records, so that its outage does not affect the others."""
 
     def __init__(self, places: Places, receiver: Receiver, settings: MonitorSettings) -> None:
-        self.ledger = Ledger(places, receiver.id)
+        self.ledger = Ledger(places, receiver.id, settings.state_dir)
         self._receiver = receiver
         self._origin = settings.origin
         self._debouncer = Debouncer(1 + math.ceil(settings.delay_ms / settings.interval_ms))
@@ -118,6 +120,7 @@ class _Channel:
         with _logging_store_errors():
             await self.ledger.load(store.client)
             await self.ledger.save(store.client)
+        await self.ledger.save_locally()
         return is_sender
 
     async def _deliver(self, store: JobStore, check: Check) -> bool:
@@ -148,6 +151,7 @@ class _Channel:
         if updates and check.is_complete:
             with _logging_store_errors():
                 await self.ledger.save(store.client)
+        await self.ledger.save_locally()
 
 
 @contextmanager

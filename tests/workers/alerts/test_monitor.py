@@ -128,6 +128,40 @@ async def test_each_copy_reports_a_dead_cluster_which_resolves_no_other_problem(
     assert await site.see(DEAD, checks=20) == [{"resolved": 1}]
 
 
+@pytest.mark.parametrize("was_delivered", [True, False])
+@in_loop
+async def test_an_outage_is_remembered_across_restarts(tmp_path, was_delivered):
+    site = Installation()
+
+    async def restart():
+        await site.monitors[0].resign()
+        site.monitors = [site.start(site.inbox, state_dir=tmp_path)]
+
+    site.inbox.is_down = not was_delivered
+    await restart()
+    await site.see(DOWN)
+    if was_delivered:
+        (file,) = tmp_path.iterdir()
+        golden = Path(__file__).parents[2] / "golden/alert-state-1.txt"
+        assert [file.name, file.read_text()] == golden.read_text().splitlines()
+    await restart()
+    assert await site.see(DOWN) == []
+    await restart()
+    site.inbox.is_down = False
+    assert await site.see() == ([] if was_delivered else [{"new": 1}]) + [{"resolved": 1}]
+    await restart()
+    assert await site.see() == []
+
+
+@in_loop
+async def test_an_unusable_state_directory_does_not_stop_alerts(tmp_path):
+    site = Installation()
+    (tmp_path / "file").touch()
+    site.monitors = [site.start(site.inbox, state_dir=tmp_path / "file/state")]
+    assert await site.see(DOWN, checks=10) == [{"new": 1}]
+    assert await site.see() == [{"resolved": 1}]
+
+
 @in_loop
 async def test_a_cluster_that_rejects_writes_causes_one_message():
     site = Installation()

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
+from pathlib import Path
 from typing import cast
 
 import click
@@ -58,6 +59,12 @@ log = structlog.get_logger("alerts")
     "else on.",
 )  # fmt: skip
 @click.option(
+    "--state-dir", type=click.Path(file_okay=False, path_type=Path),
+    envvar=["COORD_ALERTS_STATE_DIR", "STATE_DIRECTORY"],
+    help="Folder for what was sent while the cluster was down, so that a restart does not forget "
+    "it. Default: COORD_ALERTS_STATE_DIR, else systemd's STATE_DIRECTORY.",
+)  # fmt: skip
+@click.option(
     "--log-format", type=click.Choice(["console", "json"]), default="console", show_default=True,
     help="Format of the log.",
 )  # fmt: skip
@@ -72,6 +79,7 @@ def alerts(
     interval_ms: int,
     delay_ms: int,
     approvals: bool,
+    state_dir: Path | None,
     log_format: str,
     test: bool,
     places: Places,
@@ -101,6 +109,7 @@ def alerts(
         delay_ms,
         with_approvals=approvals,
         heartbeat=create_webhook(heartbeat) if heartbeat else None,
+        state_dir=state_dir,
     )
     if test:
         return run_until_signalled(_send_samples(receivers, settings))
