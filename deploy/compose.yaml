@@ -39,14 +39,15 @@ services:
         cp worker.conn /secrets/worker/
         cp app.conn /secrets/app/
         cp backup.conn /secrets/backup/
-        if [ -e alerts.conn ]; then cp alerts.conn /secrets/alerts/; fi
+        if [ -e coord-alerts.conn ]; then cp coord-alerts.conn /secrets/alerts/; fi
         cp page.conn tls/console.crt tls/console.key /secrets/console/
-        chown -R 999:999 tls/member.key /server/var /backup /home/coord \
+        chown -R 999:999 tls/member.key /server/var /backup /home/coord /alerts-state \
             /secrets/worker /secrets/app /secrets/backup /secrets/console /secrets/alerts
     volumes:
       - server:/server
       - backup:/backup
       - worker-home:/home/coord
+      - alerts-state:/alerts-state
       - worker-secrets:/secrets/worker
       - app-secrets:/secrets/app
       - backup-secrets:/secrets/backup
@@ -98,11 +99,12 @@ services:
     <<: *service
     entrypoint: [coord, alerts]
     environment:
-      COORD_ENDPOINTS: /secrets/alerts/alerts.conn
+      COORD_ENDPOINTS: /secrets/alerts/coord-alerts.conn
       COORD_ALERTS_TO: ${COORD_ALERTS_TO:-}
       COORD_ALERTS_HEARTBEAT: ${COORD_ALERTS_HEARTBEAT:-}
       COORD_ALERTS_CONSOLE_URL: ${COORD_ALERTS_CONSOLE_URL:-https://localhost:7480}
-    volumes: [alerts-secrets:/secrets/alerts:ro]
+      COORD_ALERTS_STATE_DIR: /alerts-state
+    volumes: [alerts-secrets:/secrets/alerts:ro, alerts-state:/alerts-state]
     # One container if COORD_ALERTS_TO is set, otherwise none.
     deploy: {replicas: "0${COORD_ALERTS_TO:+1}"}
     # It must also run when the member does not start.
@@ -144,6 +146,7 @@ services:
 volumes:
   server:
   worker-home:
+  alerts-state:
   backup:
   worker-secrets:
   app-secrets:

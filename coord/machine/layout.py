@@ -19,8 +19,8 @@ WORKER_HOME = "/var/lib/coord-worker"
 
 PROGRAMS_ROLE = "programs"
 """The role for the keys of an application outside its job space."""
-ALERTS = "alerts"
-"""The user and the role of `coord alerts`."""
+ALERTS = "coord-alerts"
+"""The user and the role of `coord alerts`. An existing cluster may have its own named `alerts`."""
 USERS = {
     "root": ("root",),
     "app": ("operator", PROGRAMS_ROLE),

@@ -289,7 +289,7 @@ metadata:
     app.kubernetes.io/version: 0.9.0
     helm.sh/chart: coord-0.9.0
   annotations:
-    coord/pod-checksum: "e3c86ec0e6c662398e517774af4add8ceee07910e45069467e54edef04c94081"
+    coord/pod-checksum: "18e034435d3cc06326c22426505d1c8d298daa86dd8e4b715d6900c726efc15d"
 spec:
   serviceName: coord-members
   replicas: 3

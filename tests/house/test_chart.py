@@ -389,5 +389,5 @@ def test_one_value_turns_on_alerts_with_a_user_of_their_own():
     objects = rendered({"users": USERS, "alerts": {"secret": "receivers"}})
     (alerts,) = (container for container in containers(objects) if container["name"] == "alerts")
     assert alerts["envFrom"] == [{"secretRef": {"name": "receivers"}}]
-    assert {"name": "COORD_USER", "value": "alerts"} in alerts["env"]
-    assert "alerts" in only("Secret", objects)["data"]
+    assert {"name": "COORD_USER", "value": "coord-alerts"} in alerts["env"]
+    assert "coord-alerts" in only("Secret", objects)["data"]

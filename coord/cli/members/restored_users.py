@@ -15,9 +15,10 @@ from coord.auth.records import ROOT, stamps, users, verifiers
 from coord.cli.servers.founding import UserChanges
 from coord.client.auth import kept_password
 from coord.client.passwords import generate_password
+from coord.machine.layout import ALERTS
 
 Keys = Mapping[bytes, bytes]
-_OF_SERVICES = (ROOT, "backup", "worker")
+_OF_SERVICES = (ROOT, "backup", "worker", ALERTS)
 
 
 def requires_log_ins(keys: Keys) -> bool:

@@ -34,8 +34,8 @@ def set_up(folder: Path, space: str, endpoints: str | None, timeout_ms: int) -> 
 
     One file must be named root. Name each other file after the built-in role that its user should
     get. Run the command again to apply changed passwords. It cannot change the password of root,
-    because it uses that password to log in. A file named alerts creates the user and the role for
-    `coord alerts`.
+    because it uses that password to log in. A file named coord-alerts creates the user and the
+    role for `coord alerts`.
 
     \b
     Example:

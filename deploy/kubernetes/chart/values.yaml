@@ -108,7 +108,7 @@ steward:
 # Also takes extraEnv, podLabels, podAnnotations, nodeSelector, tolerations and affinity.
 alerts:
   # To turn alerts on, name a secret with COORD_ALERTS_TO and any other variables of `coord alerts`.
-  # If you have your own users.secret, add a password for the user `alerts` to it.
+  # If you have your own users.secret, add a password for the user `coord-alerts` to it.
   secret: ""
   replicas: 1
   resources:

@@ -20,6 +20,7 @@ from coord.certificates.issuer import renew
 from coord.testing.local_cluster import free_base_port
 from tests.integration.servers import Host
 from tests.waiting import until
+from tests.workers.alerts.inboxes import http_inbox
 
 pytestmark = [
     pytest.mark.integration,
@@ -90,7 +91,8 @@ class Containers:
         self.start("member")
         self.host.run("coord schedule list --timeout 120 --endpoints app-secrets/app.conn")
         for name in sorted(self.services.keys() - {"set-up", "member", "daily-check", "renewal"}):
-            self.start(name)
+            if self.services[name].get("deploy", {}).get("replicas") != 0:
+                self.start(name)
         self.host.wait_for_log("console", "console at https://")
 
     def stop(self):
@@ -121,6 +123,29 @@ def test_the_image_is_built_and_never_pulled(services):
 def test_one_variable_turns_on_alerts(monkeypatch, request, url, replicas):
     monkeypatch.setenv("COORD_ALERTS_TO", url)
     assert request.getfixturevalue("services")["alerts"]["deploy"]["replicas"] == replicas
+
+
+def test_alerts_report_a_dead_member_and_its_return_after_a_restart(monkeypatch, request, tmp_path):
+    timing = {"COORD_ALERTS_EVERY": "1s", "COORD_ALERTS_DELAY": "1s"}
+    host = Host(tmp_path, {"no_proxy": "*", **timing})
+
+    def statuses():
+        items = (item for message in web.messages for item in message["alerts"])
+        return [item["status"] for item in items if item["about"] == "store"]
+
+    with http_inbox() as web:
+        monkeypatch.setenv("COORD_ALERTS_TO", web.url)
+        containers = Containers(host, request.getfixturevalue("services"))
+        try:
+            assert containers.start("set-up").wait() == 0, host.logs()
+            containers.start("alerts")
+            until(statuses, host.logs)
+            containers.stop()
+            containers.start("member")
+            containers.start("alerts")
+            until(lambda: statuses() == ["new", "resolved"], host.logs)
+        finally:
+            containers.stop()
 
 
 def test_no_lasting_service_is_process_1_which_misses_an_early_term(services):

@@ -19,9 +19,12 @@ def test_one_option_adds_alerts_whose_user_cannot_change_jobs(tmp_path):
     try:
         host.run(f"coord server set-up --host 127.0.0.1 --port {free_base_port(1) + 11}")
         with http_inbox() as web, coord.connect(str(etc / "root.conn"), timeout=TIMEOUT_S) as root:
-            root.auth.remove_user("alerts")
-            root.auth.remove_role("alerts")
-            (etc / "alerts.conn").unlink()
+            root.auth.remove_user("coord-alerts")
+            root.auth.remove_role("coord-alerts")
+            (etc / "coord-alerts.conn").unlink()
+            # The application's own user and role are neither used nor changed.
+            root.auth.add_role("alerts", [permission("readwrite", "coord/", prefix=True)])
+            root.auth.add_user("alerts", "the application's own", ["alerts"])
             host.run(f"coord server set-up --alerts {web.url}")
             with (etc / "alerts.env").open("a") as file:
                 file.write("COORD_ALERTS_EVERY=1s\nCOORD_ALERTS_DELAY=1s\nno_proxy=*\n")
@@ -40,7 +43,9 @@ def test_one_option_adds_alerts_whose_user_cannot_change_jobs(tmp_path):
         with coord.connect(str(etc / "app.conn"), timeout=TIMEOUT_S) as client:
             Config(client, "config/shop/").set("discount", 20)
             assert client.get("config/shop/discount").kvs[0].value == b"20"
-        with coord.connect(str(etc / "alerts.conn"), timeout=TIMEOUT_S) as client:
+        undo = f"coord config undo shop discount --endpoints {etc}/app.conn"
+        assert "grant ROLE readwrite --prefix config-history/" in host.run(undo, fails=True)
+        with coord.connect(str(etc / "coord-alerts.conn"), timeout=TIMEOUT_S) as client:
             with pytest.raises(coord.Refused):
                 client.put("coord/queue/mail/shut/pause")
             with pytest.raises(coord.Refused):

@@ -22,18 +22,19 @@ spec:
           args:
             - {{ printf "--space=%s" .Values.space | quote }}
             - --log-format=json
+            - --state-dir=/tmp/alerts
             {{- with .Values.console.ingress.host }}
             - {{ printf "--console-url=https://%s" . | quote }}
             {{- end }}
           envFrom:
             - secretRef: {name: {{ quote $settings.secret }}}
           env:
-            {{- include "coord.clientEnv" (list $ "alerts") | nindent 12 }}
+            {{- include "coord.clientEnv" (list $ "coord-alerts") | nindent 12 }}
             {{- with $settings.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
           volumeMounts:
-            {{- include "coord.mounts" (list $ $settings "client" "alerts") | nindent 12 }}
+            {{- include "coord.mounts" (list $ $settings "client" "coord-alerts") | nindent 12 }}
       volumes:
-        {{- include "coord.volumes" (list $ $settings "client" "alerts") | nindent 8 }}
+        {{- include "coord.volumes" (list $ $settings "client" "coord-alerts") | nindent 8 }}
 {{- end }}

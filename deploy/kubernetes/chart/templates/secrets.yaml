@@ -33,10 +33,10 @@
 {{- $_ := set $passwords . (printf "coord-generated-%s" (randAlphaNum 32) | b64enc) }}
 {{- end }}
 {{- if (.Values.alerts).secret }}
-{{- $_ := set $passwords "alerts" (printf "coord-generated-%s" (randAlphaNum 32) | b64enc) }}
+{{- $_ := set $passwords "coord-alerts" (printf "coord-generated-%s" (randAlphaNum 32) | b64enc) }}
 {{- /* An existing secret keeps its passwords, and gains this one. */}}
 {{- with $found.users }}
-{{- $_ := set . "alerts" (default $passwords.alerts .alerts) }}
+{{- $_ := set . "coord-alerts" (default (get $passwords "coord-alerts") (get . "coord-alerts")) }}
 {{- end }}
 {{- end }}
 {{- $_ := set $made "users" $passwords }}
