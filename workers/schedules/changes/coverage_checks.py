@@ -11,8 +11,8 @@ from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import Period
 from coord.workers.jobs.site import Site
 from coord.workers.pipelines.dependents import upstream_schedules
-from coord.workers.schedules.pauses.gaps import with_gaps
-from coord.workers.schedules.schedule import Schedule
+from coord.workers.schedules.pauses.gaps import with_gaps, without_stops
+from coord.workers.schedules.schedule import Rule, Schedule
 from coord.workers.timetable.coverage import CoverageHistory, parse_covers
 from coord.workers.timetable.timeline import RuleVersion, Timeline
 from coord.workers.timetable.times import dues, iso, previous_due
@@ -48,8 +48,9 @@ def coverage_warnings(old: Schedule | None, new: Schedule, now_unix_ms: int) -> 
     if not new.covers:
         removal = "without covers, ctx.run.period fails, and so does a RunDone that matches by it"
         return [removal] if old and old.covers else []
-    periods = list(_upcoming_periods(new, now_unix_ms).values())
-    if old and old.covers and (last_due := previous_due(old.rule, now_unix_ms + 1)):
+    upcoming = _upcoming_periods(without_stops(new.rule), new.covers, now_unix_ms)
+    periods = sorted(upcoming.values(), key=lambda period: period.start_unix_ms)
+    if old and old.covers and (last_due := previous_due(without_stops(old.rule), now_unix_ms + 1)):
         periods.insert(0, parse_covers(old.covers).period_of(old.rule, last_due))
     for earlier, later in pairwise(periods):
         if earlier.end_unix_ms < later.start_unix_ms:
@@ -67,10 +68,9 @@ def _dependencies(schedule: Schedule) -> object:
     return upstream, schedule.covers, with_gaps(schedule.rule, ()) if schedule.covers else None
 
 
-def _upcoming_periods(schedule: Schedule, now_unix_ms: int) -> dict[int, Period]:
-    rule = with_gaps(schedule.rule, ())
+def _upcoming_periods(rule: Rule, covers: str, now_unix_ms: int) -> dict[int, Period]:
     upcoming = islice(dues(rule, now_unix_ms, now_unix_ms + 2 * YEAR_MS), _RUNS_CHECKED)
-    return {due: parse_covers(schedule.covers).period_of(rule, due) for due in upcoming}
+    return {due: parse_covers(covers).period_of(rule, due) for due in upcoming}
 
 
 def _find_problem(schedule: Schedule, upstream: Schedule, now_unix_ms: int) -> str:
@@ -84,7 +84,7 @@ def _find_problem(schedule: Schedule, upstream: Schedule, now_unix_ms: int) -> s
         return ""
     rule = with_gaps(upstream.rule, ())
     coverage = CoverageHistory([RuleVersion(rule, 0, owes_all=False, covers=upstream.covers)])
-    periods = _upcoming_periods(schedule, now_unix_ms)
+    periods = _upcoming_periods(with_gaps(schedule.rule, ()), schedule.covers, now_unix_ms)
     for due, next_due in islice(pairwise(periods), _RUNS_MATCHED):
         inputs = overlapping_periods(periods[due], Timeline(rule, (), ()), coverage, {})
         last_input = max(inputs.keys() - redundant_dues(periods[due], due, inputs), default=0)

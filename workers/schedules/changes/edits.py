@@ -211,7 +211,8 @@ class EditContext:
         late = [_COUNTED_LATE] if await self._is_counted_late(old, new) else []
         if old is None or (old.rule, old.pipeline) != (new.rule, new.pipeline):
             late += await long_waits(self.client, self.places.space, new, self.timer.now_unix_ms())
-        late += coverage_warnings(old, new, self.timer.now_unix_ms())
+        stored = (await self.reschedule(old, new)).schedule if old and new.covers else new
+        late += coverage_warnings(old, stored, self.timer.now_unix_ms())
         if old is None:
             return late
         if not old.starts_the_same(new) and await unended_runs(site_of(self), old.name):

@@ -8,6 +8,7 @@ ledger            the records of a history, by identity and by time
 series            the occurrences of one schedule at one moment
 slots             the times that a rule names, before its calendar, skips and moves
 calendar_periods  the day, week, month or year within which an edit moves an occurrence
+covered_periods   the old and new times whose runs cover the same data
 pairing           which time of a new rule takes over which occurrence
 carried_gaps      how runs, skips and moves follow their occurrences to those times
 rescheduling      what an edit does to occurrences: its records, preview and warnings

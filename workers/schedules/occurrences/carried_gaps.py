@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from coord.workers.jobs.run_info import local_time
 from coord.workers.schedules.occurrences.calendar_periods import is_much_later
+from coord.workers.schedules.occurrences.covered_periods import slots_with_same_data
 from coord.workers.schedules.occurrences.pairing import Pair
 from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.occurrences.slots import local_day
@@ -46,6 +47,8 @@ def carry_gaps(
             if next_period is None and old_slot <= now:
                 # An earlier edit may have put its slot before the day on which it ran.
                 runs_again = is_much_later(old, max(old_slot, due), new.rule, slot)
+                if slots_with_same_data(series.schedule, [old_slot], new, [slot]):
+                    runs_again = False
             else:  # a slot in the future is already suppressed, and stays so by default
                 runs_again = next_period is False
             new_due = slot if runs_again else due
@@ -54,6 +57,8 @@ def carry_gaps(
             if new_due in targets:
                 new_due = due
             targets.add(new_due)
+        if new.covers and new_due <= now < due:
+            new_due = due  # no later run would process the period of a missed one
         if new_due != slot:
             added.append(Gap.move(slot, new_due))
         if is_skipped:

@@ -5,6 +5,8 @@ shift crosses into another period: up to three hours, or one day for every slot 
 rarer rule. Rules with different periods are paired by nearness alone. So is an upcoming occurrence
 whose period has no free slot, as when a fortnightly rule changes to the other week.
 
+With `covers`, an occurrence first takes the slot that covers the same dates, wherever that is.
+
 Only occurrences near the present, and those with a skip, a move or a record, are paired. All others
 have nothing to carry over.
 """
@@ -22,6 +24,7 @@ from coord.workers.schedules.occurrences.calendar_periods import (
     follows_days_of_month,
     shifts_by_one_day,
 )
+from coord.workers.schedules.occurrences.covered_periods import slots_with_same_data
 from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.occurrences.slots import (
     HOUR_MS,
@@ -34,7 +37,14 @@ from coord.workers.schedules.occurrences.slots import (
     upcoming_slots,
 )
 from coord.workers.schedules.pauses.gaps import gaps_of, is_skipped, moves_of, skipped_dues
-from coord.workers.schedules.schedule import Occurrence, Once, Recurring, Rule, ScheduleState
+from coord.workers.schedules.schedule import (
+    Occurrence,
+    Once,
+    Recurring,
+    Rule,
+    Schedule,
+    ScheduleState,
+)
 from coord.workers.timetable.calendar import Gap
 from coord.workers.timetable.times import dues, is_due
 
@@ -49,8 +59,9 @@ class Pair(NamedTuple):
     slot: int | None
 
 
-def pairs(series: Series, rule: Rule) -> list[Pair]:
-    """Return what becomes of the occurrences of a series under another rule."""
+def pairs(series: Series, schedule: Schedule) -> list[Pair]:
+    """Return what becomes of the occurrences of a series when its schedule is replaced."""
+    rule = schedule.rule
     old = pattern_of(series.schedule.rule)
     new = pattern_of(rule)
     if isinstance(old, Once) and isinstance(new, Once) and old != new:
@@ -83,7 +94,9 @@ def pairs(series: Series, rule: Rule) -> list[Pair]:
         if last_run := _run_before_start(series, new):
             candidates.setdefault(last_run.id, last_run)
         matcher = _Matcher(series, new, old_slots, reach_ms, now)
-        matched = matcher.match(candidates, slots_around(new, spans, margin_ms))
+        new_slots = slots_around(new, spans, margin_ms)
+        same_data = slots_with_same_data(series.schedule, old_slots, schedule, new_slots)
+        matched = matcher.match(candidates, new_slots, same_data)
 
     def is_wanted(pair: Pair) -> bool:
         times = [time for time in (pair.old and pair.old.slot_unix_ms, pair.slot) if time]
@@ -144,12 +157,18 @@ class _Matcher:
             follows_days_of_month(version, at_unix_ms) for version in (old, rule)
         )
 
-    def match(self, candidates: dict[int, Occurrence], slots: Set[int]) -> list[Pair]:
+    def match(
+        self,
+        candidates: dict[int, Occurrence],
+        slots: Set[int],
+        preferred: Set[tuple[int, int]] = frozenset(),
+    ) -> list[Pair]:
+        """Pair occurrences with slots. The `preferred` pairs of old and new slots come first."""
         ranked = sorted(
             (rank, occurrence.id, slot)
             for occurrence in candidates.values()
             for slot in slots
-            if (rank := self._rank(occurrence, slot))
+            if (rank := self._rank(occurrence, slot, preferred))
         )
         partners: dict[int, int] = {}
         free = set(slots)
@@ -162,7 +181,9 @@ class _Matcher:
         ]
         return paired + [Pair(None, slot) for slot in free]
 
-    def _rank(self, occurrence: Occurrence, slot: int) -> tuple[int, ...]:
+    def _rank(
+        self, occurrence: Occurrence, slot: int, preferred: Set[tuple[int, int]]
+    ) -> tuple[int, ...]:
         """Return how well a slot fits an occurrence, lowest first; () if it is too far away."""
         rule = self._series.schedule.rule
         was = occurrence.slot_unix_ms
@@ -171,7 +192,9 @@ class _Matcher:
         if is_moved and slot == occurrence.due_unix_ms and slot not in self._old_slots:
             return (0,)
         if slot == was and (not is_leftover or is_moved or is_skipped(rule, was)):
-            return (1,)
+            return 1, 0
+        if (was, slot) in preferred:
+            return 1, 1
         distance_ms = abs(slot - was)
         old_day = local_day(was, rule.zone)
         new_day = local_day(slot, self._zone)

@@ -102,7 +102,7 @@ def reschedule(series: Series, new: Schedule, *, next_period: bool | None) -> Re
     for gap in spent_gaps:
         if gap not in gaps.gaps_of(new.rule) and gap.first_unix_ms not in gaps.moves_of(new.rule):
             new = gaps.adding(new, gap, series.now_unix_ms)
-    paired = pairs(series, new.rule)
+    paired = pairs(series, new)
     if pattern_of(series.schedule.rule) != pattern_of(new.rule):
         new = carry_gaps(series, new, paired, next_period=next_period)
     new = skip_excluded_moves(series, new)
