@@ -44,13 +44,7 @@ def carry_gaps(
             continue
         new_due = slot
         if has_started:
-            if next_period is None and old_slot <= now:
-                # An earlier edit may have put its slot before the day on which it ran.
-                runs_again = is_much_later(old, max(old_slot, due), new.rule, slot)
-                if slots_with_same_data(series.schedule, [old_slot], new, [slot]):
-                    runs_again = False
-            else:  # a slot in the future is already suppressed, and stays so by default
-                runs_again = next_period is False
+            runs_again = _runs_again(series, occurrence, new, slot, next_period=next_period)
             new_due = slot if runs_again else due
         elif old_slot in series.moves and due in targets and max(old_slot, due) > now:
             new_due = _retime_move(series, occurrence, new.rule, slot)
@@ -91,6 +85,21 @@ def gets_new_date(series: Series, occurrence: Occurrence, new: Rule) -> bool:
         and local_day(old.at_unix_ms, old.zone) != local_day(new.at_unix_ms, new.zone)
         and new.at_unix_ms not in series.ledger.former_times[occurrence.id]
     )
+
+
+def _runs_again(
+    series: Series, occurrence: Occurrence, new: Schedule, slot: int, *, next_period: bool | None
+) -> bool:
+    """Tell whether an occurrence that has started also runs at its new slot."""
+    old_slot = occurrence.slot_unix_ms
+    # A slot in the future is already suppressed, and stays so by default.
+    if next_period is not None or old_slot > series.now_unix_ms:
+        return next_period is False
+    if slots_with_same_data(series.schedule, [old_slot], new, [slot]):
+        return False
+    # An earlier edit may have put its slot before the day on which it ran.
+    latest = max(old_slot, occurrence.due_unix_ms)
+    return is_much_later(series.schedule.rule, latest, new.rule, slot)
 
 
 def _retime_move(series: Series, occurrence: Occurrence, new: Rule, slot: int) -> int:
