@@ -76,6 +76,11 @@ def test_without_its_own_data_only_services_keep_a_password_that_the_backup_lack
     assert restored(files, {}, None)[1].passwords == files
 
 
+def test_alerts_can_log_in_after_restoring_a_backup_from_before_they_were_added():
+    _, changes, _ = restored({"coord-alerts": "file"}, keys(1), None)
+    assert changes.passwords["coord-alerts"] == "file"
+
+
 def test_a_published_password_is_read_only_with_the_same_authority(tmp_path):
     golden, machine = json.loads(GOLDEN.read_text()), Machine(tmp_path)
     stored, server = (
