@@ -29,7 +29,9 @@ def read_folder(folder: Path, salvage: bool = False) -> "OfflineMember":
     """
     # Imported here, so that other snapshot commands need not load a node.
     from coord.node.data_folder.offline import read_offline, salvage_offline
+    from coord.transport.zmtp import raise_file_limit
 
+    raise_file_limit()  # all part files stay open, and a large store has thousands
     try:
         return salvage_offline(folder) if salvage else read_offline(folder)
     except (Corruption, DamagedPart) as error:

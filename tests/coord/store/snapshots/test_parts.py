@@ -2,7 +2,9 @@
 
 import contextlib
 import errno
+import os
 import random
+import resource
 import tracemalloc
 from collections.abc import Callable
 from itertools import count
@@ -11,7 +13,7 @@ from random import Random
 
 import pytest
 
-from coord.cli.backups.snapshot_folder import what_is_lost
+from coord.cli.backups.snapshot_folder import read_folder, what_is_lost
 from coord.client import ops
 from coord.errors import Corruption
 from coord.node.data_folder.offline import read_offline, salvage_offline
@@ -253,6 +255,21 @@ def test_a_salvage_loses_only_the_keys_that_it_names(tmp_path: Path, is_removed:
             read_offline(tmp_path)
         whole += not _missing_after_salvage(tmp_path, feed.store)
     assert (whole, len(folder.part_names)) == (2, 4)  # the history of two snapshots
+
+
+def test_a_folder_can_have_more_part_files_than_the_shell_allows_open(tmp_path: Path) -> None:
+    feed, folder = _cold(40)
+    for name in folder.disk.list():
+        (tmp_path / name).write_bytes(folder.disk.peek(name))
+    first_free = os.open(tmp_path, os.O_RDONLY)
+    os.close(first_free)
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (first_free + len(folder.part_names), hard))
+    try:
+        member = read_folder(tmp_path)
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
+    assert member.store.key_count == feed.store.key_count
 
 
 def _missing_after_salvage(path: Path, original: Store) -> int:
