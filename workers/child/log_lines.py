@@ -84,7 +84,8 @@ def _was_printed(record: logging.LogRecord) -> bool:
         for handler in logger.handlers:
             file = getattr(getattr(handler, "stream", None), "buffer", None)
             is_captured = getattr(file, "is_job_output", False)
-            if is_captured and record.levelno >= handler.level and handler.filter(record):
+            # A filter may count or change records, so it must not be called a second time.
+            if is_captured and record.levelno >= handler.level and not handler.filters:
                 return True
         logger = logger.parent
     return False

@@ -2,6 +2,7 @@
 
 # ruff: noqa: T201
 
+import itertools
 import logging
 import os
 import signal
@@ -108,6 +109,17 @@ def talk_durably(flow: Flow) -> None:
 def use_own_handler() -> None:
     logging.getLogger("shop.cart").warning("printed by its handler")
     logging.getLogger("shop.cart").info("below the level of its handler")
+
+
+@app.job
+def use_sampling_handler() -> None:
+    numbers = itertools.count()
+    handler = logging.StreamHandler()
+    handler.addFilter(lambda _: next(numbers) % 2 == 1)
+    logger = logging.getLogger("sampled")
+    logger.addHandler(handler)
+    logger.warning("first")
+    logger.warning("second")
 
 
 @app.job

@@ -197,6 +197,13 @@ async def test_a_durable_function_does_not_repeat_replayed_output(store):
 
 
 @in_loop
+async def test_the_filter_of_a_handler_sees_each_record_once_and_no_line_is_lost(store):
+    job_id = await run(store, Job("use_sampling_handler"))
+    expected = "WARNING sampled: first\nsecond\nWARNING sampled: second\n"
+    assert await texts(store, job_id) == [expected]
+
+
+@in_loop
 async def test_a_logger_with_its_own_stream_handler_logs_each_line_once(store):
     job_id = await run(store, Job("use_own_handler"))
     expected = "printed by its handler\nINFO shop.cart: below the level of its handler\n"
