@@ -6,11 +6,11 @@ import msgspec
 
 from coord.protocol.frames import WatchEvents
 from coord.protocol.model import Event
-from coord.store.large.answers import load_event
+from coord.store.large.values import LargeValue
 
 _EVENT_BYTES = 64  # size of an event without its keys and values
 
-_encoder = msgspec.msgpack.Encoder()
+_encoder = msgspec.msgpack.Encoder(enc_hook=LargeValue.__bytes__)
 
 
 class _EncodedEvents(msgspec.Struct, frozen=True, array_like=True, tag=7):
@@ -27,7 +27,7 @@ assert _EncodedEvents.__struct_config__.tag == WatchEvents.__struct_config__.tag
 
 def encode_events(events: Sequence[Event]) -> msgspec.Raw:
     """Read the large values of events, and encode them for use in any number of frames."""
-    return msgspec.Raw(_encoder.encode(list(map(load_event, events))))
+    return msgspec.Raw(_encoder.encode(events))
 
 
 def encode_frame(watches: tuple[int, ...], revision: int, more: bool, events: msgspec.Raw) -> bytes:

@@ -9,7 +9,7 @@ A `LargeValue` cannot be encoded, sliced or joined. Code that forgets to load on
 returning wrong data.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import total_ordering
 from typing import cast
 
@@ -45,6 +45,11 @@ class LargeValues:
         if len(value) <= INLINE_BYTES_MAX:
             return value
         return cast("bytes", LargeValue(self, value[:HEAD_BYTES], value))
+
+    def wrap_all(self, values: Sequence[bytes]) -> Iterable[bytes]:
+        """Like `wrap`, but without a call for each value if all are small."""
+        are_small = max(map(len, values), default=0) <= INLINE_BYTES_MAX
+        return values if are_small else map(self.wrap, values)
 
     def refer(self, kv: KeyValue, part: Part) -> KeyValue:
         """Undo `with_head`, given the location of the whole value."""

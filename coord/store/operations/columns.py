@@ -27,7 +27,7 @@ def apply_columns(space: Keyspace, op: ForEach) -> TxnReply | None:
     for column, own in zip(op.columns, keys, strict=True):
         if not column.delete:
             origins.append([None] * len(own))
-            values = map(space.large_values.wrap, column.values) if column.values else repeat(b"")
+            values = space.large_values.wrap_all(column.values) if column.values else repeat(b"")
             changes.append(space.create_all(own, values, column.lease))
         elif space.has_any(own):
             origins.append(list(map(space.origins.get, own)))

@@ -37,6 +37,7 @@ from coord.workers.child_protocol import (
 from coord.workers.errors import AppNotLoaded
 from coord.workers.jobs.fleet.functions import KnownFunctions
 from coord.workers.jobs.job import Job
+from coord.workers.worker.attempt_stop import AttemptStop
 from coord.workers.worker.children.child_process import IN_CHILD as IN_CHILD
 from coord.workers.worker.children.child_process import ChildProcess, find_child, last_output
 from coord.workers.worker.children.edit_gate import EditGate
@@ -56,6 +57,8 @@ LOOKAHEAD = 32  # jobs that may wait for a process while async jobs behind them 
 RESTART_S = 1.0  # delay after a child that ended before it had done anything
 RESTART_S_MAX = 30.0  # the delay grows while children keep failing to start
 ASK_S = 5.0  # interval of checks whether a busy child still has its jobs
+
+_NOT_STOPPING = AttemptStop()
 
 log = structlog.get_logger("workers")
 
@@ -551,16 +554,16 @@ class ChildPool:
         now_unix_ms = self._timer.now_unix_ms()
         if not child.concurrent and (head := child.head) is not None:
             self.stopper.start_clock(head, now_unix_ms)
-        answers = [(held, final_outcome(child, held, outcome)) for held, outcome in answers]
-        outdated: list[HeldJob] = []
         is_unclean = False
+        if stops := [held.stop for held, _ in answers if held.stop != _NOT_STOPPING]:
+            answers = [(held, final_outcome(child, held, outcome)) for held, outcome in answers]
+            # An interrupted job may have left a transaction open, which ends with its process.
+            is_unclean = any(stop.is_lease_in_doubt and stop.is_interrupted for stop in stops)
+        outdated: list[HeldJob] = []
         for held, outcome in answers:
             held.started_unix_ms = held.started_unix_ms or now_unix_ms
             if held.clocks:
                 held.stop_clocks()
-            # An interrupted job may have left a transaction open, which ends with its process.
-            if held.stop.is_lease_in_doubt and held.stop.is_interrupted:
-                is_unclean = True
             if type(held) is HeldCall:
                 child.is_spoiled |= held.spoils_child
             if type(outcome) is Failed:

@@ -110,13 +110,13 @@ class UsualFailures:
     failures: int = 0
     error_types: set[str] = Factory(set)
 
-    def add_success(self, ended_streak: Streak | None) -> None:
-        """Count a success, and the streak that it has shown to be harmless."""
+    def add_success(self, ended_streak: Streak | None, count: int) -> None:
+        """Count successes, and the streak that they have shown to be harmless."""
         if ended_streak is not None:
             # The limit keeps one outage from raising the usual share for long.
             self.failures += min(ended_streak.first_attempts, self.unlikely_length)
             self.error_types |= ended_streak.error_types
-        self.successes += 1
+        self.successes += count
         if self.successes + self.failures > HISTORY_JOBS:
             self.successes //= 2
             self.failures //= 2
@@ -136,10 +136,10 @@ class ReplacementPolicy:
     def __init__(self) -> None:
         self._usual: defaultdict[str, UsualFailures] = defaultdict(UsualFailures)
 
-    def add_success(self, child: ChildRecord, function: str) -> None:
-        """Count an attempt that has succeeded."""
+    def add_success(self, child: ChildRecord, function: str, count: int = 1) -> None:
+        """Count attempts that have succeeded."""
         child.add(function, has_failed=False)
-        self._usual[function].add_success(child.streaks.pop(function, None))
+        self._usual[function].add_success(child.streaks.pop(function, None), count)
 
     def add_failure(
         self, child: ChildRecord, failure: Failure, count_running: Callable[[], int]

@@ -66,6 +66,11 @@ class Replacements:
 
     def record(self, child: ChildProcess, answers: Sequence[Answer]) -> None:
         """Count the outcomes of attempts, and begin to replace their child if it seems broken."""
+        succeeded = [held.job.name for held, outcome in answers if _has_succeeded(held, outcome)]
+        if len(succeeded) == len(answers):  # the usual case, in which the order does not matter
+            for function in set(succeeded):
+                self._policy.add_success(child.record, function, succeeded.count(function))
+            return
         for held, outcome in answers:
             if _has_succeeded(held, outcome):
                 self._policy.add_success(child.record, held.job.name)
