@@ -9,6 +9,7 @@ import pytest
 
 from coord.backup.scratch import ScratchStore
 from coord.errors import ErrorCode
+from coord.node.clients.watch_frames import encode_events
 from coord.node.clients.watch_history import Position, next_part
 from coord.protocol.frames import Budget
 from coord.protocol.parts import DamagedPart
@@ -246,3 +247,13 @@ def test_the_golden_snapshot_is_read() -> None:
     assert folder.receive(meta_of(feed.store), GOLDEN.read_bytes())
     assert folder.load().digest() == feed.store.digest()
     assert folder.load().events(2, 100) == feed.store.events(2, 100)
+
+
+def test_a_watch_frame_has_the_whole_new_and_previous_values() -> None:
+    feed = Feed()
+    old_value = b"o" * 20_000
+    new_value = b"n" * 20_000
+    feed.many(Put(b"key", old_value), Put(b"key", new_value))
+    frame = bytes(encode_events([feed.store.unloaded_event(feed.store.revision, 0)]))
+    assert old_value in frame
+    assert new_value in frame
