@@ -345,9 +345,7 @@ class RunHistory:
         """Tell whether the schedule waits for runs of another, also by way of third ones."""
         names = [self._schedule]
         for name in names:
-            if waiter := await read_schedule_as(self._client, self._places, name, _Waiter):
-                found = (leaf for stage in waiter.pipeline.stages for leaf in leaves(stage.gate))
-                names += sorted({it.schedule for it in found if isinstance(it, RunDone)} - {*names})
+            names += sorted(await read_upstream_names(self._client, self._places, name) - {*names})
         return other in names
 
     async def _with_lone_stage(self, found: AwaitedRun, firings: Sequence[Fired]) -> AwaitedRun:
@@ -488,6 +486,14 @@ def _awaited(run: Fired, kv: KeyValue | None, stage: str, pipeline: _Stages | No
 
 def _start(run: Fired) -> int:
     return run.firing.previous_unix_ms or 0
+
+
+async def read_upstream_names(client: KeyStore, places: Places, schedule: str) -> set[str]:
+    """Return the schedules that the `RunDone` conditions of a stored schedule name."""
+    waiter = await read_schedule_as(client, places, schedule, _Waiter)
+    stages = waiter.pipeline.stages if waiter else ()
+    conditions = (leaf for stage in stages for leaf in leaves(stage.gate))
+    return {leaf.schedule for leaf in conditions if isinstance(leaf, RunDone)}
 
 
 async def read_schedule_as(

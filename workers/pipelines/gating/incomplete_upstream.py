@@ -5,44 +5,39 @@ Nothing is stored for this. When the data arrives, the run becomes outdated inst
 
 from collections.abc import AsyncIterator, Iterable, Sequence
 
-import msgspec
 from msgspec.structs import replace
 
 from coord.workers.gates.conditions import RunDone, leaves
-from coord.workers.gates.run_reads import RuleVersions, RunHistory, read_schedule_as
+from coord.workers.gates.run_reads import RuleVersions, RunHistory, read_upstream_names
 from coord.workers.gates.upstream_times import overlapping_periods
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import Period, RunInfo
 from coord.workers.jobs.site import Site
 from coord.workers.pipelines.gating.missing_sources import read_missing
-from coord.workers.pipelines.spec import Pipeline, Stage
+from coord.workers.pipelines.spec import Stage
 from coord.workers.timetable.coverage import CoverageHistory
 from coord.workers.timetable.timeline import RuleVersion, Timeline
 
 GAPS_NAMED = 5
 
 
-class _Schedule(msgspec.Struct, frozen=True):
-    pipeline: Pipeline
-
-
 async def describe_upstream_gaps(site: Site, run: RunInfo, stage: Stage) -> list[str]:
     """Describe the incomplete and absent runs that a stage depends on, directly or indirectly."""
+    upstream = {leaf.schedule for leaf in leaves(stage.gate) if isinstance(leaf, RunDone)}
     gaps: list[str] = []
     with if_permitted():
-        gaps = [gap async for gap in _find_gaps(site, run, [stage], {run.schedule})]
+        gaps = [gap async for gap in _find_gaps(site, run, upstream, {run.schedule})]
     if len(gaps) > GAPS_NAMED:
         return [*gaps[:GAPS_NAMED], f"and {len(gaps) - GAPS_NAMED} more"]
     return gaps
 
 
 async def _find_gaps(
-    site: Site, run: RunInfo, stages: Sequence[Stage], visited: set[str]
+    site: Site, run: RunInfo, schedules: set[str], visited: set[str]
 ) -> AsyncIterator[str]:
     if run.covered is None:
         return
-    conditions = (leaf for stage in stages for leaf in leaves(stage.gate))
-    names = sorted({leaf.schedule for leaf in conditions if isinstance(leaf, RunDone)} - visited)
+    names = sorted(schedules - visited)
     visited.update(names)
     rules = RuleVersions(site.client, site.places)
     for name in names:
@@ -65,11 +60,11 @@ async def _find_gaps(
         for due in sorted(records.keys() & periods.keys()):
             for text in sorted({str(record) for record in records[due].values()}):
                 yield f"{name} for {periods[due]} ({text})"
-        if schedule := await read_schedule_as(site.client, site.places, name, _Schedule):
+        if parents := await read_upstream_names(site.client, site.places, name):
             # One search for all of these runs, because a month can have hundreds.
             whole = replace(covered[0], end_unix_ms=covered[-1].end_unix_ms)
             combined = RunInfo(max(periods), min(periods), schedule=name, covered=whole)
-            async for gap in _find_gaps(site, combined, schedule.pipeline.stages, visited):
+            async for gap in _find_gaps(site, combined, parents, visited):
                 yield gap
 
 
