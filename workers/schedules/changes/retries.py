@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from itertools import pairwise
 
+from attrs import evolve
 from msgspec.structs import replace
 
 from coord.client import ops
@@ -27,6 +28,7 @@ from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.pauses.stops import is_paused
 from coord.workers.schedules.schedule import Edit, ScheduleState
 from coord.workers.schedules.starting.firing import no_new_backfill, read_schedule
+from coord.workers.schedules.starting.rerun_decision import Facts, Rerun, Verdict, decide
 from coord.workers.timetable.intervals import (
     NO_PIPELINE,
     Fired,
@@ -34,6 +36,8 @@ from coord.workers.timetable.intervals import (
     read_fired,
 )
 from coord.workers.timetable.times import iso
+
+_RETRY = Rerun(kind="send")
 
 
 async def objection(site: Site, found: JobStatus) -> tuple[str, list[Compare]]:
@@ -57,11 +61,18 @@ async def objection(site: Site, found: JobStatus) -> tuple[str, list[Compare]]:
         return f"its schedule {name} was corrected{note}, and it has the old arguments", []
     own = decode_fired(at.firings(name), fired) if fired else None
     due = (own and own.firing.stands_for_unix_ms) or run.due_unix_ms
-    if (moved := Ledger(_recorded(history, own)).of_run(due).due_unix_ms) != due:
-        return f"its occurrence of {name} was moved to {iso(moved, present.rule.zone)}", []
+    moved = Ledger(_recorded(history, own)).of_run(due).due_unix_ms
     later = await read_fired(site.client, site.places, name, run.number)
     reruns = [other for other in later if other.firing.occurrence_unix_ms == due]
-    if reruns and not reruns[-1].firing.continues:
+    facts = Facts(
+        "failed",
+        elsewhere="" if moved == due else "moved",
+        has_newer_run=bool(reruns) and not reruns[-1].firing.continues,
+    )
+    verdict = decide(_RETRY, facts)
+    if verdict is Verdict.SENDS_TWICE:
+        return f"its occurrence of {name} was moved to {iso(moved, present.rule.zone)}", []
+    if verdict is Verdict.REPLACED:
         last = reruns[-1].job_id
         how = "marked as done" if last == NO_PIPELINE else f"run again as {last}"
         return f"its due time of {name} was {how}", []
@@ -71,7 +82,7 @@ async def objection(site: Site, found: JobStatus) -> tuple[str, list[Compare]]:
     guards = [ops.modified(spec.key, "==", spec.mod_revision), ops.missing(next_run, prefix=True)]
     # A backfill notices a retry only of the job that had its interval.
     if due != run.due_unix_ms and (known := await read_schedule(site.client, at, name)):
-        if is_in_backfill(known, due):
+        if decide(_RETRY, evolve(facts, is_queued=is_in_backfill(known, due))) is Verdict.UNDER_WAY:
             return f"a backfill of {name} will run its occurrence", []
         guards.append(no_new_backfill(at, known))
     return "", guards

@@ -1,7 +1,7 @@
 """Decides whether a scheduled time may run again, and how. No I/O.
 
-Manual runs, backfills, actions on occurrences and automatic recomputation all call `decide`. They
-only read the facts, carry out the verdict, and word the messages.
+Manual runs, backfills, actions on occurrences, retries of dead jobs and automatic recomputation all
+call `decide`. They only read the facts, carry out the verdict, and word the messages.
 
 Some facts are expensive to read. Their defaults raise no objection, so a caller can ask with the
 cheap facts first, and read the others only for a run that is still allowed.
@@ -79,6 +79,7 @@ class Facts:
         is_marked: whether a person has marked it as done.
         needs_repair: whether its unfinished pipeline has a failed job or an older definition.
         is_queued: whether a backfill will start a run for it.
+        has_newer_run: for the retry of a dead job, whether another run has taken its place.
         was_repaired: whether its successful run was the repair of a failure.
         steps: which run has steps that durable functions have recorded for its interval.
         elsewhere: why its occurrence runs at another time; "" if it does not.
@@ -92,6 +93,7 @@ class Facts:
     is_marked: bool = False
     needs_repair: bool = False
     is_queued: bool = False
+    has_newer_run: bool = False
     was_repaired: bool = False
     steps: Steps = "none"
     elsewhere: Elsewhere = ""
@@ -116,6 +118,8 @@ def decide(request: Rerun, facts: Facts) -> Verdict:
         return Verdict.REPEATS_STEPS
     if facts.elsewhere:
         return _decide_covered_hole(request, facts)
+    if facts.has_newer_run:
+        return Verdict.REPLACED
     if facts.state in ("done", "unknown"):
         return _decide_success(request, facts)
     return Verdict.CONTINUE if can_continue else Verdict.START

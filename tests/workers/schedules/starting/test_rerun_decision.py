@@ -80,6 +80,7 @@ def test_each_request_gets_the_verdict_in_the_table(row):
     ("rerun", "facts", "verdict"),
     [
         (Rerun(again=True, may_overlap=True), Facts("running"), Verdict.START),
+        (Rerun(kind="send"), Facts("failed", has_newer_run=True), Verdict.REPLACED),
         (Rerun(may_overlap=True), Facts("running"), Verdict.UNDER_WAY),
         (Rerun({"region": "eu"}), Facts("running", needs_repair=True), Verdict.UNDER_WAY),
         (Rerun({"region": "eu"}), Facts("done", was_repaired=True), Verdict.REPEAT),
