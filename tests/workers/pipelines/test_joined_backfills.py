@@ -35,6 +35,18 @@ def test_waiting_approvals_block_neither_corrections_nor_the_next_night(shop):
     assert [shop.published["nightly", day] for day in (1, 2, 3, 4)] == [21, 20, 2, 2]
 
 
+def test_a_correction_warns_only_if_it_can_pass_a_waiting_approval(shop, caplog):
+    shop.nightly(approval=Approval("release"))
+    shop.nights(1, 1)
+    shop.approve(1)
+    correct(shop, 1, north=10)
+    assert "staging area" not in caplog.text
+    shop.approve(1)
+    shop.nights(2, 2)
+    correct(shop, 1, north=20)
+    assert "staging area" in caplog.text
+
+
 def test_without_a_correction_the_next_night_waits_for_the_approval(shop):
     shop.nightly(approval=Approval("release"))
     shop.nights(1, 2)

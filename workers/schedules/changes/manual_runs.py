@@ -66,6 +66,7 @@ from coord.workers.schedules.schedule import (
     ScheduleState,
     StartedId,
 )
+from coord.workers.schedules.starting.approval_turns import overtaking_warnings
 from coord.workers.schedules.starting.firing import (
     ScheduleSnapshot,
     active_job,
@@ -577,6 +578,8 @@ async def select_dues(
         free = (record for record in chosen if record.state not in UNDER_WAY)
         records = await repairs.next_runs(free, Cause.BACKFILL)
     warnings += await repairs.warnings(records) + rule_warnings
+    if request.outdated:
+        warnings += overtaking_warnings(known, len(records))
     return {record.due_unix_ms: covered.with_occurrence(record) for record in records}, warnings
 
 

@@ -59,6 +59,21 @@ async def plan_turn_releases(
     return moves
 
 
+def overtaking_warnings(known: ScheduleSnapshot, corrections: int) -> list[str]:
+    """Warn if a backfill of that many outdated runs can pass a run that waits for approval."""
+    schedule = known.schedule
+    has_approvals = schedule.pipeline is not None and bool(schedule.pipeline.approvals)
+    expects_overlap = schedule.recompute_ms or schedule.overlap is Overlap.ALLOW
+    has_other_run = known.standing or known.backfill or corrections > 1
+    if not (corrections and has_approvals and has_other_run) or expects_overlap:
+        return []
+    warning = (
+        "outdated runs start even while another run waits for approval; if runs share a staging "
+        "area, they can overwrite its results, so approve and rerun one day at a time"
+    )
+    return [warning]
+
+
 def _gives_up_turns(known: ScheduleSnapshot) -> bool:
     schedule = known.schedule
     if schedule.pipeline is None or not schedule.pipeline.approvals:
