@@ -131,6 +131,37 @@ def test_a_slow_recomputation_delays_other_recomputations_but_not_tonight():
         assert [(run.due.day, run.has_ended) for run in runs] == [(2, False), (4, True)]
 
 
+@pytest.mark.parametrize("approval", [None, Approval("release")], ids=["ended", "waiting"])
+def test_a_run_that_changes_its_own_input_backs_off_and_is_reported(approval):
+    shop = Reports()
+    calls = []
+    has_bug = True
+
+    @shop.app.job
+    def feed(ctx: Context) -> int:
+        calls.append(ctx.run.cause)
+        if has_bug:
+            shop.app.job_type("upload").enqueue(ctx.run.period.day, "north", 1)
+        return 1
+
+    builder = PipelineBuilder("nightly")
+    fed = builder.stage(feed, gate=BOTH_SHOPS)()
+    builder.stage(shop.app.job_type("publish"), gate=approval)(fed.result())
+    with shop.kit:
+        shop.app.schedule(
+            "nightly", "0 13 * * *", builder.build(), covers="same day", recompute="9d"
+        )
+        shop.send(1, north=1, south=1)
+        shop.kit.advance(hours=3)
+        shop.kit.advance(minutes=5)  # with a new steward
+        assert len(calls) == 16
+        assert reported(shop) == ["nightly"]
+        has_bug = False
+        shop.kit.advance(hours=2)
+        assert len(calls) == 17
+        assert shop.outdated("nightly") == []
+
+
 def declare_single(shop, job, gate=BOTH_SHOPS):
     builder = PipelineBuilder("nightly")
     builder.stage(job, gate=gate)()

@@ -9,6 +9,8 @@ A change of input makes the runs that it may affect *pending*. A pending run is 
 It stays pending while that work lasts. Only a further change of its input lets it start again, so
 a failing run does not loop. All this state is in memory. Whether a run is outdated follows from
 the store, so a new steward simply checks all recent runs.
+
+A run that was recomputed often backs off. It is not pending meanwhile, so the doctor reports it.
 """
 
 import asyncio
@@ -149,6 +151,7 @@ class _Tracker:
         self._blocked: set[int] = set()  # not pending, but included in each check
         self._published: set[int] | None = None
         self._was_paused = False
+        self._backoff_ends: set[int] = set()
 
     def next_check_unix_ms(self) -> int | None:
         """Return when to check the schedule even if nothing changes; None for never."""
@@ -157,13 +160,16 @@ class _Tracker:
             return now_unix_ms + CHECK_MS_MAX - CHECK_MS_MIN
         if self._was_paused and not self._schedule.paused:
             return paused_until(self._schedule.rule, now_unix_ms) or now_unix_ms
-        return None
+        return min(self._backoff_ends, default=None)
 
     async def check(self) -> None:
         """Update the pending runs, and start at most one recomputation."""
         changes = self.watch.take()
-        changes.is_unknown |= self._was_paused
-        self._was_paused = is_paused(self._schedule, self._site.timer.now_unix_ms())
+        now_unix_ms = self._site.timer.now_unix_ms()
+        expired = {end for end in self._backoff_ends if end <= now_unix_ms}
+        self._backoff_ends -= expired
+        changes.is_unknown |= self._was_paused or bool(expired)
+        self._was_paused = is_paused(self._schedule, now_unix_ms)
         upstream = [
             run.info
             for parent in self.parents.values()
@@ -242,6 +248,12 @@ class _Tracker:
         try:
             need = await runs.find_need(due)
             pending.is_confirmed = True
+            if need and need.not_before_unix_ms > now_unix_ms:
+                if need.not_before_unix_ms not in self._backoff_ends:
+                    log.warning("recomputation is delayed: the input keeps changing", **about)
+                self._backoff_ends.add(need.not_before_unix_ms)
+                del self.pending[due]
+                return False
             if need and need.is_input_running:
                 may_open_soon = need.is_blocked and not is_quiet
                 if may_open_soon or not is_overdue:

@@ -17,7 +17,7 @@ from coord.workers.gates.conditions import (
     RunTime,
     holds_if,
 )
-from coord.workers.jobs.job import JobId
+from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.lifecycle.partition_records import PartitionState
 from coord.workers.jobs.lifecycle.transitions import Move
 from coord.workers.jobs.run_info import RunInfo
@@ -50,6 +50,9 @@ from coord.workers.timetable.intervals import NO_PIPELINE, Cause, Fired, last_ru
 
 _AUTOMATIC = Rerun(kind="backfill", selects=("new input",))
 _BETWEEN_STAGES_MS = 10_000  # a run that has been idle for less may be about to open a stage
+_PROMPT_RERUNS = 10  # of one run in a day; it may be changing its own input
+_BACKOFF_MS_MIN = 120_000
+_BACKOFF_MS_MAX = 6 * 3_600_000
 
 
 @frozen
@@ -62,6 +65,7 @@ class Need:
         outdated_stages: the stages that have used input which has changed since.
         is_blocked: whether it would wait at a gate, or a backfill is going to rerun it.
         is_input_running: whether one of its partitions has an unfinished job.
+        not_before_unix_ms: the end of its backoff if it was recomputed often; otherwise 0.
         guard: the condition that it has neither ended nor been retried since it was checked.
     """
 
@@ -70,6 +74,7 @@ class Need:
     outdated_stages: Sequence[str]
     is_blocked: bool
     is_input_running: bool
+    not_before_unix_ms: int
     guard: Compare
 
 
@@ -159,6 +164,7 @@ class RecentRuns:
             list(changed),
             is_blocked=verdict is Verdict.UNDER_WAY or not is_open,
             is_input_running=any(tally.by_state[PartitionState.RUNNING] for tally in tallies),
+            not_before_unix_ms=self._backoff_end(due, run),
             guard=ops.modified(outcome_key, "==", outcomes[0].mod_revision if outcomes else 0),
         )
 
@@ -185,6 +191,23 @@ class RecentRuns:
         guards = (*move.compare, need.guard, no_new_backfill(places, known))
         (has_started,) = await make_moves(tenure, [Move(guards, move.ops)])
         return has_started
+
+    def _backoff_end(self, due: int, run: Run | None) -> int:
+        """Return the earliest time for the next recomputation of a run; 0 for any time."""
+        since_unix_ms = self._site.timer.now_unix_ms() - DAY_MS
+        starts = [
+            firing.fired_unix_ms
+            for firing in (fired.firing for fired in self._firings)
+            if firing.due_unix_ms == due and firing.cause is Cause.RECOMPUTE
+            if firing.fired_unix_ms > since_unix_ms
+        ]
+        count = len(starts)
+        if run is not None:  # an unfinished run is repaired in place, which records no firing
+            count = max(count, run.retries)
+            starts += [stage.opened_unix_ms for stage in run.stages.values()]
+        if count < _PROMPT_RERUNS:
+            return 0
+        return max(starts) + min(_BACKOFF_MS_MIN << (count - _PROMPT_RERUNS), _BACKOFF_MS_MAX)
 
     def _failed_at_gate(self, run: Run) -> list[str]:
         """Return the stages that have failed while they were waiting for input."""
