@@ -29,6 +29,7 @@ NOT_STORED = (
     "overview.celery_backlogs", "pipelines.repair._Stops", "pipelines.run._Outline",
     "gates.condition_reads", "schedules.lists.due_times", "pipelines.gating.outdated",
     "pipelines.retries", "gates.run_reads", "pipelines.dependents", "schedules.changes.long_waits",
+    "pipelines.gating.incomplete_upstream",
 )  # fmt: skip
 """Packages, modules and structs below `coord.workers`."""
 RECORDED_IN = {"app.publications": "jobs", "timetable.intervals": "jobs"}
