@@ -226,7 +226,7 @@ def recorded(kind: str, action: str = "", *, is_rare: bool = False) -> Callable[
             result = await method(store, *args, **named)
             given = dict(zip(names, args, strict=False)) | named
             by = given.get("by") or ""
-            if result is not False and (is_rare or is_person(by)):
+            if result is not False and (is_rare or is_person(by or on_behalf_of.get())):
                 first = given.pop(names[0])
                 texts = [each for each in (first, result) if isinstance(each, str)]
                 name = texts[0] if texts else first.name

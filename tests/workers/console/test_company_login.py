@@ -86,6 +86,11 @@ def test_the_group_decides_the_rights_and_the_person_is_recorded(company):
         assert "bob@bücher.example" in http.get("/v1/gates/release").text
         assert http.get("/v1/schedules/push-a").json()["history"][0]["by"] == "ann@bücher.example"
         assert http.get(f"{served.address}/api/v1/schedules").status_code == 401
+        assert post("bob", "schedules", name="push-b", settings=settings) < 300
+        del http.headers["x-coord-token"]  # as in a person's script
+        assert http.post("/v1/schedules/push-b/run", json={}).status_code == 200
+        newest = http.get("/v1/activity").json()["records"][0]
+        assert (newest["action"], newest["by"]) == ("run", "bob@bücher.example")
 
 
 def test_marketing_starts_in_the_calendar_and_is_told_when_its_login_expires(company, page):
