@@ -15,7 +15,7 @@ from coord.workers.jobs.job import JobId
 from coord.workers.pipelines.run import encode
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.schedules.changes.history import Version
-from coord.workers.schedules.pauses.gaps import gaps_of, without_stops
+from coord.workers.schedules.pauses.gaps import gaps_of, moves_of, without_stops
 from coord.workers.schedules.schedule import Cron, Every, Once, Recurring, Rule, Schedule
 from coord.workers.schedules.store import Fired, Listed
 from coord.workers.timetable.calendar import Calendar, Gap
@@ -68,10 +68,17 @@ def rule_words(rule: Rule) -> str:
             )
             words = f"Every {span}{after}"
         case Once():
-            words = f"Once, at {_time_words(rule.at_unix_ms, rule.zone)}"
+            words = _once_words(rule)
         case Recurring():
             words = _recurring_words(rule)
     return f"{words}, {rule.zone}" + _days_text(rule)
+
+
+def _once_words(rule: Once) -> str:
+    original = _time_words(rule.at_unix_ms, rule.zone)
+    if moved_unix_ms := moves_of(rule).get(rule.at_unix_ms):
+        return f"Once, at {_time_words(moved_unix_ms, rule.zone)} (moved from {original})"
+    return f"Once, at {original}"
 
 
 def _recurring_words(rule: Recurring) -> str:

@@ -4,9 +4,10 @@ import asyncio
 import time
 
 import pytest
+from msgspec.structs import replace
 
 from coord.simulation.jobs.harness.steward_term import new_term
-from coord.workers import Cron, Pipeline, Schedule, ScheduleStore, Stage, State, listed
+from coord.workers import Cron, Pipeline, Schedule, ScheduleStore, Signal, Stage, State, listed
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.run_info import local_time
 from coord.workers.schedules.starting.chore import ScheduleChore
@@ -86,6 +87,19 @@ async def run_steward(jobs, timer, is_done):
     finally:
         steward.cancel()
         await asyncio.wait([steward])
+
+
+def test_the_form_keeps_covers_and_recompute(served, page):
+    stage = Stage("report", listed(step.call("sales")), gate=Signal("go"))
+    nightly = Schedule.of_pipeline("nightly", Pipeline("nightly", (stage,)), Cron("0 3 * * *"))
+    nightly = replace(nightly, covers="previous day", recompute_ms=35 * DAY_MS)
+    served.do(lambda jobs: ScheduleStore(jobs.client, jobs.places).set(nightly))
+    page.open(f"{served.address}/schedules/nightly")
+    page.choose("input[type=time]", "04:00")
+    page.confirm("form button", "Save")
+    page.wait_for(".summary", "At 04:00")
+    assert page.shows(".summary", "previous day")
+    assert page.shows(".summary", "runs of the last 35 d")
 
 
 @pytest.mark.parametrize(

@@ -51,7 +51,7 @@ from coord.workers.schedules.checks import as_meant, check_schedule
 from coord.workers.schedules.lists.listing import PAGE_SCHEDULES, SortBy, last_run, missed_since
 from coord.workers.schedules.message import details_of, text_of
 from coord.workers.schedules.occurrences.rescheduling import OccurrenceChange
-from coord.workers.schedules.pauses.gaps import copy_of
+from coord.workers.schedules.pauses.gaps import copy_of, with_gaps
 from coord.workers.schedules.pauses.stops import with_stops_of
 from coord.workers.schedules.schedule import CatchUp, Edit, Overlap, Rule, Schedule
 from coord.workers.schedules.settings import (
@@ -764,7 +764,8 @@ def _in_words(old: Schedule | None, edit: Edit) -> JsonObject:
     """Return the settings, the times and the stops that an edit has changed."""
     if old is None or (new := edit.schedule) is None:
         return {"settings": [], "times": None, "stops": []}
-    times = rule_words(old.rule), rule_words(new.rule)
+    # Moves are listed with the stops.
+    times = rule_words(with_gaps(old.rule, ())), rule_words(with_gaps(new.rule, ()))
     settings = differences(old, new, {}) if edit.what in ("set", "undo") else []
     return {
         "settings": settings,

@@ -21,7 +21,7 @@ import {
 } from "./components.js";
 import { addDays } from "./dates.js";
 import { draftPlace } from "./drafts.js";
-import { localTimes, plural } from "./format.js";
+import { formatDuration, localTimes, plural } from "./format.js";
 import { gridQuery, resetGrid, runGrid } from "./run_grid.js";
 import { pageOf, runList } from "./runs.js";
 import {
@@ -223,6 +223,8 @@ function summary(data, refresh) {
       ...Object.entries(data.details).map(([name, text]) => [labelOf(name), h("bdi", null, text)]),
       ["When", data.rule_words],
       ["Next", relativeTime(data.next_unix_ms)],
+      ["Covers", data.covers],
+      ["Recomputes", data.recompute_ms > 0 && `runs of the last ${formatDuration(data.recompute_ms)}`],
       ["Skips", data.skips_unix_ms.length > 0 && skips(data, refresh)],
       data.missed_unix_ms
         ? ["Last occurrence", [absoluteTime(data.missed_unix_ms), " ", badge("missed")]]
