@@ -45,7 +45,7 @@ from coord.workers.schedules.sheets.headings import (
     setting_of,
 )
 from coord.workers.schedules.sheets.imported_rows import Choice
-from coord.workers.schedules.sheets.ownership import AbsentRow, find_absent_rows
+from coord.workers.schedules.sheets.ownership import AbsentRow, find_absent_rows, rename_warnings
 from coord.workers.schedules.sheets.row_import import RowImporter, RowResult
 from coord.workers.schedules.sheets.rows import (
     ARGS,
@@ -284,6 +284,10 @@ class SheetPlanner:
         kept = (row for row in (*plan.conflicts, *plan.kept_edits) if row.choice == "current")
         if any(rows[row.name].get(REVISION) == "" for row in kept):
             plan = evolve(plan, warnings=(*plan.warnings, _EMPTY_REVISION))
+        if any(name not in stored for name in plan.starting):
+            deleted = (stored[row.name] for row in absent if options.source in row.sources)
+            warnings = rename_warnings(deleted, self.now_unix_ms)
+            plan = evolve(plan, warnings=(*plan.warnings, *warnings))
         staying = sum(row.next_unix_ms is not None and not row.is_removed for row in absent)
         others = sorted({result.other_source for result in results.values()} - {""})
         return evolve(

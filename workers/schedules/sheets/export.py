@@ -7,6 +7,7 @@ from typing import get_args
 from coord.errors import ErrorCode, Misuse
 from coord.protocol.model import KeyValue
 from coord.workers.app.catalog import Catalog
+from coord.workers.app.shapes import ANY, shape_of
 from coord.workers.jobs.concurrently import AT_ONCE
 from coord.workers.schedules.pauses.gaps import LEFT_OUT, coming_stops
 from coord.workers.schedules.schedule import Schedule
@@ -47,8 +48,7 @@ async def exported(
 
 def write_template(function: str, zone: str, catalog: Catalog, separator: Separator) -> bytes:
     """Return a file with the usual columns and a function's arguments, and a paused example row."""
-    signature = catalog.signature(function)
-    arguments = [parameter.name for parameter in signature.parameters] if signature else ["text"]
+    arguments = _example_arguments(function, catalog)
     row = {
         "Name": "example",
         "Schedule title": "Example",
@@ -57,8 +57,21 @@ def write_template(function: str, zone: str, catalog: Catalog, separator: Separa
         "Date": "",
         "Time": "09:00",
         "Time zone": text_cell(zone),
-        **{argument_heading(name): "Your message" if name == "text" else "" for name in arguments},
+        **{argument_heading(name): cell for name, cell in arguments.items()},
         "Paused": "yes",
         "Notes": "Fill in either Days or Date. Set Paused to no when the row is ready.",
     }
     return write_table([*row], [row], separator)
+
+
+def _example_arguments(function: str, catalog: Catalog) -> dict[str, str]:
+    """Return a cell for each argument. Only the message and other required texts are filled in."""
+    signature = catalog.signature(function)
+    cells = {}
+    for parameter in signature.parameters if signature else ():
+        is_required = parameter.default is parameter.empty
+        is_text = shape_of(parameter.annotation) in ("str", ANY)
+        cells[parameter.name] = f"Your {parameter.name}" if is_required and is_text else ""
+    if signature is None or "text" in cells:
+        cells["text"] = "Your message"
+    return cells

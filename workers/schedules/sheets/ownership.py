@@ -4,7 +4,7 @@ Each import records the name of its sheet, the *source*, in the history of its s
 owns every schedule that it has imported since that schedule was created.
 """
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from attrs import frozen
 
@@ -12,6 +12,7 @@ from coord.recipes.parts.paging import Pages
 from coord.workers.schedules.changes.edits import EditContext
 from coord.workers.schedules.changes.history import source_of
 from coord.workers.schedules.message import text_of
+from coord.workers.schedules.pauses.gaps import coming_stops
 from coord.workers.schedules.schedule import Edit, Schedule, decode
 from coord.workers.timetable.times import next_due
 
@@ -89,6 +90,16 @@ async def find_absent_rows(
             rows.append(AbsentRow(name, schedule.title, text, owners[name], due, name in remove))
     denied = await context.denied([row.name for row in rows])
     return [row for row in rows if row.name not in denied]
+
+
+def rename_warnings(deleted: Iterable[Schedule], now_unix_ms: int) -> Iterator[str]:
+    """Name the pauses, skips and moves that deleted rows would lose if they were only renamed."""
+    for schedule in deleted:
+        if lost := "its pause" if schedule.paused else coming_stops(schedule.rule, now_unix_ms):
+            yield (
+                f"{schedule.name} has no row in this file. If you renamed it, the new schedule "
+                f"does not inherit {lost}; keep the name and change the title instead"
+            )
 
 
 async def _read_owners(context: EditContext) -> dict[str, tuple[str, ...]]:

@@ -43,7 +43,7 @@ class RowResult:
         base: what to record for the next import; None if there is nothing new to record.
         is_exported: whether the row was merged against its export.
         is_new_to_sheet: whether a named sheet becomes an owner of the schedule.
-        other_source: in that case, the sheet that last imported it; "" if there is none.
+        other_source: the sheet that last imported it, if this one is no owner yet; otherwise "".
     """
 
     merged: MergedRow
@@ -89,7 +89,9 @@ class RowImporter:
         if not self.source or present is None or self.source in sources:
             return result
         other_source = next(filter(None, reversed(sources)), "")
-        return evolve(result, is_new_to_sheet=True, other_source=other_source)
+        # An export contains the rows of all sheets, which does not mean that they have moved to it.
+        is_copy = result.is_exported and bool(other_source)
+        return evolve(result, is_new_to_sheet=not is_copy, other_source=other_source)
 
     def _import_without_revision(
         self, name: str, history: Sequence[Version], present: Schedule | None

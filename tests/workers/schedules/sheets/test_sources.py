@@ -9,6 +9,7 @@ from coord.workers import App, Cron, Job, Kit, Schedule
 from coord.workers.app.catalog import Catalog
 from coord.workers.schedules.schedule import Edit, decode, encode
 from coord.workers.schedules.sheets.export import write_template
+from coord.workers.views.schedule_text import rule_words
 
 GOLDEN = Path(__file__).parents[3] / "golden" / "schedule-imports-5.jsonl"
 app = App()
@@ -16,6 +17,10 @@ app = App()
 
 @app.job(name="push")
 async def push(text: str = "", title: str = "", deep_link: str = "", notes: str = "") -> None: ...
+
+
+@app.job(name="notify")
+async def notify(title: str, body: str, link: str = "") -> None: ...
 
 
 @pytest.fixture
@@ -89,6 +94,30 @@ def test_an_imported_export_owns_its_rows(store):
     assert (absent(plan), plan.recorded, plan.conflicts) == ("b", (), ())
 
 
+def test_an_imported_export_leaves_unchanged_rows_to_their_sheet(store):
+    load(store, sheet("abc"))
+    load(store, store.export_csv().decode().replace("Hi", "Fixed", 1), "export")
+    owners = [row.sources for row in load(store, sheet("")).absent]
+    assert owners == [("main", "export"), ("main",), ("main",)]
+
+
+def test_renaming_a_row_warns_that_its_pause_or_skip_is_lost(store):
+    load(store, sheet("abc"))
+    store.pause("a")
+    store.skip("b")
+    assert load(store, sheet("c")).warnings == ()
+    pause, skip = load(store, sheet("xyz")).warnings
+    assert "does not inherit its pause" in pause
+    assert "does not inherit its skip of 2031-03-03T09:00" in skip
+
+
+def test_a_moved_single_push_is_described_by_its_new_date(store):
+    load(store, "name,job,date,time\na,push,2031-03-04,9:00")
+    store.act_on_occurrences("move", ["a/2031-03-04T09:00:00Z"], to="2031-03-07", zone="UTC")
+    words = rule_words(store.find("a").schedule.rule)
+    assert words == "Once, at 09:00 on 2031-03-07 (moved from 09:00 on 2031-03-04), UTC"
+
+
 def test_two_sheets_that_disagree_are_a_conflict_in_which_the_newer_value_wins(store):
     load(store, sheet("ab"))
     (conflict,) = load(store, "name,text\na,Fixed", "fixes").conflicts
@@ -155,6 +184,11 @@ def test_the_template_can_be_imported_and_sends_nothing(store):
     plan = load(store, write_template("push", "Asia/Tokyo", Catalog(app), ";").decode())
     assert (plan.warnings, plan.starting) == ((), ())
     assert store.find("example").schedule.job.args == {"text": "Your message"}
+
+
+def test_the_template_fills_in_required_texts(store):
+    load(store, write_template("notify", "UTC", Catalog(app), ",").decode())
+    assert store.find("example").schedule.job.args == {"title": "Your title", "body": "Your body"}
 
 
 @pytest.mark.parametrize(
