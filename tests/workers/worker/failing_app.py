@@ -76,11 +76,16 @@ async def leave_call(ctx: Context, kind: str = "threads") -> int:
 
 
 @shared.job
-async def use_pool(ctx: Context, kind: str) -> None:
+async def use_pool(kind: str) -> None:
+    small_pool(kind).submit(int)
+
+
+@shared.job(run_in="thread")
+def neighbour(ctx: Context) -> None:
+    pipe = Path(os.environ["SWITCHES"], "leave")
+    os.mkfifo(pipe)
     ctx.progress(0, message="running")
-    while not Path(os.environ["SWITCHES"], "leave").exists():  # noqa: ASYNC240
-        small_pool(kind).submit(int)
-        await asyncio.sleep(0.05)
+    pipe.read_text()
 
 
 def meet() -> str:

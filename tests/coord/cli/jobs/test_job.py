@@ -188,6 +188,10 @@ def test_a_running_job_shows_its_worker_and_how_far_it_is(coord_command: Any) ->
             found = await store.find(job_id)
             shown = await asyncio.to_thread(coord_command, "job", "show", str(job_id))
             listed = await asyncio.to_thread(coord_command, "job", "list", "mail")
+            report = b'{"done": 0, "total": 0, "message": "waiting"}'
+            await client.put(store.places.progress + str(job_id).encode(), report)
+            uncounted = await asyncio.to_thread(coord_command, "job", "show", str(job_id))
+        assert "progress  waiting" in uncounted.stdout
         assert f"worker    {found.worker}" in shown.stdout
         assert "progress  3 of 10 at c" in shown.stdout
         assert f"on {found.worker}" in listed.stdout

@@ -11,6 +11,11 @@ from coord.workers.worker.children import replacements
 from tests.waiting import until_async
 from tests.workers.worker.failing_app import STEPS
 
+WAITING = (
+    "the attempt failed (TimeoutError); "
+    "waiting for work that it started: a call in a thread pool or process pool"
+)
+
 pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("app", "switches")]
 both_kinds = pytest.mark.parametrize("target", ["failing_app:plain", "failing_app:shared"])
 
@@ -99,19 +104,15 @@ async def test_a_cancelled_jobs_work_does_not_stop_a_busy_child_during_an_outage
     crew = {"cancel_grace_ms": 0}
     async with working(store.client, "failing_app:shared", slots=3, crew=crew) as worker:
         pid = result(await ended(store, Job("pid")))
-        await store.enqueue("default", Job("use_pool", {"kind": "processes"}))
+        await store.enqueue("default", Job("neighbour"))
         await shows(store, "running")
         (switches / "down").write_text("connection refused")
         job_id = await store.enqueue("default", leave_call())
-        await shows(
-            store,
-            "the attempt failed (TimeoutError); "
-            "waiting for work that it started: a call in a thread pool or process pool",
-        )
+        await shows(store, WAITING)
         await store.cancel(job_id)
         await until_async((switches / "refused").exists)
         assert result(await ended(store, Job("pid"))) == pid
-        (switches / "leave").touch()
+        (switches / "leave").write_text("")
         assert (await store.wait(job_id)).state is State.CANCELLED
         assert pid not in worker.pids
 
@@ -129,12 +130,14 @@ async def test_a_leftover_call_that_blocks_a_shared_pool_replaces_the_child(stor
     crew = {"cancel_grace_ms": 0}
     async with working(store.client, "failing_app:shared", slots=3, crew=crew) as worker:
         pid = result(await ended(store, Job("pid")))
-        neighbour = await store.enqueue("default", Job("use_pool", {"kind": kind}))
+        neighbour = await store.enqueue("default", Job("neighbour"))
         await shows(store, "running")
         job_id = await store.enqueue("default", leave_call(kind))
+        await shows(store, WAITING)
+        await ended(store, Job("use_pool", {"kind": kind}))
         await until_async(lambda: len(worker.pids) == 2)
         assert result(await ended(store, Job("pid"))) != pid
-        (switches / "leave").touch()
+        (switches / "leave").write_text("")
         assert (await store.wait(neighbour)).attempt == 1
         assert result(await store.wait(job_id)) != pid
 
