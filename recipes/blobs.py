@@ -24,7 +24,7 @@ from coord.errors import ErrorCode, Misuse
 from coord.process.file_sync import sync_file
 from coord.protocol.limits import MIB
 from coord.recipes.errors import StorageMisconfigured, StorageUnavailable, Undecodable
-from coord.recipes.object_store import ObjectStore, error_text
+from coord.recipes.object_store import ObjectStore, error_text, hide_credentials
 
 CHUNK_BYTES = 4 * MIB
 _THERE = "coord-values"
@@ -228,11 +228,12 @@ class BlobStore:
                 yield
             except FileNotFoundError:
                 if self._objects.has(_THERE):
-                    raise Undecodable(f"{self.location(name)} has been deleted") from None
+                    detail = f"{self.location(name)} has been deleted"
+                    raise Undecodable(hide_credentials(detail, self._place)) from None
                 raise
 
     def _damaged(self, blob: Blob) -> Undecodable:
-        return Undecodable(f"{self.location(blob.name)} is damaged")
+        return Undecodable(hide_credentials(f"{self.location(blob.name)} is damaged", self._place))
 
     @contextmanager
     def _reaching(self) -> Iterator[None]:
@@ -242,7 +243,8 @@ class BlobStore:
             raise
         except Exception as error:  # each file system has errors of its own
             kind = StorageMisconfigured if self._is_permanent(error) else StorageUnavailable
-            raise kind(f"{self._place} cannot be used: {error_text(error)}") from error
+            detail = f"{self._place} cannot be used: {error_text(error)}"
+            raise kind(hide_credentials(detail, self._place)) from error
 
     def _is_permanent(self, error: Exception) -> bool:
         """Tell whether an error is known not to pass; any other is taken for an outage."""

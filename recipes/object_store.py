@@ -5,6 +5,7 @@ An error must never look like an empty result. This module therefore avoids fssp
 """
 
 import os
+import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, suppress
 from typing import Any, BinaryIO
@@ -12,6 +13,19 @@ from typing import Any, BinaryIO
 from coord.errors import ErrorCode, Misuse
 
 _DELETES_MAX = 1_000  # in one request to S3
+_PASSWORD = re.compile(r"://[^/:]*:(.+)@")
+_QUERY = re.compile(r"://[^?]*\?(.+)")
+
+
+def hide_credentials(text: str, url: str) -> str:
+    """Return a message without the password of a URL, and without its query, which may sign it."""
+    secrets = _QUERY.findall(url)
+    for password in _PASSWORD.findall(url):
+        # A parser ends an unescaped password early, and quotes its beginning as an invalid port.
+        secrets += [password, re.split("[/?#]", password)[0]]
+    for secret in sorted(filter(None, secrets), key=len, reverse=True):
+        text = re.sub(rf"(?<!\w){re.escape(secret)}(?!\w)", "***", text)
+    return text
 
 
 class ObjectStore:
@@ -27,7 +41,7 @@ class ObjectStore:
                 f"{url}: {error}; URLs need fsspec, and s3:// needs the extra `s3`: pip install "
                 "s3fs"
             )
-            raise Misuse(detail, ErrorCode.INVALID_OPTION) from None
+            raise Misuse(hide_credentials(detail, url), ErrorCode.INVALID_OPTION) from None
 
     def _open_system(self) -> None:
         import fsspec.core

@@ -7,6 +7,7 @@ import stat
 from collections.abc import Callable
 
 from coord.transport.base import TransportError
+from coord.transport.secret_paths import HIDDEN_PATH, is_evidently_path
 from coord.transport.settings import TlsFiles
 
 _PEM = "-----BEGIN "
@@ -224,7 +225,9 @@ def _mode_of(path: str, kind: str) -> int:
         return stat.S_IMODE(os.stat(path).st_mode)
     except (OSError, ValueError) as error:
         reason = getattr(error, "strerror", None) or error
-        raise TransportError(f"cannot read the {kind} {path!r}: {reason}") from error
+        shown = repr(path) if is_evidently_path(str(path)) else HIDDEN_PATH
+        # A traceback would print the original error, which quotes the value.
+        raise TransportError(f"cannot read the {kind} {shown}: {reason}") from None
 
 
 def _stamp_of(path: str) -> tuple[int, ...] | None:

@@ -51,7 +51,7 @@ def _by_name(found: Mapping[str, Any], place: str) -> dict[str, Any]:
 
 
 def _parse(path: str) -> dict[str, Any]:
-    text = read_text_file(path, BYTES_MAX)
+    text = read_text_file(path, BYTES_MAX, is_secret=True)  # it may have the cluster token
     try:
         return tomllib.loads(text)
     except RecursionError:

@@ -9,6 +9,7 @@ import os
 import sys
 
 from coord.errors import ErrorCode, Misuse
+from coord.transport.secret_paths import HIDDEN_PATH, is_evidently_path
 
 STDIN = "standard input"
 
@@ -29,8 +30,10 @@ _ZEROS = {
 }
 
 
-def read_text_file(path: str, bytes_max: int) -> str:
+def read_text_file(path: str, bytes_max: int, *, is_secret: bool = False) -> str:
     r"""Return the text of a file, without its byte-order mark, and with \n as line ending.
+
+    With `is_secret`, errors quote neither the content nor a `path` that may be the secret itself.
 
     Raises:
         Misuse: it cannot be read, has more than `bytes_max` bytes, or has an unknown encoding; the
@@ -41,10 +44,11 @@ def read_text_file(path: str, bytes_max: int) -> str:
             data = file.read(bytes_max + 1)
     except (OSError, ValueError) as error:
         reason = error.strerror if isinstance(error, OSError) else error
-        raise _misuse(f"{path}: {reason}") from None
+        shown = HIDDEN_PATH if is_secret and not is_evidently_path(str(path)) else path
+        raise _misuse(f"{shown}: {reason}") from None
     if len(data) > bytes_max:
         raise _misuse(f"{path}: more than {bytes_max} bytes")
-    return decode_text(data, path)
+    return decode_text(data, path, is_secret=is_secret)
 
 
 def lasting_path(path: str) -> str:
@@ -67,12 +71,13 @@ def read_input_lines() -> list[bytes]:
     return data.splitlines()
 
 
-def decode_text(data: bytes, source: str) -> str:
+def decode_text(data: bytes, source: str, *, is_secret: bool = False) -> str:
     r"""Decode bytes to text, without the byte-order mark, and with \n as line ending.
 
     Args:
         data: a whole file.
         source: its name for error messages.
+        is_secret: whether errors must not quote the text.
 
     Raises:
         Misuse: not UTF-8, UTF-16 or UTF-32; the message names the source and the line.
@@ -83,11 +88,12 @@ def decode_text(data: bytes, source: str) -> str:
     except UnicodeDecodeError as error:
         whole = error.object  # without the byte-order mark
         before = with_plain_ends(whole[: error.start].decode(encoding, errors="replace"))
-        line, wrong = before.count("\n") + 1, f"byte 0x{whole[error.start]:02x}"
+        line = before.count("\n") + 1
+        preceding = before.rpartition("\n")[2][-20:]
+        place = "" if is_secret else f" (byte 0x{whole[error.start]:02x} after {preceding!r})"
         name = encoding.upper().removesuffix("-SIG")
         raise _misuse(
-            f"{source}, line {line}: not in {name} ({wrong} after"
-            f" {before.rpartition(chr(10))[2][-20:]!r}); save the file as UTF-8"
+            f"{source}, line {line}: not in {name}{place}; save the file as UTF-8"
         ) from None
 
 

@@ -53,6 +53,12 @@ class Encryption(Codec):
         Raises:
             Misuse: a key or version is invalid.
         """
+        if any(isinstance(version, str | bytes) for version in (*keys, current)):
+            # The value is not quoted, because it may be a key.
+            raise Misuse(
+                "the version of a key must be a whole number, as in Encryption({1: key})",
+                ErrorCode.INVALID_OPTION,
+            )
         for version in keys:
             check_whole("the version of a key", version, 1, 1_000_000)
         current = max(keys, default=1) if current is None else current

@@ -299,7 +299,7 @@ def connector(database: Any) -> Connect:
         return partial(database)
     database = _url_as_text(database)
     scheme, colon, rest = str(database).strip().partition(":")
-    if not isinstance(database, str) or not colon:
+    if not isinstance(database, str) or not colon or not re.fullmatch(r"[\w+.-]+", scheme):
         detail = "the database must be a URL, an engine, or a function that returns a connection"
         raise Misuse(f"{detail}, for example sqlite:///shop.db", ErrorCode.INVALID_OPTION)
     try:
@@ -355,7 +355,7 @@ def _from_url(scheme: str, rest: str) -> Connect:
             )
         return partial(library("sqlite3").connect, path, timeout=_SQLITE_WAIT_S)
     if scheme in ("postgres", "postgresql"):
-        return partial(library("psycopg").connect, f"postgresql:{rest}", **_UNPREPARED["psycopg"])
+        return partial(_connect_psycopg, library("psycopg"), f"postgresql:{rest}")
     if scheme in _MYSQL and _is_for_pymysql(scheme, url := urlsplit(rest)):
         return _of_pymysql(url)
     sqlalchemy = library("sqlalchemy")
@@ -370,6 +370,15 @@ def _from_url(scheme: str, rest: str) -> Connect:
         return connector(create(f"{scheme}:{rest}", poolclass=sqlalchemy.NullPool, **options))
     except sqlalchemy.exc.ArgumentError:  # its text may have the password
         raise Misuse(f"{scheme}: not a valid database URL", ErrorCode.INVALID_OPTION) from None
+
+
+def _connect_psycopg(psycopg: Any, url: str) -> Any:
+    try:
+        return psycopg.connect(url, **_UNPREPARED["psycopg"])
+    except psycopg.ProgrammingError as error:
+        # libpq quotes the part of the URL that it cannot parse, which may be the password.
+        reason = str(error).partition('"')[0].rstrip(": \n")
+        raise psycopg.ProgrammingError(f"invalid database URL: {reason}") from None
 
 
 def _is_for_pymysql(scheme: str, url: SplitResult) -> bool:

@@ -12,6 +12,7 @@ import click
 from coord.backup.catalog import EPOCH, parse_name, time_text
 from coord.cli.moments import past_moment
 from coord.process.text_files import decode_text
+from coord.transport.secret_paths import HIDDEN_PATH, is_evidently_path
 
 if TYPE_CHECKING:
     from coord.backup.archive import Archive
@@ -23,10 +24,20 @@ _DAYS_MAX = 1000 * 365
 _RAW_KEY_BYTES = 32
 _KEY_FILE_BYTES_MAX = 1024
 
+
+class _KeyFile(click.Path):
+    """A path whose error does not print a key that was given in its place."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        if not is_evidently_path(str(value)):
+            self.fail(f"File {HIDDEN_PATH} does not exist.", param, ctx)
+        return super().convert(value, param, ctx)
+
+
 key_option = click.option(
     "--encryption-key-file",
     envvar="COORD_BACKUP_KEY_FILE",
-    type=click.Path(path_type=Path, exists=True, dir_okay=False),
+    type=_KeyFile(path_type=Path, exists=True, dir_okay=False),
     help="The key of an encrypted backup, created with `openssl rand -base64 32`. Default: "
     "COORD_BACKUP_KEY_FILE.",
 )
@@ -88,7 +99,9 @@ def open_archive(place: str, key_file: Path | None, *, may_be_new: bool = False)
         return Archive(place)
     with key_file.open("rb") as file:
         key = file.read(_KEY_FILE_BYTES_MAX)
-    return Archive(place, key if len(key) == _RAW_KEY_BYTES else decode_text(key, str(key_file)))
+    if len(key) == _RAW_KEY_BYTES:
+        return Archive(place, key)
+    return Archive(place, decode_text(key, str(key_file), is_secret=True))
 
 
 def restore_point(

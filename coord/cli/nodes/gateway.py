@@ -150,9 +150,7 @@ def _named_password(text: str) -> tuple[str, str]:
     """Return the user and the password of a --cert-user."""
     name, _, file = text.partition("=")
     if not name or not file:
-        raise Misuse(
-            f"invalid --cert-user {text!r}; expected NAME=FILE, such as ann=/etc/coord/ann.password"
-        )
+        raise Misuse("invalid --cert-user; expected NAME=FILE, such as ann=/etc/coord/ann.password")
     return name, read_password(file)
 
 

@@ -63,4 +63,4 @@ def new_password(
         return asked
     if new_password_file not in (None, "-"):
         return read_password(str(new_password_file))
-    return decode_text(sys.stdin.buffer.readline(BYTES_MAX), STDIN).rstrip("\n")
+    return decode_text(sys.stdin.buffer.readline(BYTES_MAX), STDIN, is_secret=True).rstrip("\n")

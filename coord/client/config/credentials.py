@@ -167,7 +167,7 @@ def read_password(path: str) -> str:
     Raises:
         Misuse: the file cannot be read, or its first line is empty.
     """
-    password = read_text_file(path, _PASSWORD_BYTES_MAX).partition("\n")[0]
+    password = read_text_file(path, _PASSWORD_BYTES_MAX, is_secret=True).partition("\n")[0]
     if "://" in password:
         from coord.client.config.url import is_url, parse_url  # few clients need it
 

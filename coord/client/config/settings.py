@@ -158,7 +158,8 @@ def endpoints_from(
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     parts = given.rstrip(", \t\r\n").split(",") if isinstance(given, str) else list(given)
     if not all(isinstance(part, str) for part in parts):
-        raise Misuse(f"addresses must be str, got {given!r:.200}", ErrorCode.INVALID_OPTION)
+        shown = "a value that may contain a password" if "@" in repr(given) else repr(given)
+        raise Misuse(f"addresses must be str, got {shown:.200}", ErrorCode.INVALID_OPTION)
     addresses = [address for part in parts for address in _addresses(part.strip())]
     if any("@" in address and not address.startswith("ipc://") for address in addresses):
         detail = "an address must not contain a user and password; use user= and password="

@@ -79,7 +79,7 @@ def read_connection(value: str) -> ConnectionUrl:
     if is_url(value):
         return _of_cluster(value)
     path = os.path.expanduser(value)
-    first, _, rest = read_text_file(path, _FILE_BYTES_MAX).partition("\n")
+    first, _, rest = read_text_file(path, _FILE_BYTES_MAX, is_secret=True).partition("\n")
     if not is_url(first):
         raise _misuse(
             f"{path} is not a connection file: its first line does not begin with coords://"
