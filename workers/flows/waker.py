@@ -6,7 +6,7 @@ that is not asleep needs no waking: it looks for itself, and cannot fall asleep 
 """
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import aclosing
 
 from coord.client import ops
@@ -24,7 +24,9 @@ from coord.workers.jobs.lifecycle.transitions import Move, wake
 from coord.workers.jobs.queries.lookup import find_all
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
+from coord.workers.statistics.reader import Release
 from coord.workers.steward.chore import Tenure, make_moves
+from coord.workers.worker_registry import WorkerEntry, living_workers
 
 PAGE_KEYS = 1_000
 # Suspended jobs are replayed when the workers change, as those may bring a fix: after the first
@@ -59,6 +61,8 @@ class _Waker:
         self._completed: dict[JobId, KeyValue] = {}
         """Functions whose jobs have ended, with the key that names these."""
         self._news = asyncio.Event()
+        self._processes: set[tuple[str, int]] = set()
+        self._releases: set[Release] = set()
 
     async def follow_signals(self) -> None:
         client, prefix = self._tenure.client, self._places.signals
@@ -128,10 +132,26 @@ class _Waker:
                 if await self._wake_suspended():
                     await timer.until(timer.now_unix_ms() + REPLAYS_APART_MS)
 
+    def _note_deployment(self, workers: Sequence[WorkerEntry]) -> bool:
+        """Remember the live workers; return whether new code may have been deployed."""
+        processes = {(worker.name, worker.started_unix_ms): worker for worker in workers}
+        joined = [processes[process] for process in processes.keys() - self._processes]
+        self._processes = set(processes)
+        new_releases = {(worker.tags, worker.functions) for worker in joined} - self._releases
+        self._releases |= new_releases
+        # A worker without queues is a dedicated steward, which no autoscaler starts.
+        return bool(new_releases) or any(not worker.given_queues for worker in joined)
+
     async def _wake_suspended(self) -> bool:
-        """Wake all suspended jobs; return whether there were any."""
+        """Wake the suspended jobs that may have a fix; return whether there were any."""
         has_any = False
+        # The mirror may not show the changes during the pause yet.
+        workers = await living_workers(self._tenure.client, self._places)
+        is_deployment = self._note_deployment(workers)
+        active = [worker for worker in workers if not worker.ending]
         for queue in await self._store.queues():
+            if not is_deployment and not any(worker.runs(queue) for worker in active):
+                continue  # an autoscaler would start another worker with the same code
             async for page in suspended_jobs(self._store.site, queue):
                 if page:
                     has_any = True

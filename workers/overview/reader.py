@@ -18,8 +18,10 @@ from coord.workers.gates.released import read_access
 from coord.workers.jobs.fleet.functions import RELEASED
 from coord.workers.jobs.queries.error_groups import error_groups
 from coord.workers.jobs.queries.queues import QueueView, views
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
+from coord.workers.limits.demand import estimate_rate_demand
 from coord.workers.overview.unrunnable import find_unrunnable
 from coord.workers.overview.values import (
     PIPELINES_MAX,
@@ -120,7 +122,7 @@ async def _schedules(store: JobStore) -> tuple[tuple[Listed, ...], int]:
 
 
 async def count_startable(jobs: JobStore, view: QueueView) -> int:
-    """Return how many waiting jobs of a queue a further worker could start now."""
+    """Return how many waiting jobs of a queue further workers could start."""
     if view.shut:
         if not (await read_access(jobs.client, jobs.places, view.name)).enqueued_before:
             return 0
@@ -128,4 +130,7 @@ async def count_startable(jobs: JobStore, view: QueueView) -> int:
         return (await jobs.client.get(released, prefix=True, count_only=True)).count
     # The jobs of a queue without a worker stay parked while others need their limits.
     counts = view.counts
-    return counts[State.READY] or int(counts[State.PARKED] > 0 and not counts[State.HELD])
+    startable = counts[State.READY] or int(counts[State.PARKED] > 0 and not counts[State.HELD])
+    with if_permitted():
+        startable += await estimate_rate_demand(jobs.site, view)
+    return startable

@@ -1,0 +1,65 @@
+"""Estimates how many parked jobs a rate limit would admit if there were more workers.
+
+A rate admits only its burst until those jobs have started, so the number of ready jobs says little
+about the workers that are missing.
+"""
+
+import math
+from collections import Counter
+from collections.abc import Mapping, Sequence
+
+from coord.client import ops
+from coord.recipes.parts.paging import read_page
+from coord.workers.jobs.job import Job, decode_job
+from coord.workers.jobs.queries.queues import QueueView
+from coord.workers.jobs.site import Site
+from coord.workers.jobs.states import State
+from coord.workers.limits.store import LimitView, read_limits
+
+# The estimate is at most this share of the running jobs. Kubernetes ignores less than 0.1, and a
+# large share would add many idle workers once the rate is fully used.
+GROWTH = 0.25
+SAMPLE_JOBS = 32
+
+
+async def estimate_rate_demand(site: Site, queue: QueueView) -> int:
+    """Return how many parked jobs of an open queue an autoscaler should count."""
+    parked = queue.counts[State.PARKED]
+    ceiling = min(parked, math.ceil(GROWTH * queue.counts[State.HELD]))
+    if not ceiling or not queue.counts[State.READY]:
+        return 0
+    prefix = site.places.queue(queue.name).parked
+    page, _ = await read_page(site.client, prefix, ops.prefix_end(prefix), SAMPLE_JOBS)
+    sample = [job for kv in page.kvs if (job := decode_job(kv.value))]
+    windows = {name: 0 for job in sample for name in job.limits}
+    limits = await read_limits(site.client, site.places, windows, site.timer.now_unix_ms())
+    return min(ceiling, _count_admissible(sample, parked, limits))
+
+
+def _count_admissible(sample: Sequence[Job], parked: int, limits: Mapping[str, LimitView]) -> int:
+    """Extrapolate from a sample to all parked jobs, within the free concurrency of their limits."""
+    used = Counter({name: limit.units or limit.admitted for name, limit in limits.items()})
+    total = 0
+    for job in sample:
+        if not _waits_for_workers([limits[name] for name in job.limits]):
+            continue
+        count = math.ceil(parked / len(sample))
+        costs = {}
+        for name in job.limits:
+            if (rule := limits[name].rule) and rule.concurrency:
+                costs[name] = rule.cost_of(job) or 1
+                count = min(count, max(0, rule.concurrency - used[name]) // costs[name])
+        used.update({name: cost * count for name, cost in costs.items()})
+        total += count
+    return total
+
+
+def _waits_for_workers(limits: Sequence[LimitView]) -> bool:
+    """Tell whether a rate waits for admitted jobs to start, and no other limit is exhausted."""
+    has_pending = False
+    for limit in limits:
+        if limit.bucket and limit.bucket.pending and not limit.is_paused:
+            has_pending = True
+        elif limit.room == 0:
+            return False
+    return has_pending
