@@ -17,6 +17,7 @@ from coord.workers.overview.reader import count_startable, read_job_overview
 from coord.workers.overview.relays import RelayReport
 from coord.workers.overview.run_health import RunHealth
 from coord.workers.overview.unrunnable import Unrun
+from coord.workers.statistics.reader import PeriodCache
 
 LATE_MS = 10_000
 
@@ -57,10 +58,20 @@ class JobNumbers:
     schedules_unix_ms: Mapping[str, int] = field(factory=dict)
 
 
-async def count_jobs(store: JobStore, last_runs: LastRuns | None = None) -> JobNumbers:
+@frozen
+class ScrapeCache:
+    """What one count of a space keeps for the next."""
+
+    last_runs: LastRuns = field(factory=LastRuns)
+    periods: PeriodCache = field(factory=PeriodCache)
+
+
+async def count_jobs(store: JobStore, cache: ScrapeCache | None = None) -> JobNumbers:
     """Count the jobs, and judge their health. 100,000 waiting jobs cost as much as ten."""
+    cache = cache or ScrapeCache()
     overview = await read_job_overview(store)
-    facts, queues = await quick_facts(store, overview), overview.queues
+    facts = await quick_facts(store, overview, periods=cache.periods)
+    queues = overview.queues
     found, dues = findings(facts), (each.next_unix_ms for each in overview.schedules)
     return JobNumbers(
         queues,
@@ -76,5 +87,5 @@ async def count_jobs(store: JobStore, last_runs: LastRuns | None = None) -> JobN
         tuple(each for each in found if each.severity is not Severity.NOTE),
         facts.builds.reports,
         {name: each.unix_ms for name, each in facts.successes.items()},
-        await (last_runs or LastRuns()).read(store.site, overview.schedules),
+        await cache.last_runs.read(store.site, overview.schedules),
     )

@@ -24,8 +24,7 @@ from coord.version import VERSION
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
-from coord.workers.monitoring.job_counts import JobNumbers, count_jobs
-from coord.workers.monitoring.last_runs import LastRuns
+from coord.workers.monitoring.job_counts import JobNumbers, ScrapeCache, count_jobs
 from coord.workers.monitoring.metrics import OF_ALL_JOBS, OF_WORKER
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
@@ -148,7 +147,7 @@ class _Numbers:
         self._client = client
         self._one_at_a_time = threading.Lock()
         self._counting: Future[JobNumbers] | None = None
-        self._last_runs = LastRuns()
+        self._cache = ScrapeCache()
         self._kept: JobNumbers | None = None
         self._until_s = self._stale_s = 0.0
 
@@ -165,7 +164,7 @@ class _Numbers:
             if self._counting is None or (
                 self._counting.done() and time.monotonic() > self._stale_s
             ):
-                self._counting = self._loop.start(count_jobs(store, self._last_runs))
+                self._counting = self._loop.start(count_jobs(store, self._cache))
                 self._stale_s = time.monotonic() + STALE_S
             if wait([self._counting], ANSWER_S).done:
                 counted, self._counting = self._counting, None

@@ -54,7 +54,7 @@ from coord.workers.quotas.store import QuotaStore
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.many.abandoned_actions import read_abandoned
 from coord.workers.statistics.counts import LastSuccess
-from coord.workers.statistics.reader import read_last_successes
+from coord.workers.statistics.reader import PeriodCache, read_last_successes
 
 DEAD_LOOKED_AT = 50  # per queue, as examples
 MADE_UP_MAX = 10_000  # more dead jobs count in any case, as each would have to be read
@@ -185,10 +185,17 @@ async def _examine_members(
     return members, await find_cluster_facts(store.client, members, timer, compare_all=compare_all)
 
 
-async def quick_facts(store: JobStore, overview: Overview, *, all_runs: bool = False) -> Facts:
+async def quick_facts(
+    store: JobStore,
+    overview: Overview,
+    *,
+    all_runs: bool = False,
+    periods: PeriodCache | None = None,
+) -> Facts:
     """Return the facts that a few small reads give, without timing or repeated reads.
 
-    With `all_runs`, the whole history of each schedule is searched for outdated runs.
+    With `all_runs`, the whole history of each schedule is searched for outdated runs. A caller that
+    asks repeatedly passes the same `periods`, so that unchanged statistics are decoded only once.
     """
     site = store.site
     facts = Facts(
@@ -211,12 +218,14 @@ async def quick_facts(store: JobStore, overview: Overview, *, all_runs: bool = F
         settings=await find_setting_findings(store.client),
         limiting_workers=await FormatLevel(store.client, store.places).read_limiting_workers(),
     )
-    return await _with_backlogs(site, overview, facts)
+    return await _with_backlogs(site, overview, facts, periods)
 
 
-async def _with_backlogs(site: Site, overview: Overview, facts: Facts) -> Facts:
+async def _with_backlogs(
+    site: Site, overview: Overview, facts: Facts, periods: PeriodCache | None
+) -> Facts:
     now, runs = facts.unix_ms, facts.runs
-    successes = Successes(site, facts.successes, now)
+    successes = Successes(site, facts.successes, now, periods)
     served_by = {each.view.name: each.served_by for each in facts.queues}
     backlogs = await read_waiting_backlogs(site, overview, served_by, runs, facts.limits, successes)
     backlogs += await read_started_backlogs(site, overview, successes)

@@ -8,7 +8,7 @@ from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.overview.backlog import HOUR_MS
 from coord.workers.statistics.counts import PERIOD_MS, Counts, LastSuccess, bucket_of
-from coord.workers.statistics.reader import read_periods
+from coord.workers.statistics.reader import PeriodCache, read_periods
 from coord.workers.statistics.writer import OTHERS
 
 SLOWER = 4  # a job may take so many times as long as the longest before it
@@ -21,8 +21,15 @@ class Successes:
         last: the last success of each function.
     """
 
-    def __init__(self, site: Site, last: Mapping[str, LastSuccess], now_unix_ms: int) -> None:
+    def __init__(
+        self,
+        site: Site,
+        last: Mapping[str, LastSuccess],
+        now_unix_ms: int,
+        cache: PeriodCache | None = None,
+    ) -> None:
         self.last = last
+        self._read_periods = cache.read if cache else read_periods
         self._site, self._now_unix_ms = site, now_unix_ms
         self._read_ms = 0
         self._counts = defaultdict[str, list[tuple[int, Counts]]](list)
@@ -64,7 +71,8 @@ class Successes:
             self._read_ms = window_ms
             self._counts.clear()
             with if_permitted():
-                periods = await read_periods(self._site, self._now_unix_ms - window_ms - PERIOD_MS)
+                first_unix_ms = self._now_unix_ms - window_ms - PERIOD_MS
+                periods = await self._read_periods(self._site, first_unix_ms)
                 for start, period in periods.items():
                     for (queue, _), counts in period.counts.items():
                         self._counts[queue].append((start, counts))

@@ -1,6 +1,7 @@
 """Reads the counts of all workers for the last day; periods that are over are read only once."""
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Iterator
 
 import msgspec
@@ -16,6 +17,7 @@ from coord.workers.statistics.counts import KEPT_MS, PERIOD_MS, Counts, LastSucc
 
 _OPEN_MS = 2 * PERIOD_MS  # workers may be late, or their clocks behind
 _PAGE_REPORTS = 500
+_PAGE_KEYS = 5_000
 Release = tuple[tuple[str, ...], str]
 """The tags of a worker, and the hash of its functions."""
 
@@ -63,9 +65,47 @@ class StatisticsReader:
             return self._periods
 
 
+class PeriodCache:
+    """Keeps the periods of one space, and decodes one again only if its reports have changed."""
+
+    def __init__(self) -> None:
+        # By the key prefix of a period: the revisions of its reports, and their content.
+        self._decoded: dict[bytes, tuple[list[int], dict[int, Period]]] = {}
+        self._longest_window_ms = 0
+
+    async def read(self, site: Site, first_unix_ms: int) -> dict[int, Period]:
+        """Return the same as `read_periods`. The caller must not modify the periods."""
+        now_unix_ms = site.timer.now_unix_ms()
+        self._longest_window_ms = max(self._longest_window_ms, now_unix_ms - first_unix_ms)
+        oldest = site.places.statistics_at(now_unix_ms - self._longest_window_ms)
+        self._decoded = {prefix: kept for prefix, kept in self._decoded.items() if prefix >= oldest}
+        periods = dict[int, Period]()
+        for prefix, revisions in (await _read_revisions(site, first_unix_ms)).items():
+            if prefix not in self._decoded or self._decoded[prefix][0] != revisions:
+                content = await _read_range(site, prefix, ops.prefix_end(prefix))
+                self._decoded[prefix] = (revisions, content)
+            periods |= self._decoded[prefix][1]
+        return periods
+
+
+async def _read_revisions(site: Site, first_unix_ms: int) -> dict[bytes, list[int]]:
+    """Return the revisions of the reports from a time on, by the key prefix of their period."""
+    start = site.places.statistics_at(first_unix_ms)
+    end = ops.prefix_end(site.places.statistics)
+    revisions = defaultdict[bytes, list[int]](list)
+    async for reply in Pages(site.client, start, end, limit=_PAGE_KEYS, keys_only=True):
+        for kv in reply.kvs:
+            revisions[kv.key[: len(start)]].append(kv.mod_revision)
+    return revisions
+
+
 async def read_periods(site: Site, first_unix_ms: int) -> dict[int, Period]:
     """Return the periods in which any job has run, by their start, from a time on."""
     start, end = site.places.statistics_at(first_unix_ms), ops.prefix_end(site.places.statistics)
+    return await _read_range(site, start, end)
+
+
+async def _read_range(site: Site, start: bytes, end: bytes) -> dict[int, Period]:
     found = dict[int, Period]()
     async for reply in Pages(site.client, start, end, limit=_PAGE_REPORTS):
         for kv in reply.kvs:
