@@ -169,6 +169,7 @@ RUNS = (
     ),
     Run("jobs.job_cpu --rounds 1", "client # us .* member # us .* children # us .* all # us"),
     Run("console.alert_checks --schedules 3", "3 schedules: CPU # s in the check"),
+    Run("console.fleet_scrapes --workers 2", "2 workers: CPU # s in the steward"),
     Run("console.reports --queues 3 --schedules 3 --jobs 9 --base-port PORT", "search in them # s"),
     Run(
         "jobs.large_results --size-kb 100 --stored-mb 1 --base-port PORT",
