@@ -69,6 +69,8 @@ def _example_arguments(function: str, catalog: Catalog) -> dict[str, str]:
     signature = catalog.signature(function)
     cells = {}
     for parameter in signature.parameters if signature else ():
+        if parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD):
+            continue
         is_required = parameter.default is parameter.empty
         is_text = shape_of(parameter.annotation) in ("str", ANY)
         cells[parameter.name] = f"Your {parameter.name}" if is_required and is_text else ""

@@ -20,7 +20,7 @@ async def push(text: str = "", title: str = "", deep_link: str = "", notes: str 
 
 
 @app.job(name="notify")
-async def notify(title: str, body: str, link: str = "") -> None: ...
+async def notify(title: str, body: str, link: str = "", **extra: str) -> None: ...
 
 
 @pytest.fixture
