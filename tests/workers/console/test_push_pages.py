@@ -176,7 +176,7 @@ def test_a_push_is_duplicated_and_sent_once_with_its_hidden_settings(shop, page)
 
 def test_a_push_that_has_gone_out_is_moved_without_a_second_one(shop, page):
     zones = (ZoneInfo(each) for each in ("Asia/Shanghai", "Europe/Berlin", "America/Los_Angeles"))
-    now = next(now for zone in zones if (now := datetime.now(zone)).hour < 22)
+    now = next(now for zone in zones if 3 <= (now := datetime.now(zone)).hour < 22)
 
     def set_soon(store):
         at = datetime.now(now.tzinfo) + timedelta(seconds=3)
