@@ -54,6 +54,10 @@ class _Suspects:
         self._stalled = {it.about for it in problems if it.problem in ("waiting", "unrunnable")}
         self._awaits = {(each.about, each.problem): each.awaits for each in facts.backlogs}
         self._awaits |= _cluster_causes(facts, problems)
+        if facts.overview and not facts.overview.workers:  # so there is no steward either
+            for backlog in facts.backlogs:
+                if backlog.scope == "unserved":
+                    self._awaits[backlog.about, backlog.problem] = ("steward",)
         self._dead = {f"queue {each.view.name}": each for each in facts.queues if each.dead}
         self._runs = defaultdict[str, list[str]](list)
         for pipeline, run in (*facts.runs.stalled, *facts.runs.failed):

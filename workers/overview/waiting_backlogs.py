@@ -197,8 +197,6 @@ class _Reader:
         if not self._served_by[queue]:
             why = f"no live worker runs this queue{', and none has so far' * is_new}"
             backlog = evolve(backlog, why=why, advice=start_worker_advice(queue), scope="unserved")
-            if not self._overview.workers:
-                backlog = evolve(backlog, awaits=("steward",))
             backlog = (
                 evolve(backlog, patience_ms=0) if is_new or not waiting_since(job) else backlog
             )

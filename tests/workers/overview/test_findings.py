@@ -154,6 +154,22 @@ async def test_a_queue_nobody_runs_is_told_with_how_long_it_waits() -> None:
 
 
 @in_loop
+async def test_a_missing_steward_explains_unserved_queues_only_if_work_needs_a_steward() -> None:
+    async def causes():
+        reported = findings(await patient.facts())
+        return {finding.about: finding.cause for finding in reported}
+
+    patient = Patient()
+    await ready(patient.store, waited_ms=300_000)
+    assert "steward" not in await causes()
+    await ScheduleStore(patient.client, timer=patient.timer).set(
+        Schedule("push", Job("f"), Every(timedelta(seconds=1)))
+    )
+    patient.timer.advance(660_000)
+    assert (await causes())["queue q"] == "steward"
+
+
+@in_loop
 async def test_a_hold_is_the_only_error_although_it_keeps_all_workers_out() -> None:
     patient = Patient()
     await ready(patient.store, waited_ms=300_000)
