@@ -77,7 +77,7 @@ def test_a_missing_flask_context_leads_to_init_app() -> None:
 
 @pytest.mark.parametrize("state", State)
 def test_a_state_equals_its_name(state: Any) -> None:
-    assert state == state.value
+    assert state == state.label
     assert state in {state.label, "other"}
     assert [other for other in State if state == other.label] == [state]
 
