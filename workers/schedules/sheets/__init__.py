@@ -7,6 +7,7 @@ workbook    finds the table in an .xlsx file (no I/O)
 times       the columns for the due times of a schedule (no I/O)
 rows        a schedule as a row, and what a row makes of a schedule (no I/O)
 headings    finds the column that a heading stands for (no I/O)
+form_columns  reads the fields of the form that are not settings themselves (no I/O)
 rule_warnings  warns about rules that rarely do what is expected (no I/O)
 ownership   finds the schedules whose rows have been deleted from a sheet
 export      writes schedules as a file

@@ -37,6 +37,7 @@ from coord.workers.schedules.sheets.csv_file import (
 from coord.workers.schedules.sheets.encodings import decoded
 from coord.workers.schedules.sheets.excluded_days import EXCLUDE, exclude_cell, shared_days
 from coord.workers.schedules.sheets.exported_rows import Origin
+from coord.workers.schedules.sheets.form_columns import resolve_form_columns
 from coord.workers.schedules.sheets.headings import (
     Parameters,
     column_of,
@@ -517,6 +518,7 @@ def _rows(table: Table, parameters: Parameters, request: _Request) -> dict[str, 
                 raise _invalid("the column name is empty; enter the schedule's name in this row")
             if check_name("name", name) in found:
                 raise _invalid(f"row {request.rows[name]} has the same name")
+            row = resolve_form_columns(row)
         except Misuse as error:
             request.bad_rows.append(BadRow(number, name[:100], _cause(error)))
         else:

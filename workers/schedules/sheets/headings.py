@@ -13,6 +13,7 @@ from attrs import frozen
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.catalog import Catalog
 from coord.workers.schedules.sheets.csv_file import cell_text
+from coord.workers.schedules.sheets.form_columns import FORM_COLUMNS
 from coord.workers.schedules.sheets.rows import ARGS, COLUMNS
 
 _FORM_LABELS = {
@@ -84,6 +85,7 @@ def read_headings(headings: Sequence[str], parameters: Parameters) -> tuple[list
         argument = _argument_of(heading, parameters.names)
         # Next to "Schedule title", "Title" is the title of the message, as in the form.
         column = argument if argument and settings.count(setting) > 1 else setting or argument
+        column = column or FORM_COLUMNS.get(_normalize(heading).rstrip(".…"), "")
         if column and column in columns:
             raise _invalid(f"the column {column} appears twice; delete one of them")
         if heading and not column and not is_notes(heading):

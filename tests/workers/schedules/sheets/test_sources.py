@@ -9,6 +9,7 @@ from coord.workers import App, Cron, Job, Kit, Schedule
 from coord.workers.app.catalog import Catalog
 from coord.workers.schedules.schedule import Edit, decode, encode
 from coord.workers.schedules.sheets.export import write_template
+from coord.workers.schedules.sheets.headings import Parameters, read_headings
 from coord.workers.views.schedule_text import rule_words
 
 GOLDEN = Path(__file__).parents[3] / "golden" / "schedule-imports-5.jsonl"
@@ -178,6 +179,45 @@ def test_the_words_of_the_form_are_accepted(store):
 def test_a_misspelled_column_is_not_taken_for_notes(store, heading, column):
     with pytest.raises(Misuse, match=f"write {column},"):
         load(store, f"name,job,{heading}\na,push,x")
+
+
+def test_run_unit_and_days_to_keep_mean_the_same_as_in_the_form(store):
+    form = (
+        "Name,Job,Run,Every,Unit,First run,Days,Time,Days to keep the schedule after its last run\n"
+        "a,push,At a fixed interval,90,Minutes,,,,30\n"
+        'b,push,"every few days, weeks or months",2,weeks,2031-04-01,,9:00,"1,5"\n'
+        "c,push,on days of the week,,weeks,,Weekdays,9:00,forever"
+    )
+    load(store, form)
+    settings = (
+        "name,every,date,days,time,forget_after\n"
+        "a,90m,,,,30d\nb,2 weeks,2031-04-01,,9:00,36h\nc,,,Mon-Fri,9:00,"
+    )
+    assert not load(store, form).changes
+    assert not load(store, settings).changes
+    load(store, "name,Run,Every,Unit\nb,at a fixed interval,2,weeks")
+    assert store.list()[1].schedule.rule.interval_ms == 14 * 86_400_000
+
+
+@pytest.mark.parametrize(
+    ("headings", "cells", "message"),
+    [
+        ("Run,Every", "no,2h", "is not one of"),
+        ("Run,Every", '"once, at a set time",2h', "needs a value in date or at"),
+        ("Every,Unit", "2,M", "is not one of"),
+        ("Every,Unit", "2h,days", "a number of days"),
+        ("Unit", "days", "column Every"),
+        ("Days to keep…", "-1", "a number of days"),
+        ("Days to keep,forget_after", "1,2d", "the same setting"),
+    ],
+)
+def test_contradictory_fields_of_the_form_are_rejected(store, headings, cells, message):
+    (row,) = store.plan_import(f"name,job,{headings}\na,push,{cells}".encode()).bad_rows
+    assert message in row.error
+
+
+def test_a_parameter_named_unit_keeps_its_column():
+    assert read_headings(["Unit"], Parameters(frozenset({"unit"}), True)) == (["args.unit"], [])
 
 
 def test_the_template_can_be_imported_and_sends_nothing(store):
