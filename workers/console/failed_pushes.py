@@ -12,7 +12,7 @@ from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.queries.error_groups import ErrorGroup
-from coord.workers.jobs.queries.lookup import find
+from coord.workers.jobs.queries.lookup import JobStatus, find
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.site import Site
@@ -36,7 +36,17 @@ async def find_failed_pushes(site: Site, groups: Iterable[ErrorGroup]) -> dict[s
 async def _read_period(site: Site, group: ErrorGroup) -> FailedPushes | None:
     with if_permitted():
         status = await find(site, JobId.parse(group.sample))
-        job = status.job if status else None
+        due = await read_push_time(site, status) if status else None
+        if due:
+            duration_ms = group.last_unix_ms - group.first_unix_ms
+            return FailedPushes(due - duration_ms, max(due, group.last_unix_ms))
+    return None
+
+
+async def read_push_time(site: Site, status: JobStatus) -> int | None:
+    """Return the scheduled time of a push in Unix milliseconds; None for any other job."""
+    with if_permitted():
+        job = status.job
         run = run_of(job) if job and job.expires_unix_ms else None
         if run is None or not run.schedule:
             return None
@@ -44,8 +54,6 @@ async def _read_period(site: Site, group: ErrorGroup) -> FailedPushes | None:
         kv = only(await site.client.get(key, prefix=True, limit=1))
         fired = decode_fired(site.places.firings(run.schedule), kv) if kv else None
         # The calendar can resend neither the child of a run nor an additional run.
-        if fired and fired.job_id == group.sample and fired.firing.occurrence_unix_ms:
-            due = fired.firing.occurrence_unix_ms
-            duration_ms = group.last_unix_ms - group.first_unix_ms
-            return FailedPushes(due - duration_ms, max(due, group.last_unix_ms))
+        if fired and fired.job_id == str(status.id) and fired.firing.occurrence_unix_ms:
+            return fired.firing.occurrence_unix_ms
     return None

@@ -208,7 +208,7 @@ def test_the_page_runs_a_day_again_and_steers_a_backfill(served: Served, page: P
     page.wait_for("td .badge", "waiting")
     page.choose("[name=first]", "2021-01-01")
     page.click("button", "Backfill these days")
-    page.wait_for("dialog", "2021-07-01 00:30 CEST\n2022-07-01")
+    page.wait_for("dialog", "Thu 1 Jul 2021, 00:30 CEST\nFri 1 Jul 2022")
     page.click("dialog button", "Start the backfill")
     page.click("button", "Pause the backfill")
     page.confirm("button", "Resume the backfill")

@@ -122,7 +122,7 @@ def test_monthly_days_and_an_interval_are_picked_in_the_zone_of_the_schedule(sho
     page.choose("[name=unit]", "weeks")
     page.choose("[name=anchor]", "2020-01-07T17:00")
     page.confirm("form button", "Save")
-    page.wait_for(".facts", "Every 7 d from 17:00 on 2020-01-07")
+    page.wait_for(".facts", "Every 7 d from 17:00 on Tue 7 Jan 2020")
 
 
 def test_the_pickers_take_only_rules_that_they_give_back_with_the_same_due_times(shop, page):
@@ -163,7 +163,7 @@ def test_last_week_runs_again_and_the_right_day_is_approved(shop, page):
     page.wait_for(f"[data-day='{week[6]}'] [data-state=gate]")
     page.click(f"[data-day='{week[2]}'] [data-state=gate]")
     page.click("button", "Approve go")
-    page.wait_for("dialog", f"Approve go for etl of {week[2]}")
+    page.wait_for("dialog", f"Approve go for etl of Wed {week[2].day} {week[2]:%b}")
     page.click("dialog button", "Approve go")
     page.wait_for("h1", "done")
     assert page.run("return clicks") == 8

@@ -1,5 +1,7 @@
 """What people must learn from the pages, and what they must not."""
 
+from datetime import date
+
 import pytest
 
 from coord.workers import App, Cron, Every, Job, Schedule, ScheduleStore, Signal
@@ -70,7 +72,7 @@ def test_a_waiting_run_names_its_day_on_every_page(shop, page):
     run = schedules(shop, lambda store: store.run("y", due=far_day(2020)))
     for path, selector in (("", ".need"), ("pipelines", "main"), (f"pipelines/{run}", "h1")):
         page.open(f"{shop.address}/{path}")
-        page.wait_for(selector, f"etl of {far_day(2020)}")
+        page.wait_for(selector, f"etl of {date.fromisoformat(far_day(2020)):%a 1 %b %Y}, 00:00 UTC")
 
 
 def test_skipped_due_times_are_on_the_page_of_the_schedule(shop, page):

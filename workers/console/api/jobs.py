@@ -15,6 +15,7 @@ from coord.workers.app.json_form import as_json
 from coord.workers.console.api.flows import journal_of
 from coord.workers.console.api.job_results import Id, JobState
 from coord.workers.console.console import Console, console_of
+from coord.workers.console.failed_pushes import read_push_time
 from coord.workers.console.match import Match
 from coord.workers.console.operation import After, Body, JsonObject, Operation, operation
 from coord.workers.console.responses import (
@@ -78,6 +79,7 @@ _DETAILS = {
     **{"id": str, "state": str, "job": JsonObject | None, "ending": JsonObject | None},
     **{"attempts": list[JsonObject], "progress": JsonObject | None, "started_unix_ms": int},
     "progressed_unix_ms": int,
+    "failed_push_unix_ms": int | None,
     **{"waits_for": list[JsonObject], "journal": JsonObject | None, "is_cut": bool},
     **{"stage": str, "pipeline": JsonObject | None, "can": list[Action], "objection": str},
 }
@@ -215,6 +217,7 @@ async def show_job(request: Request, id: Id, full: bool = False) -> dict[str, An
         "stage": waits.stage,
         "pipeline": waits.pipeline and redacted_pipeline(explanation_json(waits.pipeline)),
         "objection": (await objection(console.jobs.site, found))[0] if is_dead else "",
+        "failed_push_unix_ms": await read_push_time(console.jobs.site, found) if is_dead else None,
         "can": [action for action, states in APPLIES.items() if found.state in states],
     }
 

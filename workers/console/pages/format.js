@@ -44,6 +44,12 @@ export const localTimes = (text) =>
     )
     .replace(/(\d{4}-\d\d-\d\d) (?=\d\d:\d\d)/g, (_, date) => `${formatDate(date)}, `);
 
+/** A rule or a list of times with all its dates in the console's format. Not for users' text or commands. */
+export const formatDates = (text) => text && localTimes(text).replace(/\d{4}-\d\d-\d\d/g, formatDate);
+
+/** The title of a pipeline with its scheduled time in the console's format. Its name is unchanged. */
+export const pipelineTitle = (title) => title.replace(/ of \d{4}-\d\d-\d\d [\d:]+ \S+$/, localTimes);
+
 /** The abbreviated day of the week. */
 export const formatWeekday = (unixMs, where) =>
   new Intl.DateTimeFormat("en", { timeZone: where, weekday: "short" }).format(new Date(unixMs));

@@ -18,9 +18,10 @@ import {
   section,
   stateLabel,
 } from "./components.js";
-import { formatShortDuration, formatDuration, localTimes } from "./format.js";
+import { formatDuration, formatShortDuration, localTimes, pipelineTitle } from "./format.js";
 import { argumentRows, giveUpButton, jobChange } from "./questions.js";
 import { resumeButton } from "./queues.js";
+import { unsentLink } from "./schedule_parts.js";
 import { startDraft, startForm } from "./start_form.js";
 import { journal } from "./journal.js";
 
@@ -63,11 +64,13 @@ export function view(job, { query }, { refresh, go, draw }) {
     );
   const schedule = job.tags.find((tag) => tag.startsWith(SCHEDULE_TAG))?.slice(SCHEDULE_TAG.length);
   const actions = job.can.filter((action) => action !== "wake" || !job.journal); // a journal has its own button
+  const due = job.failed_push_unix_ms;
+  const unsent = due && { first_unix_ms: due, last_unix_ms: Math.max(due, ending?.ended_unix_ms ?? 0) };
   const cause = job.state === "done" ? "" : ending?.cause || job.job?.history?.at(-1)?.cause || "";
   return [
     pageHeader(
       [job.name || "(unknown function)", " ", badge(state)],
-      actions.map(actionFor),
+      actions.map((action) => (action === "retry" && unsent ? unsentLink([unsent]) : actionFor(action))),
       job.pipeline &&
         job.state === "dead" &&
         giveUpButton(job.id, job.name, argumentRows(args), () => go(`/pipelines/${job.pipeline.id}`)),
@@ -76,7 +79,7 @@ export function view(job, { query }, { refresh, go, draw }) {
       ["Queue", link(`/queues/${job.queue}`, job.queue)],
       ["Function", job.name && link(`/functions/${encodeURIComponent(job.name)}`, job.name)],
       ["Schedule", schedule && link(`/schedules/${encodeURIComponent(schedule)}`, schedule)],
-      ["Pipeline", job.pipeline && link(`/pipelines/${job.pipeline.id}`, job.pipeline.title)],
+      ["Pipeline", job.pipeline && link(`/pipelines/${job.pipeline.id}`, pipelineTitle(job.pipeline.title))],
       [
         "Stage",
         job.pipeline &&

@@ -3,7 +3,7 @@
 import { isAllowed } from "./api.js";
 import { h } from "./dom.js";
 import { askToConfirm, beforeAndAfter, change, emptyText, errorText, link, notify } from "./components.js";
-import { formatNumber, localTimes, plural } from "./format.js";
+import { formatNumber, localTimes, pipelineTitle, plural } from "./format.js";
 import { icon } from "./icons.js";
 import { offerButton, reasonField } from "./questions.js";
 import { unsentLink } from "./schedule_parts.js";
@@ -71,7 +71,7 @@ const heading = (title, { severity }) => h("h3", null, title, " ", h("small", nu
 function equalRows(group, all, refresh) {
   const [first] = group;
   const unsent = group.flatMap((need) => need.missed ?? []);
-  const example = `${first.title || first.name}: ${localTimes(first.texts[0])}; and ${formatNumber(counted(group) - 1)} more like it`;
+  const example = `${nameOf(first)}: ${localTimes(first.texts[0])}; and ${formatNumber(counted(group) - 1)} more like it`;
   return folded(
     first.pattern,
     h(
@@ -202,7 +202,8 @@ function detail(text) {
   return h("details", null, h("summary", null, lines[0]), h("pre", null, text));
 }
 
-const titleOf = ({ kind, name, title }) => (name ? `${kind} ${title || name}` : kind);
+const nameOf = ({ kind, name, title }) => (title && kind === "pipeline" ? pipelineTitle(title) : title || name);
+const titleOf = (need) => (need.name ? `${need.kind} ${nameOf(need)}` : need.kind);
 
 /** What a need is about, with a link to its page. */
 function subject(need) {

@@ -15,7 +15,7 @@ import {
   section,
   stageState,
 } from "./components.js";
-import { formatShortDuration, plural } from "./format.js";
+import { formatShortDuration, pipelineTitle, plural } from "./format.js";
 import { argumentRows, giveUpButton, reasonField, repairPlan } from "./questions.js";
 import { approvalDetails, inputWarnings } from "./run_questions.js";
 import { resetGraph, stageGraph } from "./stage_graph.js";
@@ -48,7 +48,7 @@ export async function load({ name, query }) {
     get(`${at}?after=${encodeURIComponent(after)}`),
     query.has("job") ? get(`${at}/jobs/${encodeURIComponent(query.get("job"))}`).catch(unlessGone) : null,
   ]);
-  return { ...data, selected, after, page, job };
+  return { ...data, title: pipelineTitle(data.title), selected, after, page, job };
 }
 
 export function view(data, _route, { refresh, draw }) {

@@ -2,7 +2,7 @@
 
 import { get } from "./api.js";
 import { formValues, h } from "./dom.js";
-import { formatShortDuration } from "./format.js";
+import { formatShortDuration, pipelineTitle } from "./format.js";
 import { badge, emptyText, link, pageHeader, relativeTime, section, stageState, table } from "./components.js";
 
 export const topic = "pipelines";
@@ -59,7 +59,10 @@ function list(caption, pipelines) {
   return table(
     caption,
     [
-      ["pipeline", (each) => [link(`/pipelines/${each.id}`, each.title), h("span", { class: "cause" }, each.cause)]],
+      [
+        "pipeline",
+        (each) => [link(`/pipelines/${each.id}`, pipelineTitle(each.title)), h("span", { class: "cause" }, each.cause)],
+      ],
       ["state", (each) => badge(each.state)],
       [
         "stages",

@@ -4,7 +4,7 @@ import { isAllowed, post, withoutEffect } from "./api.js";
 import { actionButton, askToConfirm, beforeAndAfter, change, subjectOf, errorText, notify } from "./components.js";
 import { addDays, formatDay, pager, todayIn, weekdayOf } from "./dates.js";
 import { formValues, h } from "./dom.js";
-import { formatShortDuration, plural } from "./format.js";
+import { formatDates, formatShortDuration, plural } from "./format.js";
 import { offerButton, reasonField } from "./questions.js";
 import { pageOf } from "./runs.js";
 
@@ -223,7 +223,7 @@ const dueList = (text) =>
   h(
     "ol",
     { class: "due" },
-    text.split(", ").map((each) => h("li", null, each)),
+    text.split(", ").map((each) => h("li", null, formatDates(each))),
   );
 
 function backfillForm(path, revision, today, choose, refresh) {
@@ -283,7 +283,7 @@ function backfillForm(path, revision, today, choose, refresh) {
         last: dues.at(-1),
         ...answers,
       });
-      notify(`Marked as done for ${subject}: ${marked.text}`);
+      notify(`Marked as done for ${subject}: ${formatDates(marked.text)}`);
       choose("", "");
       await refresh();
     } catch (error) {

@@ -21,7 +21,7 @@ import {
 } from "./components.js";
 import { addDays } from "./dates.js";
 import { draftPlace } from "./drafts.js";
-import { formatDuration, localTimes, plural } from "./format.js";
+import { formatDates, formatDuration, localTimes, plural } from "./format.js";
 import { gridQuery, resetGrid, runGrid } from "./run_grid.js";
 import { pageOf, runList } from "./runs.js";
 import {
@@ -221,7 +221,7 @@ function summary(data, refresh) {
     data.description && h("p", { class: "description quiet", dir: "auto" }, data.description),
     facts(
       ...Object.entries(data.details).map(([name, text]) => [labelOf(name), h("bdi", null, text)]),
-      ["When", data.rule_words],
+      ["When", formatDates(data.rule_words)],
       ["Next", relativeTime(data.next_unix_ms)],
       ["Covers", data.covers],
       ["Recomputes", data.recompute_ms > 0 && `runs of the last ${formatDuration(data.recompute_ms)}`],

@@ -3,7 +3,7 @@
 import { get, isAllowed } from "./api.js";
 import { absoluteTime, badge, emptyText, errorText, link, notify, relativeTime, table } from "./components.js";
 import { h } from "./dom.js";
-import { formatNumber, plural, zone } from "./format.js";
+import { formatDates, formatNumber, plural, zone } from "./format.js";
 import { pageOf } from "./runs.js";
 import { actOnMany, pauseBadge, pauseOrResume, runButton } from "./schedule_actions.js";
 import { choice, filterForm, messageOf, pageLinks, pathWith, tagLinks } from "./schedule_parts.js";
@@ -108,7 +108,7 @@ function columns(query, refresh) {
   return [
     ["schedule", named],
     ["text", messageOf, "message"],
-    ["rule", (each) => each.rule_words],
+    ["rule", (each) => formatDates(each.rule_words)],
     [`next, in ${zone}`, next],
     ["last run", lastRun],
     ["", (each) => [runButton(each, refresh), pauseOrResume(each, refresh)], "acts"],

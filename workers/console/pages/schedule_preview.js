@@ -3,7 +3,7 @@
 import { beforeAndAfter } from "./components.js";
 import { monthCalendar, timesText } from "./dates.js";
 import { h } from "./dom.js";
-import { plural } from "./format.js";
+import { formatDates, plural } from "./format.js";
 import { toJson } from "./json.js";
 import { pageOf } from "./runs.js";
 import { changeRows, dueList, movesIt, nextEffect, occurrenceList, sends, warningLines } from "./schedule_questions.js";
@@ -16,7 +16,7 @@ export function nextTimes(title, { after, error }, buttonsOf) {
     h("h2", null, title),
     error
       ? h("p", { class: "bad" }, error)
-      : [h("p", { class: "quiet" }, after.rule_words), dueList(after.next, 5, undefined, buttonsOf)],
+      : [h("p", { class: "quiet" }, formatDates(after.rule_words)), dueList(after.next, 5, undefined, buttonsOf)],
   );
 }
 
@@ -40,7 +40,7 @@ export function comparison(preview, settings, schedule, schema, defaults) {
   const rows = [
     ...changeRows(changes, settings, schema),
     ...defaults.map(([label, text]) => [label, "", text]),
-    isMoved && ["When", before?.rule_words, after.rule_words],
+    isMoved && ["When", formatDates(before?.rule_words), formatDates(after.rule_words)],
     isMoved && after.next && ["Next", before && dueList(before.next, 3), dueList(after.next, 3)],
   ].filter(Boolean);
   const unended = (before && schedule.unended_runs?.length) ?? 0;

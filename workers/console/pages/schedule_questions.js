@@ -5,7 +5,16 @@ import { changedMembers, labelOf, valueText } from "./argument_fields.js";
 import { absoluteTime, badge, beforeAndAfter, change } from "./components.js";
 import { formatDay } from "./dates.js";
 import { h } from "./dom.js";
-import { formatClock, formatDuration, formatNumber, formatWeekday, localTimes, plural, zone } from "./format.js";
+import {
+  formatClock,
+  formatDates,
+  formatDuration,
+  formatNumber,
+  formatWeekday,
+  localTimes,
+  plural,
+  zone,
+} from "./format.js";
 import { isEncoded, toJson } from "./json.js";
 import { OVERLAP } from "./schedule_form.js";
 import { runsText } from "./schedule_parts.js";
@@ -194,7 +203,11 @@ function rowsOfOne(row, isUntil) {
     ["State", stateOf(before), stateAfter(row, isUntil)],
     (before ?? after)?.text && !isTextShown && ["Message", before?.text, after?.text],
     ...settings,
-    before?.rule_words !== after?.rule_words && ["When", before?.rule_words, after?.rule_words],
+    before?.rule_words !== after?.rule_words && [
+      "When",
+      formatDates(before?.rule_words),
+      formatDates(after?.rule_words),
+    ],
     ["Next", next(before), isUntil && !before.paused ? "from that time on" : next(after)],
   ];
 }

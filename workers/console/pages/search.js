@@ -3,6 +3,7 @@
 import { getIfAllowed } from "./api.js";
 import { badge, emptyText, link, pageHeader, section } from "./components.js";
 import { h } from "./dom.js";
+import { pipelineTitle } from "./format.js";
 import { PAGES } from "./shell.js";
 
 const SHOWN = 8; // of each kind
@@ -19,7 +20,7 @@ function kindsFor(text) {
   const pipelines = async (more) =>
     (await read("pipelines", { text, ...more }))?.pipelines.map((it) => [
       `/pipelines/${it.id}`,
-      it.title,
+      pipelineTitle(it.title),
       "",
       it.state,
     ]);
