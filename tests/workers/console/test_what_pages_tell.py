@@ -70,7 +70,8 @@ def test_an_edit_on_the_page_outlasts_a_deployment(shop, page):
 def test_a_waiting_run_names_its_day_on_every_page(shop, page):
     schedules(shop, lambda store: store.set(Schedule.of_pipeline("y", GATED, Cron(far_cron()))))
     run = schedules(shop, lambda store: store.run("y", due=far_day(2020)))
-    for path, selector in (("", ".need"), ("pipelines", "main"), (f"pipelines/{run}", "h1")):
+    lists = (("", ".need"), ("pipelines", "main"), ("search?text=etl", "main"))
+    for path, selector in (*lists, (f"pipelines/{run}", "h1")):
         page.open(f"{shop.address}/{path}")
         page.wait_for(selector, f"etl of {date.fromisoformat(far_day(2020)):%a 1 %b %Y}, 00:00 UTC")
 
