@@ -117,7 +117,7 @@ async def test_a_missed_due_time_is_a_problem_until_it_is_made_up(shop):
     await shop.kit.schedules.run("morning", due="2026-01-07")  # another day mends nothing
     await shop.kit.run()
     assert await shop.words() == ["missed"]
-    await shop.kit.schedules.run("morning", due=shop.offers["Start missed run"].body["due"])
+    await shop.kit.schedules.run("morning", due=shop.offers["Send now"].body["due"])
     await shop.kit.run()
     assert (await shop.words(), len(shop.sent)) == ([], 3)
     await shop.kit.schedules.run("morning", due="2026-01-07")
@@ -146,7 +146,7 @@ async def test_a_push_that_expired_unsent_is_a_problem_until_it_is_made_up(shop)
     await shop.kit.advance(days=1)
     assert (await shop.words(), len(shop.sent)) == (["expired"], 1)
     for left, sent in ((["expired"], 2), ([], 3)):  # both days
-        await shop.kit.schedules.run("morning", due=shop.offers["Start missed run"].body["due"])
+        await shop.kit.schedules.run("morning", due=shop.offers["Send now"].body["due"])
         await shop.kit.run()
         assert (await shop.words(), len(shop.sent)) == (left, sent)
 
