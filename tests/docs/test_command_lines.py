@@ -202,7 +202,7 @@ def test_a_waiting_job_is_explained(page, lines, shop):
 def test_past_days_run(page, lines):
     page.run("app.periodic")
     page.kit.advance(days=324)  # to the day after the latest that the page names
-    page.run("webhook")
+    page.run("start_by")
     lines.run()
     assert page.kit.counts()[State.DONE] >= 16
 

@@ -394,7 +394,7 @@ def test_what_catching_up_reads_depends_on_the_keys_watched_not_on_all_that_was_
         world.write(*(Put(b"other%d" % at) for at in range(number, number + 30)))
     world.write(Put(b"dir7/k"))
     sorted_changes, events = [], []
-    page, event = ChangesByKey._page, Store.event
+    page, event = ChangesByKey._page, Store.unloaded_event
 
     def counted_page(self: ChangesByKey, first: int, last: int) -> Any:
         sorted_changes.append(last - first + 1)
@@ -405,7 +405,7 @@ def test_what_catching_up_reads_depends_on_the_keys_watched_not_on_all_that_was_
         return event(self, revision, place)
 
     monkeypatch.setattr(ChangesByKey, "_page", counted_page)
-    monkeypatch.setattr(Store, "event", counted_event)
+    monkeypatch.setattr(Store, "unloaded_event", counted_event)
     for watch in range(200):
         world.watch(_A, WatchCreate(watch, b"mine%d" % watch, start_revision=2))
         world.watch(_B, WatchCreate(watch, b"dir%d/" % watch, b"dir%d0" % watch, start_revision=2))

@@ -11,7 +11,7 @@ from coord import ops
 from coord.config import NodeConfig
 from coord.errors import ErrorCode
 from coord.node.memory_plan import AlarmLevel, MemoryPlan
-from coord.node.peers import FEATURE_LEVEL, PACKED_LEVEL, Degradation, Introduce
+from coord.node.peers import FEATURE_LEVEL, LEAN_LEVEL, PACKED_LEVEL, Degradation, Introduce
 from coord.node.serve import settings_from
 from coord.node.state.maintenance import internal_frame
 from coord.protocol.codec import client_frames, encode_batch
@@ -98,7 +98,7 @@ class Cluster(Leader):
         self.pass_ms(200)
 
 
-@pytest.mark.parametrize("level", [PACKED_LEVEL, FEATURE_LEVEL])
+@pytest.mark.parametrize("level", [PACKED_LEVEL, LEAN_LEVEL])
 def test_growth_is_refused_and_returns_after_a_delete(level: int) -> None:
     cluster = Cluster(feature_level=level)
     assert cluster.fill() == 11
@@ -107,7 +107,13 @@ def test_growth_is_refused_and_returns_after_a_delete(level: int) -> None:
     assert cluster.writes(DeleteRange(b"big/", b"big0"))
     cluster.pass_ms(300)
     assert cluster.writes(Put(b"again", VALUE))
-    assert cluster.node.parts.applying.has_budgets is (level == FEATURE_LEVEL)
+    assert cluster.node.parts.applying.has_budgets is (level == LEAN_LEVEL)
+
+
+def test_large_values_cause_no_alarm_at_the_newest_level() -> None:
+    cluster = Cluster(feature_level=FEATURE_LEVEL)
+    assert cluster.fill() == 24
+    assert cluster.node.parts.vitals.describe(0).memory_alarm == 0
 
 
 def test_new_values_go_to_the_disk_without_an_alarm() -> None:
