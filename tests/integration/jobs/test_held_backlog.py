@@ -27,7 +27,8 @@ def size(text: str) -> int: return len(text)
 def test_a_producer_releases_its_backlog(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "held_app.py").write_text(APP)
     monkeypatch.chdir(tmp_path)
-    options = ("--memory-bytes", str(200 * MIB))
+    # At this level, large arguments stay in memory, so a few hundred jobs raise the alarm.
+    options = ("--memory-bytes", str(200 * MIB), "--feature-level", "8")
     with (
         started_cluster(tmp_path, nodes=1, options=options) as cluster,
         App(cluster.endpoints) as app,
