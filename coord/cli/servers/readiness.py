@@ -14,10 +14,13 @@ from coord.errors import CoordError, NotDone
 from coord.machine.layout import Machine
 from coord.machine.plan import BACKUP_UNIT, WORKER_UNIT, Server
 from coord.machine.services import last_log, state_of, systemctl
+from coord.protocol.limits import MIB
 from coord.transport.addresses import secured
 
 _MEMBER_MS = 60_000
 _BACKUP_MS = 90_000
+_BACKUP_MS_PER_MIB = 1000
+_LARGE_BACKUP_MIB = 100
 _WORKER_S = 60.0
 
 
@@ -88,7 +91,12 @@ def _wait_for_backup(machine: Machine, client: coord.Client, member: str) -> Non
 
     if place := machine.backup_place:
         declare(client, place, member=member)
-        wait_until_saved(client, place, member=member, timeout_ms=_BACKUP_MS)
+        # A follower reports nothing until it has saved a whole snapshot, unless it fails.
+        size_mib = client.status().disk_used_bytes // MIB
+        if size_mib >= _LARGE_BACKUP_MIB:
+            click.echo(f"coord: waiting for the backup of {size_mib:,} MiB", err=True)
+        timeout_ms = _BACKUP_MS + size_mib * _BACKUP_MS_PER_MIB
+        wait_until_saved(client, place, member=member, timeout_ms=timeout_ms)
 
 
 async def _wait_for_worker(root: str, space: str) -> None:
