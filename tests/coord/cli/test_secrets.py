@@ -135,6 +135,8 @@ def test_a_secret_in_place_of_its_file_is_not_printed(fail: Fail, line: str) -> 
 @pytest.mark.integration
 @pytest.mark.parametrize("line", OTHER_SETTINGS, ids=ascii)
 def test_a_secret_that_does_not_work_is_not_printed(fail: Fail, line: str) -> None:
+    if "ftp://" in line:
+        pytest.importorskip("fsspec")
     output = fail(line, SECRET)
     assert SECRET not in output
     assert OTHER_SETTINGS[line] in output
