@@ -8,10 +8,7 @@ from click.testing import CliRunner
 from coord.cli.main import main
 from tests.workers.alerts.inboxes import http_inbox, smtp_inbox
 
-pytestmark = [
-    pytest.mark.integration,
-    pytest.mark.filterwarnings("ignore:'imghdr' is deprecated"),  # imported by Apprise
-]
+pytestmark = pytest.mark.integration
 
 
 def send_sample(*options, code):
