@@ -22,8 +22,10 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import SortOrder
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import read_each
+from coord.workers.errors import UnknownGate
 from coord.workers.gates.conditions import QueueSize, Time, Waited, leaves, timeout_ms
 from coord.workers.gates.explanation import GateExplanation
+from coord.workers.gates.gate import GateState
 from coord.workers.gates.released import Release
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.calls.order import order_limit
@@ -214,7 +216,8 @@ class _BacklogReader:
                     backlog, since_unix_ms=max(backlog.since_unix_ms, gate_state.since_unix_ms)
                 )
             elif (
-                not gate_state.is_open and since <= self._oldest_by_gate.get(gate.name, (since,))[0]
+                _needs_next_opening(job_id, gate_state)
+                and since <= self._oldest_by_gate.get(gate.name, (since,))[0]
             ):
                 self._oldest_by_gate[gate.name] = since, kv
         if not blockers:
@@ -460,12 +463,17 @@ class _BacklogReader:
         return evolve(head, backlog=backlog)
 
     async def _read_gate_backlog(self, name: str) -> Backlog | None:
-        """Return the backlog of a closed gate whose jobs have waited too long.
+        """Return the backlog of a gate whose jobs have waited too long.
 
         Return None if the gate has failed, is not overdue, or its queue is filling fast enough. The
         allowed wait is at least a day more than the longest of the gate's last three cycles.
         """
-        explanation = self._closed_gates[name]
+        site = self._site
+        gates = GateStore(site.client, site.places, site.timer)
+        try:
+            explanation = self._closed_gates.get(name) or await gates.explain(name)
+        except UnknownGate:  # deleted meanwhile
+            return None
         (since, head) = self._oldest_by_gate[name]
         gate = explanation.gate
         state = explanation.state
@@ -495,13 +503,21 @@ class _BacklogReader:
             fill_rate = size_condition.value / (now - since)
             if not evolve(backlog, count=missing, done=fill_rate).is_stalled(now):
                 return None
-        site = self._site
-        history = await GateStore(site.client, site.places, site.timer).history(name)
+        history = await gates.history(name)
         events = pairwise(event for event in history if event.what in ("set", "opened"))
         cycles = [end.unix_ms - start.unix_ms for start, end in events if end.what == "opened"][-3:]
         return evolve(
             backlog, patience_ms=max(backlog.patience_ms, max(cycles, default=0) + DAY_MS)
         )
+
+
+def _needs_next_opening(head: JobId, state: GateState) -> bool:
+    """Tell whether to report a gate that blocks the first job of a line.
+
+    A job that arrives during a batch is reported once the gate has closed. An older job that was
+    replayed can block members with the same order key, so that the gate never closes.
+    """
+    return not state.is_open or enqueued_revision(head.item.encode()) <= state.batch_revision
 
 
 def _gate_patience_ms(explanation: GateExplanation, since_unix_ms: int) -> int:

@@ -40,6 +40,8 @@ async def check_doctor(client: JobClient, places: Places, timer: Timer, stuck: S
         for closed_gate in facts.runs.shut
         if f"gate {closed_gate.gate.name}" in subjects
     }
+    stalled = {finding.about for finding in problems if finding.problem == "stalled"}
+    gated |= {gate.queue for gate, _ in facts.runs.open if f"gate {gate.name}" in stalled}
     if not named <= stuck <= named | gated:
         raise Violation(f"the jobs of {sorted(stuck)} are stuck, and the doctor says: {problems}")
 
