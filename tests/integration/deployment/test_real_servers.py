@@ -518,7 +518,8 @@ def test_a_server_of_the_last_release_is_upgraded(reader):
     reader.types(server, "rm /etc/systemd/system/coord-worker@.service")
     reader.types(server, "rm /etc/systemd/system/coord-console.service")
     reader.types(server, "systemctl restart coord-backup-follow")
-    assert "app now has a fast login" in reader.types(server, "coord server set-up -A shop")
+    # The previous release already generates such passwords, so none is converted.
+    assert "now has a fast login" not in reader.types(server, "coord server set-up -A shop")
     reader.types(server, "systemctl restart 'coord-worker@*' coord-console")
 
     reader.connects(laptop := reader.machine(100), server)
