@@ -15,7 +15,7 @@ Whoever knows the password can make a temporary token, for which the cluster sto
 """
 
 import hashlib
-from base64 import urlsafe_b64decode, urlsafe_b64encode
+from base64 import urlsafe_b64encode
 
 import attrs
 import msgspec
@@ -23,6 +23,7 @@ import msgspec
 from coord.auth import scram
 from coord.auth.records import Verifier
 from coord.errors import ErrorCode, ProtocolError, error_from
+from coord.protocol.base64_text import decode_base64
 from coord.protocol.codec import Codec
 
 _SECRET_BYTES = hashlib.sha256().digest_size
@@ -99,7 +100,7 @@ def parse(text: str) -> Token:
         Misuse: it is no token.
     """
     try:
-        data = urlsafe_b64decode(str(text).encode("ascii") + b"=" * (-len(str(text)) % 4))
+        data = decode_base64(str(text) + "=" * (-len(str(text)) % 4))
         head = data[_SECRET_BYTES:]
         token_head = _heads.decode(head)
     except (ValueError, ProtocolError):

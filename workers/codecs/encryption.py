@@ -1,6 +1,5 @@
 """A codec that encrypts, with keys that have versions."""
 
-import base64
 import binascii
 import hmac
 import os
@@ -11,6 +10,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from coord.errors import ErrorCode, Misuse
+from coord.protocol.base64_text import decode_base64
 from coord.workers.codecs.codec import Codec, Decode, Undecodable
 from coord.workers.jobs.calls.checks import check_whole
 from coord.workers.jobs.fields.encoded import ENCRYPTED
@@ -118,7 +118,7 @@ def _parse_key(label: str, raw_key: object) -> bytes:
         if len(text) == 2 * _KEY_BYTES:
             key = bytes.fromhex(text)
         else:
-            key = base64.b64decode(text.rstrip("=") + "=", altchars=b"-_", validate=True)
+            key = decode_base64(text.rstrip("=") + "=", validate=True)
     except (binascii.Error, ValueError):
         key = b""
     if len(key) != _KEY_BYTES:

@@ -27,6 +27,7 @@ from coord.client.blocking import Client, connect
 from coord.client.config.credentials import Access
 from coord.client.passwords import generate_password
 from coord.errors import ErrorCode, Misuse, Refused
+from coord.protocol.base64_text import decode_base64
 
 PREFIX = "coord-invitation-"
 """Begins an invitation, and the names of its key, user and role."""
@@ -111,7 +112,7 @@ def parse(text: str) -> Invitation:
     """
     _, separator, rest = "".join(text.split()).partition(PREFIX)
     with suppress(ValueError, msgspec.DecodeError):
-        data = base64.urlsafe_b64decode(f"{rest}==")
+        data = decode_base64(f"{rest}==")
         if _check(packed := data[:-_CHECK_BYTES]) == data[-_CHECK_BYTES:]:
             return msgspec.msgpack.decode(packed, type=Invitation)
     why = "was cut off or mistyped" if separator else f"must begin with {PREFIX}"

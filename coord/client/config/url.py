@@ -20,6 +20,7 @@ import attrs
 
 from coord.errors import ErrorCode, Misuse
 from coord.process.text_files import lasting_path, read_text_file
+from coord.protocol.base64_text import decode_base64
 
 SCHEMES = ("coord", "coords")
 DEFAULT_PORT = 7412
@@ -188,7 +189,7 @@ def _query_access(query: str) -> dict[str, Any]:
 
 def _pem(packed: str) -> str:
     try:
-        der = base64.urlsafe_b64decode(f"{packed}==")
+        der = decode_base64(f"{packed}==")
     except ValueError:
         der = b""
     # A certificate is a sequence that begins with its length, in two bytes.
