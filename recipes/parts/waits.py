@@ -106,7 +106,7 @@ async def within(timeout_ms: float | None, taking: Awaitable[T | None]) -> T:
 
 def given_up(error: TimeoutError) -> Unavailable:
     """Return the error for a wait that `asyncio.timeout` has ended; see `Holds.take`."""
-    cancelled = error.__cause__
+    cancelled = error.__cause__ or error.__context__  # Python 3.11.2 sets only the context
     if cancelled is not None and isinstance(cancelled.__cause__, StillHeld):
         return cancelled.__cause__
     return Unavailable("no member answered before the deadline")
