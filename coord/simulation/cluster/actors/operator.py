@@ -120,7 +120,7 @@ class Operator:
 
     def direct(self, host: MemberHost) -> None:
         """Make room for a waiting member, or restart it if nobody is where it asks to join."""
-        options = host.options
+        options = host.started_with
         members = self._addresses(host)
         if options is None or not host.up or self._is_busy(host):
             return

@@ -61,6 +61,8 @@ class MemberHost(Host[Node, WalMachine]):
         super().__init__(*args, **options)
         self.options: JoinOptions | None = None
         """The start options of the member; None: there is none."""
+        self.started_with: JoinOptions | None = None
+        """The options of its latest start; a running member does not see changes of `options`."""
         self.clusters: list[int] = []
         """The members it joined or created the cluster with."""
         self.has_lost = False
@@ -124,6 +126,7 @@ class MemberHost(Host[Node, WalMachine]):
     def _come_up(self) -> None:
         options = self.options
         assert options is not None
+        self.started_with = options
         self.address = options.address
         try:
             folder = self.machine.take(options.name, options.token)

@@ -107,3 +107,31 @@ def test_the_only_initial_member_loses_its_disk_and_is_replaced() -> None:
     world = _run(swarm, *joins, Fault(1_200.0, Wipe(0, 50.0)))
     assert (world.losses.last_founders, world.operator.second_clusters) == (1, 0)
     assert _changes(world)["replaced"] == 1
+
+
+def test_a_replaced_member_that_still_asks_a_removed_one_is_restarted() -> None:
+    """n2 restarts with `--join n1` while it is being replaced, so it misses the new addresses."""
+    world = World(1, Swarm(nodes=1, spares=2, fault_ms=4_000.0, clients=1, lanes=1))
+    observer = world.hosts[1]
+
+    def replace_and_start_early() -> None:
+        observer.wipe()
+        world.operator.heed(observer, "run `coord member replace n2` and start n2 again")
+        start_once_replaced()
+
+    def start_once_replaced() -> None:
+        """Start when n3 no longer contacts n2, but before the operator has its answer."""
+        if "replaced" in _changes(world):
+            observer.start()
+        else:
+            world.schedule.after(0.1, start_once_replaced)
+
+    world.schedule.at(3_500.0, replace_and_start_early)
+    plan = (
+        Fault(300.0, ChangeWish(MemberWish.JOIN, 0, observer=True)),
+        Fault(800.0, ChangeWish(MemberWish.JOIN, 0)),
+        Fault(1_800.0, ChangeWish(MemberWish.REMOVE, 0)),
+    )
+    world.run(plan)
+    assert observer.waits_for == "an answer from tcp://n1:2380"
+    assert _names(world) == ["n2", "n3"]
