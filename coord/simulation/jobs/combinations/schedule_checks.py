@@ -46,8 +46,6 @@ class _Run:
     is_backfill: bool
     is_exclusive: bool
     revision: int
-    retries: int
-    """Those that its pipeline had at its firing; a backfill continues a pipeline by a retry."""
 
 
 class ScheduleLog:
@@ -70,6 +68,8 @@ class ScheduleLog:
         self._late: list[_Run] = []
         self._cut_short: dict[str, int] = {}
         """The revision at which a run has succeeded although it was asked to stop."""
+        self._resumed: dict[str, int] = {}
+        """The latest revision at which each pipeline was retried after it had ended."""
 
     def read(self) -> "ScheduleLog":
         """Check each revision of the log."""
@@ -106,8 +106,11 @@ class ScheduleLog:
                 self._outcomes[key] = changed[key]
             elif key.startswith(_KEYS.deadlines) and key.endswith(f"/{name}".encode()):
                 self._change_deadline(key, changed[key], _KEYS.missed_deadline(name) in changed)
-            elif key.startswith(PipelinePlaces(PLACES).ended) and not (changed[key] or is_fired):
-                self._check_retry(key.rpartition(b"/")[2].decode())
+            elif key.startswith(PipelinePlaces(PLACES).ended) and not changed[key]:
+                pipeline_id = key.rpartition(b"/")[2].decode()
+                self._resumed[pipeline_id] = self._revision
+                if not is_fired:
+                    self._check_retry(pipeline_id)
         self._note_cancels(changed)
         is_edit = _KEYS.spec(name) in changed
         if is_edit:
@@ -144,13 +147,9 @@ class ScheduleLog:
             raise Violation(f"{fired} overlaps {others}")
         own = (run for run in blocking if run.id == fired.job_id)
         keeps_turn = any(self._state(run, self._revision - 1) == "running" for run in own)
-        pipeline = pipelines_at(self._record.history, self._revision).get(fired.job_id)
         is_exclusive = max_running > 0 or keeps_turn
-        retries = pipeline.retries if pipeline else 0
         self._runs.append(
-            _Run(
-                fired.number, fired.job_id, due, is_backfill, is_exclusive, self._revision, retries
-            )
+            _Run(fired.number, fired.job_id, due, is_backfill, is_exclusive, self._revision)
         )
 
     def _check_retry(self, pipeline: str) -> None:
@@ -171,8 +170,9 @@ class ScheduleLog:
         history = self._record.history
         if isinstance(run.id, JobId):  # a replayed job does not block its schedule
             return run.is_exclusive and not history.trails[run.id].replayed(self._revision)
-        pipeline = pipelines_at(history, self._revision)[run.id]
-        return not pipeline.may_overlap if pipeline.retries > run.retries else run.is_exclusive
+        if self._resumed.get(run.id, 0) > run.revision:
+            return not pipelines_at(history, self._revision)[run.id].may_overlap
+        return run.is_exclusive  # retrying an unfinished pipeline does not change this
 
     def _note_cancels(self, changed: dict[bytes, bytes]) -> None:
         for run in self._runs:
