@@ -160,6 +160,12 @@ class CircuitBreaker:
             if held.job.metered and streak.is_sick:  # a left job would lose its token of the rate
                 streak.left = LEFT_MAX
                 return PutBack()
+            if held.job.limits:
+                # A left job passes its limits again, and then goes to any worker. Without an offer,
+                # workers that take turns could each receive the job that they left, every time.
+                if (held.id, held.attempt) not in self._offered:
+                    return self._offer(held)
+                del self._offered[held.id, held.attempt]
             streak.left += 1
             return Leave(wanted_by(held.job, why=f"{held.job.name} fails on {self._worker}"))
         is_new = not (held.taken or held.is_probe) and (held.id, held.attempt) not in self._offered
@@ -168,10 +174,7 @@ class CircuitBreaker:
             and self._has_failed_here(held, last=1)
             and any(self._find_other_workers(held, last=1))
         ):
-            self._offered[held.id, held.attempt] = None
-            _trim(self._offered)
-            self._offering.append(held)
-            return PutBack()
+            return self._offer(held)
         return None
 
     async def run(self) -> None:
@@ -203,6 +206,13 @@ class CircuitBreaker:
             if outcome_kv is not None:
                 del streak.watched[job_id]
                 streak.evidence += is_done(outcome_kv.value)  # not here, or the streak had ended
+
+    def _offer(self, held: HeldJob) -> PutBack:
+        """Return the verdict that offers a job to the workers that have room now."""
+        self._offered[held.id, held.attempt] = None
+        _trim(self._offered)
+        self._offering.append(held)
+        return PutBack()
 
     def _try_use_as_probe(self, held: HeldJob) -> bool:
         """Mark a job as a probe if one is due, and return whether it was marked.

@@ -8,6 +8,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 import pytest
 
 from coord.recipes.parts.timer import WallTimer
+from coord.simulation.jobs.combinations.run import run_seed
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers import App, Backoff, Job, JobStore, State
 from coord.workers.jobs.calls.new_job import NewJob
@@ -118,6 +119,12 @@ async def test_a_retry_waits_for_a_busy_worker_only_with_its_last_attempt(
             busy.go.set()
             ending = await store.wait(job)
             assert (ending.state, ending.worker, ending.attempt) == (State.DONE, "busy", 5)
+
+
+@pytest.mark.long
+def test_last_attempts_under_a_limit_do_not_keep_returning_to_the_workers_that_left_them() -> None:
+    # A rate admits three jobs in turn to three idle workers, each to one on which it has failed.
+    assert run_seed(469194617).failure == ""
 
 
 @pytest.mark.parametrize("is_alone", [False, True])
