@@ -50,8 +50,10 @@ class Intake:
         self._name = context.settings.name
         self._runner = runner
         self._settle = settle
-        self._unrunnable = UnrunnableJobs(client, places, self._name, context.timer)
         self.breaker = CircuitBreaker(client, places, self._name, self._on_circuit_change)
+        self._unrunnable = UnrunnableJobs(
+            client, places, self._name, context.timer, self.breaker.offer_before_leaving
+        )
         self.room = Room(context, runner, self.breaker, room_until_exit, self.on_fetched)
         self.claimer = self.room.claimer
 
