@@ -24,6 +24,7 @@ from contextlib import (
     contextmanager,
 )
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 from coord.errors import ErrorCode, Misuse
@@ -63,8 +64,11 @@ def lacks_settings(error: Exception) -> bool:
     return isinstance(error, sys.modules["django.core.exceptions"].ImproperlyConfigured)
 
 
-def _repeat_launch(path: list[str], argv: list[str]) -> None:
+def _repeat_launch(path: list[str], argv: list[str], folder: str = "") -> None:
     """Run manage.py with a command that does nothing, for whatever else it prepares."""
+    if folder:
+        path = [_in_current_release(entry, folder) for entry in path]
+        argv = argv and [_in_current_release(argv[0], folder), *argv[1:]]
     sys.path[:] = dict.fromkeys((*path, *sys.path))
     if not argv:
         return
@@ -77,6 +81,14 @@ def _repeat_launch(path: list[str], argv: list[str]) -> None:
             raise ImportError(f"{argv[0]} exited with {system_exit.code!r}") from system_exit
     finally:
         sys.argv = saved_argv
+
+
+def _in_current_release(path: str, launch_folder: str) -> str:
+    """Move a path from the command's folder to the current one, which a reload may have changed."""
+    try:
+        return str(Path.cwd() / Path(path).relative_to(launch_folder))
+    except (ValueError, FileNotFoundError):  # it lies elsewhere, or the current folder is deleted
+        return path
 
 
 class DjangoConnections(Hooks):

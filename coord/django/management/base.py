@@ -113,7 +113,8 @@ class ProcessCommand(BackendCommand):
                 f"--{name}={options[name]}" for name in ("backend", "settings") if options[name]
             ]
         path = [os.path.abspath(folder) for folder in sys.path]
-        environment = os.environ | {LAUNCH: json.dumps({"path": path, "argv": argv})}
+        launch = {"path": path, "argv": argv, "folder": os.getcwd()}
+        environment = os.environ | {LAUNCH: json.dumps(launch)}
         given: Any = {name: backend.options.get(name) or None for name in Access.__annotations__}
         named, access = unpack_connection(
             backend.options.get("endpoints") or None, given, os.environ

@@ -1,5 +1,8 @@
 """`coord_worker` and the plugin for pytest, in real processes."""
 
+import shutil
+import signal
+import socket
 import textwrap
 
 from coord.testing.local_cluster import wait_for
@@ -25,6 +28,38 @@ def test_a_task_that_is_cut_off_by_a_deploy_does_not_begin_again(
         (dead,) = app.jobs.every("any", State.DEAD)
         assert "not restartable" in dead.job.history[-1].cause
         assert [each.schedule.name for each in app.schedules.list()] == ["shop.tasks.own_id"]
+
+
+def test_a_reload_of_coord_worker_follows_a_link_to_the_next_release(start, endpoints, tmp_path):
+    link = tmp_path / "app"
+    for name in ("one", "two"):
+        shutil.copytree(SITE, tmp_path / name, ignore=shutil.ignore_patterns("__pycache__"))
+        with (tmp_path / name / "manage.py").open("a") as script:
+            script.write(f"sys.release = {name!r}\n")
+        (tmp_path / name / "release.py").write_text(
+            "import sys\nfrom coord.django import get_app\n"
+            f"@get_app().job\ndef release(): return [{name!r}, sys.release]\n"
+        )
+    link.symlink_to("one")
+    log = (tmp_path / "log").read_text
+    with (
+        socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager,
+        App(endpoints, space=f"{tmp_path.name}/") as app,
+    ):
+        manager.bind(str(tmp_path / "notify"))
+        service = {"NOTIFY_SOCKET": manager.getsockname(), "PWD": str(link)}
+        command = ("manage.py", "coord_worker", "--no-relay", "--no-schedules", "--")
+        worker = start(*command, "-c1", "--include=release", cwd=link, **service)
+
+        @app.job
+        def release(): ...
+
+        assert release.enqueue().result(timeout=200) == ["one", "one"]
+        link.unlink()
+        link.symlink_to("two")
+        worker.send_signal(signal.SIGHUP)
+        wait_for(lambda: "the new release is running" in log(), 200, log)
+        assert release.enqueue().result(timeout=200) == ["two", "two"]
 
 
 def test_call_command_returns_also_with_django_configurations(start, tmp_path):
