@@ -121,6 +121,20 @@ def test_a_declared_backup_is_watched_before_it_has_saved(cluster, hosts):
     assert (told(cluster), len(cluster.status().backups)) == ([], 2)
 
 
+def test_the_advice_for_a_failing_follower_leads_to_its_error(cluster, hosts):
+    one = hosts[0]
+    one.saves()
+    cluster.unix_ms += 600_000
+    (stopped,) = backup_findings([status(cluster)])
+    assert "start `coord backup follow" in stopped.text
+    with one:
+        declare(cluster, str(one.place), failure="the bucket does not answer")
+    (failing,) = backup_findings([status(cluster)])
+    assert "start `coord backup follow" not in failing.text
+    assert "cannot save; for the error, see coord doctor --with-values" in failing.text
+    assert (failing.detail, failing.scope) == ("the bucket does not answer", stopped.scope)
+
+
 def test_a_follower_without_its_package_names_the_extra_also_to_the_doctor(cluster):
     with patch.dict(sys.modules, {"fsspec.core": None}):
         result = cluster.command("backup", "follow", "s3://key:secret@shop/coord")
