@@ -19,7 +19,10 @@ from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.lifecycle.error_kinds import ErrorKind
+from coord.workers.jobs.lifecycle.transitions import PendingTxn, wake
 from coord.workers.jobs.queries.error_groups import ErrorGroup
+from coord.workers.jobs.queries.lookup import find_all
+from coord.workers.jobs.states import State
 
 PAGE_JOBS = 500
 
@@ -73,6 +76,21 @@ async def suspended_jobs(job_space: JobSpace, queue: str) -> AsyncIterator[dict[
             for kv in page.kvs
             if (record := decode_record(kv.value))
         }
+
+
+async def build_replay_txns(job_space: JobSpace, queue: str, jobs: list[JobId]) -> list[PendingTxn]:
+    """Build transactions that wake suspended jobs, or remove ended ones from the index."""
+    places = job_space.places
+    txns = list[PendingTxn]()
+    is_limited = bool((await job_space.client.get(places.queue(queue).limit)).kvs)
+    for job, status in zip(jobs, await find_all(job_space, jobs), strict=True):
+        if status is None or status.ending is not None:  # version 0.4.0 has ended it
+            sleeping_key = places.queue(queue).later + job.item.encode()
+            index_key = FlowKeys(places, job).suspended
+            txns.append(PendingTxn((ops.missing(sleeping_key),), (ops.delete(index_key),)))
+        elif status.job is not None and status.state is State.LATER:
+            txns.append(wake(places, job, status.kv, status.job, queue_limited=is_limited))
+    return txns
 
 
 async def suspended_groups(job_space: JobSpace, queues: Iterable[str]) -> list[SuspendedGroup]:

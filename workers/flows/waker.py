@@ -7,14 +7,14 @@ that is not asleep needs no waking: it checks for signals, and cannot sleep whil
 A suspended job is replayed whenever a worker starts or stops, at most once every ten seconds. If
 the job's queue has no worker, only a sign of a deployment counts: a worker with new functions or
 tags, a new `--only-steward` process, or the replacement of the waker. The job is also replayed
-after one minute, and then at increasing intervals of up to a day.
+after one minute, and then at increasing intervals of up to a day. A worker that reloads wakes the
+suspended jobs of its queues itself.
 """
 
 import asyncio
 from collections.abc import Iterable, Sequence
 from contextlib import aclosing
 
-from coord.client import ops
 from coord.errors import CoordError
 from coord.protocol.model import KeyValue
 from coord.recipes.mirror import Mirror
@@ -22,12 +22,10 @@ from coord.recipes.parts.interfaces import UntilCompacted, next_batch
 from coord.recipes.parts.paging import Pages, read_keys
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import first_of
-from coord.workers.flows.suspensions import suspended_jobs
+from coord.workers.flows.suspensions import build_replay_txns, suspended_jobs
 from coord.workers.jobs.job import JobId, decode_job
-from coord.workers.jobs.lifecycle.durable import FlowKeys, decode_awaited, job_under, signal_name
+from coord.workers.jobs.lifecycle.durable import decode_awaited, job_under, signal_name
 from coord.workers.jobs.lifecycle.transitions import PendingTxn, wake
-from coord.workers.jobs.queries.lookup import find_all
-from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.statistics.reader import Release
 from coord.workers.steward.chore import Tenure, commit_txns
@@ -170,24 +168,9 @@ class _Waker:
             async for page in suspended_jobs(self._store.job_space, queue):
                 if page:
                     has_any = True
-                    await commit_txns(
-                        self._tenure, await self._build_replay_txns(queue, list(page))
-                    )
+                    txns = await build_replay_txns(self._store.job_space, queue, list(page))
+                    await commit_txns(self._tenure, txns)
         return has_any
-
-    async def _build_replay_txns(self, queue: str, jobs: list[JobId]) -> list[PendingTxn]:
-        """Build transactions that wake suspended jobs, or remove ended ones from the index."""
-        places = self._places
-        txns = list[PendingTxn]()
-        is_limited = bool((await self._tenure.client.get(places.queue(queue).limit)).kvs)
-        for job, status in zip(jobs, await find_all(self._store.job_space, jobs), strict=True):
-            if status is None or status.ending is not None:  # version 0.4.0 has ended it
-                sleeping_key = places.queue(queue).later + job.item.encode()
-                index_key = FlowKeys(places, job).suspended
-                txns.append(PendingTxn((ops.missing(sleeping_key),), (ops.delete(index_key),)))
-            elif status.job is not None and status.state is State.LATER:
-                txns.append(wake(places, job, status.kv, status.job, queue_limited=is_limited))
-        return txns
 
     async def work(self) -> None:
         """Wake the functions whose signals or jobs have been reported, until cancelled."""

@@ -5,8 +5,10 @@ import json
 import os
 import re
 import signal
+import socket
 import subprocess
 import sys
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -18,7 +20,7 @@ import coord
 from coord.cli.exits import ExitCode
 from coord.cli.main import main
 from coord.testing.local_cluster import started_cluster
-from coord.workers import App
+from coord.workers import App, Flow
 from coord.workers.jobs.job import Job, JobOutcome, decode_outcome, encode_job
 from coord.workers.jobs.states import State
 from coord.workers.testing.running_worker import result
@@ -397,6 +399,50 @@ def test_children_are_replaced_when_the_source_changes(shop: Shop, tmp_path: Pat
 
     until(has_changed, lambda: repr(found))
     assert bytes(first.result) == b"1"
+
+
+DURABLE_APP = """from coord.workers import App, Flow
+app = App()
+@app.job
+def refund(flow: Flow): return {}
+"""
+
+
+@pytest.mark.parametrize("trigger", ["edit", "signal"])
+def test_a_reload_replays_suspended_jobs(
+    shop: Shop, endpoints: str, tmp_path: Path, trigger: str
+) -> None:
+    source = tmp_path / "refunds.py"
+    source.write_text(DURABLE_APP.format("first_bug"))
+
+    def wait_for_suspension(cause: str) -> None:
+        until(lambda: cause in repr(handle.status().job), lambda: repr(handle.status()))
+
+    def deploy(expression: str) -> None:
+        source.write_text(DURABLE_APP.format(expression))
+        if trigger == "signal":
+            worker.send_signal(signal.SIGHUP)
+
+    with (
+        socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager,
+        tempfile.TemporaryDirectory() as short_folder,
+        App(endpoints, space=shop.space) as app,
+    ):
+        manager.bind(f"{short_folder}/notify")
+        shop._environment["NOTIFY_SOCKET"] = manager.getsockname()
+        options = ["--reload"] if trigger == "edit" else []
+        worker = shop.worker("w", *options, app="refunds:app", folder=tmp_path)
+
+        @app.job
+        def refund(flow: Flow): ...
+
+        handle = refund.enqueue()
+        wait_for_suspension("first_bug")
+        # The worker's start also causes one replay, so it takes two reloads to show anything.
+        deploy("another_bug")
+        wait_for_suspension("another_bug")
+        deploy("'paid'")
+        assert handle.result(timeout=30) == "paid"
 
 
 @pytest.mark.parametrize(

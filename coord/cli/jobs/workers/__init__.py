@@ -9,4 +9,5 @@ failed_start                            reports an application that cannot be im
 declaration_warnings                    warns of misspelt names in declarations
 reload, until_empty                     `--reload` and `--until-empty`
 new_release                             `systemctl reload`
+suspended_replays                       wakes suspended jobs after a reload
 """

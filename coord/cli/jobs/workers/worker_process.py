@@ -27,6 +27,7 @@ from coord.cli.jobs.workers.init_process import stay_as_init
 from coord.cli.jobs.workers.new_release import Reloader, request_reload
 from coord.cli.jobs.workers.relay_process import NAMED, RelayProcess
 from coord.cli.jobs.workers.reload import call_on_change, source_folders, times
+from coord.cli.jobs.workers.suspended_replays import replay_after_reloads
 from coord.cli.jobs.workers.until_empty import end_when_empty
 from coord.cli.settings import sources
 from coord.client.channel import allow_many_connections
@@ -252,7 +253,8 @@ async def _work(
         if takes_embedded_jobs and (shared := claim_space(places.space, file)):
             structlog.get_logger("workers").warning(shared)
         keeper = DeclarationKeeper(client, places, worker, pool, applying, settings.ttl_ms)
-        switch = partial(_switch_release, pool, keeper, relays)
+        has_reloaded = asyncio.Event()
+        switch = partial(_switch_release, pool, keeper, relays, has_reloaded)
         reloader = Reloader(supervisor.folder, switch)
         await _become_ready(stack, supervisor, reloader)
         if applying:
@@ -272,10 +274,10 @@ async def _work(
             tasks = [relay.run(pool) for relay in relays]
         tasks.append(warn_of_declarations(client, places, pool, follows_reloads=reload))
         if reload:
-            tasks.append(
-                call_on_change(Path.cwd(), lambda: _restart(worker, relays), saved, watched)
-            )
+            restart = partial(_restart, worker, relays, has_reloaded)
+            tasks.append(call_on_change(Path.cwd(), restart, saved, watched))
         store = JobStore(client, places)
+        tasks.append(replay_after_reloads(store, settings.serves, has_reloaded))
         tasks.append(expect_relays(store, pool.application.outboxes))
         tasks.append(clear_import_failure(store.job_space, settings.queues))
         if applying:
@@ -355,17 +357,20 @@ async def _switch_release(
     pool: ChildPool,
     keeper: DeclarationKeeper,
     relays: Sequence[RelayProcess],
+    has_reloaded: asyncio.Event,
     on_postponed: Callable[[], None],
 ) -> None:
     await pool.reload(keeper.prepare, on_postponed)
+    has_reloaded.set()
     for relay in relays:
         relay.restart()
 
 
-def _restart(worker: Worker, relays: Sequence[RelayProcess]) -> None:
+def _restart(worker: Worker, relays: Sequence[RelayProcess], has_reloaded: asyncio.Event) -> None:
     """Apply an edit during development, where old code must not run even if the new code fails."""
     structlog.get_logger("workers").info("reloading the application")
     worker.restart_children()
+    has_reloaded.set()
     for relay in relays:
         relay.restart()
 
