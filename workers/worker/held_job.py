@@ -28,7 +28,7 @@ from coord.workers.flows.recorder import FlowClaim
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.tracebacks import with_last_error
-from coord.workers.jobs.fleet.functions import Wanted
+from coord.workers.jobs.fleet.functions import RELEASED, Wanted
 from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome
 from coord.workers.jobs.job import wait_ms as wait_ms
 from coord.workers.jobs.lifecycle import attempts, retry_time
@@ -237,6 +237,11 @@ class HeldJob(msgspec.Struct, eq=False):
     def is_last_attempt(self) -> bool:
         """Whether the job is dead if this attempt fails."""
         return self.attempt >= self.job.attempts_max
+
+    @property
+    def was_left(self) -> bool:
+        """Whether another worker had left it. Its admission is then under this worker's lease."""
+        return self.taken is not None and self.taken[0] is not RELEASED
 
     @property
     def may_restart(self) -> bool:

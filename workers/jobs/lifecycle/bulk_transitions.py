@@ -79,7 +79,7 @@ def end_many(
     """Build one operation that does `end_held` for all of a worker's `held` jobs.
 
     The encoded outcomes in `records` are stored only if there is a lease. The operation does not
-    count successes, so wrap it in `unless_counted`.
+    count successes, so wrap it in `unless_counted`. No job may have an admission under a lease.
     """
     queue_keys = places.queue(queue)
     stem = f"{queue}:".encode()
@@ -149,7 +149,7 @@ def _add_limit_entries(
 def _build_unconditional_ops(column: Column, items: Sequence[bytes]) -> Iterator[ForEach]:
     """Yield bulk operations that apply a column to the items unconditionally.
 
-    Each row needs a fence. These keys never have a lease, so "the lease is 0" always holds.
+    Each row needs a fence, which is "the lease is 0". So a key with a lease would be skipped.
     """
     for start in range(0, len(items), _ENTRIES_MAX):
         chunk = tuple(items[start : start + _ENTRIES_MAX])

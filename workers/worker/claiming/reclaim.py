@@ -113,8 +113,7 @@ async def _read_untouched_jobs(
 def _origin_key(places: Places, held: HeldJob) -> bytes:
     """Return the key to which a job returns when its lease ends: ready or parked."""
     queue_keys = places.queue(held.id.queue)
-    was_left = held.taken is not None and held.taken[0] is not RELEASED
-    return (queue_keys.parked if was_left else queue_keys.ready) + held.id.item.encode()
+    return (queue_keys.parked if held.was_left else queue_keys.ready) + held.id.item.encode()
 
 
 def _build_reclaim_txn(

@@ -121,6 +121,8 @@ def bulk_record(held: HeldJob, decision: Decision) -> bytes | None:
         return None
     if decision.spawned or decision.pages or not can_end_many(held.job):
         return None
+    if held.job.limits and held.was_left:
+        return None  # `end_many` cannot delete an admission that has a lease
     if len(decision.ending.result) + len(held.kv.value) > 2 * ROW_VALUE_BYTES_MAX:
         return None  # not worth encoding
     record = encode_record(decision.ending, held.job) if held.job.result_ttl_ms else b""

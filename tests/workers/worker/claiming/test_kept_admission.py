@@ -141,6 +141,24 @@ async def test_an_admission_that_nobody_uses_expires():
 
 
 @on_virtual_clock
+async def test_left_jobs_of_several_tenants_free_their_slots_when_they_end_together():
+    async with running_fleet() as fleet:
+        client = fleet.store.client
+        places = fleet.store.places
+        await LimitStore(client).set("tenant.*", ONE_SLOT)
+        jobs = [Job("new", {"seconds": 0.5}, limits=(f"tenant.{name}",)) for name in "abcdef"]
+        await client.put(places.queue("default").taken(wanted_by(jobs[0]).kind) + b"frozen")
+        await fleet.add_worker(["old"], slots=len(jobs))
+        job_ids = await fleet.store.enqueue_many([NewJob("default", job) for job in jobs])
+        await take(0.1)
+        await fleet.add_worker(["new"], slots=len(jobs))
+        for job_id in job_ids:
+            await fleet.store.wait(job_id)
+        for job in jobs:
+            assert not (await client.get(places.admitted(job.limits[0]), prefix=True)).kvs
+
+
+@on_virtual_clock
 async def test_a_kept_admission_does_not_pass_a_pause():
     async with running_fleet() as fleet:
         job_id = await fleet.leave_job(limited("new"))
