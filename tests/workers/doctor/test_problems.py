@@ -32,7 +32,7 @@ from coord.workers.jobs.fields.headers import SCHEDULE_RULE
 from coord.workers.jobs.fleet.format_level import announcing
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lifecycle.expiries import Expiries
+from coord.workers.jobs.lifecycle.expiries import Expired, Expiries
 from coord.workers.jobs.run_info import RunInfo, run_headers
 from coord.workers.limits.pauses import pause_limit
 from coord.workers.monitoring.job_counts import count_jobs
@@ -214,6 +214,35 @@ def test_the_stored_records_stay_readable():
     records = (Acknowledgement("ann", 9, (2, 7), "known"), Interval(7, Cause.DUE))
     lines = GOLDEN.read_bytes().splitlines()
     assert [msgspec.json.encode(each) for each in records] == lines
+
+
+def test_concurrent_writes_count_an_expired_job_once():
+    """A stopping worker writes its statistics while the periodic write may be under way."""
+
+    async def write_twice():
+        client = LocalCluster().client()
+        places = Places()
+        expiries = Expiries()
+        expiries.add("mail", Job("push"), 7)
+
+        async def commit(txns):
+            await asyncio.sleep(0)
+            return [(await client.txn(txn.compare, txn.ops)).succeeded for txn in txns]
+
+        async def commit_with_late_reply(txns):
+            successes = await commit(txns)
+            for _ in range(50):
+                await asyncio.sleep(0)
+            return successes
+
+        await asyncio.gather(
+            expiries.write(client, places, commit_with_late_reply),
+            expiries.write(client, places, commit),
+        )
+        (stored,) = (await client.get(places.last_expiries + b"mail")).kvs
+        return Expired.decode(stored.value)
+
+    assert asyncio.run(write_twice()).count == 1
 
 
 def test_the_marks_of_successes_and_losses_stay_readable():

@@ -5,6 +5,7 @@ only once, so the records are written after the outcomes. A process that is kill
 them.
 """
 
+import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 
 from attrs import evolve, frozen
@@ -20,6 +21,8 @@ from coord.workers.jobs.run_info import run_of
 
 WRITTEN_AT_ONCE = 100
 _REQUEST_MS = 60_000  # a run that was requested sooner after its time is one for "now"
+
+Commit = Callable[[Sequence[PendingTxn]], Awaitable[list[bool]]]
 
 
 @frozen
@@ -53,6 +56,7 @@ class Expiries:
     def __init__(self) -> None:
         self._expired_runs: set[tuple[str, int]] = set()
         self._queues: dict[str, Expired] = {}
+        self._write_lock = asyncio.Lock()  # concurrent writes would each store the same counts
 
     def add(self, queue: str, job: Job, unix_ms: int) -> None:
         """Buffer the expiry of a job, unless it belongs to a pipeline or a durable function."""
@@ -64,18 +68,17 @@ class Expiries:
         else:
             self._queues[queue] = self._queues.get(queue, Expired()) + Expired(1, unix_ms, job.name)
 
-    async def write(
-        self,
-        client: KeyStore,
-        places: Places,
-        make: Callable[[Sequence[PendingTxn]], Awaitable[list[bool]]],
-    ) -> None:
+    async def write(self, client: KeyStore, places: Places, make: Commit) -> None:
         """Store all buffered expiries.
 
         `make` commits transactions, and returns for each whether its conditions held. After an
         error, the rest stays buffered for the next call, so a transaction with an unknown result
         may count twice.
         """
+        async with self._write_lock:
+            await self._write_buffered(client, places, make)
+
+    async def _write_buffered(self, client: KeyStore, places: Places, make: Commit) -> None:
         while runs := sorted(self._expired_runs)[:WRITTEN_AT_ONCE]:
             await make([PendingTxn((), (ops.put(places.expired_due(*run)),)) for run in runs])
             self._expired_runs.difference_update(runs)
