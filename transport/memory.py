@@ -88,6 +88,11 @@ class MemoryNetwork:
         """Change the fault rates for messages sent from now on."""
         self._space.weather = weather
 
+    @property
+    def last_arrival_ms(self) -> float:
+        """When the slowest of the messages sent so far arrives, unless it is blocked."""
+        return self._space.last_arrival_ms
+
     def throttle(self, host: str, bytes_per_ms: float) -> None:
         """Limit the bandwidth from all peers to a host, for new messages; 0: no limit."""
         self._mesh.bytes_per_ms[host] = bytes_per_ms

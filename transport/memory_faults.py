@@ -51,6 +51,8 @@ class Space:
     def __init__(self, timeline: Timeline, luck: Random, weather: FaultRates) -> None:
         self.timeline = timeline
         self.weather = weather
+        self.last_arrival_ms = 0.0
+        """When the slowest of the messages sent so far arrives, unless it is blocked."""
         self._random = luck
         self._cuts: set[tuple[str, str]] = set()
 
@@ -71,6 +73,7 @@ class Space:
             delay_ms += self._random.expovariate(1.0) * weather.delay_mean_ms
         if self.happens(weather.straggler):
             delay_ms *= self._random.uniform(1.0, _STRAGGLE_FACTOR_MAX)
+        self.last_arrival_ms = max(self.last_arrival_ms, self.now_ms + delay_ms)
         return delay_ms
 
     def after(self, delay_ms: float, action: Callable[[], None]) -> None:

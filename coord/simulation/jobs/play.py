@@ -75,6 +75,8 @@ class Play:
         """Whether the play is over, which only an outside observer can know."""
         if not actor.is_over() or actor.journal.at_work[self.busy]:
             return False
+        if actor.oracle.has_late_requests:  # an enqueue that raised MaybeDone may yet add a job
+            return False
         places = self.places
         prefixes = [places.due, PipelinePlaces(places).live]
         for queue in QUEUES:

@@ -46,6 +46,11 @@ class Oracle(Protocol):
         """The newest revision."""
         ...
 
+    @property
+    def has_late_requests(self) -> bool:
+        """Whether a request that the faults have delayed may still be applied."""
+        ...
+
     def keys(self, prefix: bytes) -> int | None:
         """Return the number of keys under a prefix, or None if no node is running."""
         ...

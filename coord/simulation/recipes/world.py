@@ -5,6 +5,7 @@ adds the processes, their faults, and the checks of the recipes' guarantees afte
 run.
 """
 
+import math
 from collections import Counter
 from collections.abc import Sequence
 from typing import Any
@@ -39,6 +40,7 @@ class RecipeWorld(World):
     """
 
     FINISH_MS = 30_000.0
+    APPLY_MS = 100.0  # allowed for applying a request that has arrived
 
     def __init__(
         self,
@@ -52,6 +54,7 @@ class RecipeWorld(World):
         self.players: list[Player] = []
         self.parts = parts
         self._behaviour = manners
+        self._late_requests_end_ms = math.inf
         super().__init__(seed, swarm, trace)
 
     def run(self, plan: tuple[Fault, ...]) -> None:
@@ -64,6 +67,11 @@ class RecipeWorld(World):
         finally:
             for player in self.players:
                 player.kill()
+
+    def heal(self) -> None:
+        """See World."""
+        self._late_requests_end_ms = self.network.last_arrival_ms + self.APPLY_MS
+        super().heal()
 
     def verify(self) -> None:
         """Check the cluster, then the recipes."""
@@ -81,6 +89,11 @@ class RecipeWorld(World):
     def revision(self) -> int:
         """The newest revision of any node."""
         return max((int(store.revision) for store in self._stores()), default=0)
+
+    @property
+    def has_late_requests(self) -> bool:
+        """Whether a request that the faults have delayed may still be applied."""
+        return self.schedule.now_ms < self._late_requests_end_ms
 
     def keys(self, prefix: bytes) -> int | None:
         """Return the number of keys under a prefix in the newest store, or None without a node."""
