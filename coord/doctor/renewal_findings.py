@@ -44,8 +44,8 @@ def _backup(backup: BackupStatus, now_ms: int) -> Iterator[Finding]:
         helps = f"start `coord backup follow {place}`, or read its log"
         if backup.failure:  # the error may quote a URL, so it stays out of the text
             helps = (
-                "its follower cannot save; for the error, see coord doctor --with-values. Fix the "
-                f"cause, and check that `coord backup follow {place}` is running"
+                "its follower cannot save; for the error, see `coord doctor --with-values`. Fix "
+                f"the cause, and check that `coord backup follow {place}` is running"
             )
         text = f"{name} {state}: {helps}. If it is no longer wanted: {drop}"
         yield warning("backup", text, backup.failure).named("lagging")

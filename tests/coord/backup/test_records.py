@@ -131,7 +131,7 @@ def test_the_advice_for_a_failing_follower_leads_to_its_error(cluster, hosts):
         declare(cluster, str(one.place), failure="the bucket does not answer")
     (failing,) = backup_findings([status(cluster)])
     assert "start `coord backup follow" not in failing.text
-    assert "cannot save; for the error, see coord doctor --with-values" in failing.text
+    assert "cannot save; for the error, see `coord doctor --with-values`" in failing.text
     assert (failing.detail, failing.scope) == ("the bucket does not answer", stopped.scope)
 
 
