@@ -22,6 +22,8 @@ def test_a_tutorial_prints_what_it_shows(page: Path, tmp_path: Path) -> None:
         if page.stem == "schedules":
             shell.run(f"cp '{ROOT}'/examples/push_service/pushes.* .")
         if page.stem == "builds":
+            pytest.importorskip("flask")
+            pytest.importorskip("gunicorn")
             steps = steps.replace(":8001", f":{free_base_port(1) + 11}")
         if page.stem == "testing":
             for chapter in CHAPTERS:
