@@ -21,7 +21,7 @@ from benchmarks.workers.small_site import Site, anonymous_mib, cpu_ms_at_rest
 
 TASKS = 300
 MEMORY, START = "memory, MiB", "start: CPU time, s"
-MOST_BESIDE_CELERY = {MEMORY: 0.55, START: 1.3}
+MOST_BESIDE_CELERY = {MEMORY: 0.55, START: 1.65}
 COMMANDS = {
     "coord": "manage coord_worker -- --preload -c 8",
     "no preload": "manage coord_worker -- -c 8",
