@@ -19,6 +19,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import datetime, time
 from pathlib import Path
+from time import monotonic
 from typing import TYPE_CHECKING, Any
 
 from tests.waiting import until
@@ -33,6 +34,7 @@ BROWSER = shutil.which("chromium")
 _SHELL = shutil.which("chromium-headless-shell", path="/usr/lib/chromium")
 _POLL_S = 0.08  # each check passes through three processes
 _TABS_MAX = 400
+_DOUBLE_TAP_S = 0.5  # Chromium counts a tap that follows a nearby one sooner as a double tap
 _KEYS = {
     "Backspace": "\ue003", "Tab": "\ue004", "Enter": "\ue007", "Control": "\ue009", "Space": " ",
     "Home": "\ue011", "ArrowLeft": "\ue012", "ArrowDown": "\ue015",
@@ -221,6 +223,18 @@ class Page:
         return reply
 
 
+class TouchPage(Page):
+    """The window of a phone, whose user never taps twice by accident."""
+
+    _last_tap_s = 0.0
+
+    def click(self, selector: str, text: str = "") -> None:
+        """Wait for an element and tap it. A dialog would ignore the second tap of a double tap."""
+        until(lambda: monotonic() > self._last_tap_s + _DOUBLE_TAP_S, pause_s=_POLL_S)
+        super().click(selector, text)
+        self._last_tap_s = monotonic()
+
+
 class KeyboardPage(Page):
     """A window whose user has no pointer."""
 
@@ -275,8 +289,12 @@ def chromium(folder: Path, *, phone: bool = False) -> Iterator[Page]:
         "goog:chromeOptions": options,
         "goog:loggingPrefs": {"browser": "ALL"},
     }
+    page_class = Page
     if phone:
         options["mobileEmulation"] = {"deviceMetrics": _PHONE}
+        page_class = TouchPage
+    if os.environ.get("KEYBOARD"):
+        page_class = KeyboardPage
     driver = subprocess.Popen([DRIVER, "--port=0"], stdout=subprocess.PIPE, text=True)
     try:
         assert driver.stdout is not None
@@ -290,9 +308,7 @@ def chromium(folder: Path, *, phone: bool = False) -> Iterator[Page]:
             made = http.post("/session", json=body).json()["value"]
             assert "sessionId" in made, made
             try:
-                yield (KeyboardPage if os.environ.get("KEYBOARD") else Page)(
-                    http, made["sessionId"]
-                )
+                yield page_class(http, made["sessionId"])
             finally:
                 http.delete(f"/session/{made['sessionId']}")
     finally:
