@@ -9,7 +9,8 @@ from coord.cli.jobs.workers.init_process import stay_as_init
 
 def fork_if_worker() -> AbstractContextManager[None]:
     """Keep a spare process for the children, if this interpreter was started to run a worker."""
-    if sys.platform != "linux" or not _is_plain_worker_command(sys.orig_argv[1:]):
+    is_linux = sys.platform == "linux"
+    if not is_linux or not _is_plain_worker_command(sys.orig_argv[1:]):
         return nullcontext()
     if os.getpid() == 1:
         stay_as_init()  # first, because the spare must be a child of the worker
