@@ -58,7 +58,6 @@ from coord.raft.messages import (
     SnapshotInstalled,
     SnapshotMeta,
     Tick,
-    Transfer,
     Written,
 )
 from coord.raft.settings import RaftSettings, Restored
@@ -289,7 +288,7 @@ class Node:
         frontend.submit(now_ms)
         self._write_down()
         replica.apply(now_ms)
-        group.follow()
+        group.follow(now_ms)
         self._apply_soft_state()
         frontend.answer(now_ms)
         self._consensus.send_commits()
@@ -309,8 +308,7 @@ class Node:
     def stop(self) -> None:
         """Start to shut down: hand over leadership if necessary."""
         if self._consensus.leads and len(self._applier.membership.voters) > 1:
-            successor = self._group.health_policy.successor(self._clock.now_ms())
-            self._consensus.step(Transfer(NodeId(successor)))
+            self._group.hand_over(self._clock.now_ms())
 
     def _poll_storage(self) -> None:
         completions = self._storage.poll()

@@ -23,7 +23,9 @@ from coord.node.peers import (
 from coord.node.report import Report
 from coord.node.settings import NodeSettings
 from coord.node.state.replica import Replica
+from coord.protocol.ids import NodeId
 from coord.raft.membership import all_nodes
+from coord.raft.messages import Transfer
 from coord.transport.base import PeerTransport
 from coord.version import VERSION
 from coord.wal.interfaces import LogRetention, Storage
@@ -74,9 +76,10 @@ class Group:
         self._wants_to_stop = False
         self._announced_alarm = self.memory.own_alarm
         self._checked_log_bytes = 0
+        self._checked_term = 0
 
-    def follow(self) -> None:
-        """Act on a new member list, and tell the others at once what they must know."""
+    def follow(self, now_ms: float) -> None:
+        """Act on a new member list or leadership, and tell the others what they must know."""
         consensus = self._consensus
         applier = self._replica.applier
         if consensus.members_changed or applier.members_changed:
@@ -85,6 +88,10 @@ class Group:
             self._introduce()
         if consensus.forgotten_after is not None:
             self.members.forgot(consensus.forgotten_after)
+        if consensus.serving_term != self._checked_term:
+            # A new leader must know of a space alarm before it admits its first write.
+            self._checked_term = consensus.serving_term
+            self._check_health(now_ms)
         is_news = self.memory.own_alarm is not self._announced_alarm
         if is_news or (self.is_watched and not self._announced_is_watched):
             self._introduce()
@@ -105,6 +112,11 @@ class Group:
         self._replica.snapshotter.readable.lean = self.directory.all_support(LEAN_LEVEL)
         self._replica.snapshotter.readable.large = self.directory.all_support(LARGE_LEVEL)
         self.members.needs_large_level = self._replica.snapshotter.memory.needs_large_format
+
+    def hand_over(self, now_ms: float) -> None:
+        """Offer the leadership to the best voter, because this leader is about to stop."""
+        self._introduce()  # a successor that has just started may not know of an alarm yet
+        self._consensus.step(Transfer(NodeId(self.health_policy.successor(now_ms))))
 
     def on_snapshot_refused(self, lacked_bytes: int, now_ms: float) -> None:
         """Record that the leader's snapshot does not fit. The leader keeps offering it."""

@@ -5,6 +5,7 @@
 - A member that does not keep up, for whatever reason, is told to send its clients to others.
 - Only if too few voters have space, the leader raises space alarms, and refuses growth. Like the
   memory alarm, they are not in the log: each leader finds them again, and tells the others.
+- A new leader keeps an alarm that it knows of, until the members themselves report space.
 
 The troubles are reported by each member itself (coord.node.membership.degradation).
 """
@@ -104,11 +105,13 @@ class HealthPolicy:
         alive = self._alive(now_ms)
         # One that is stalled, as by a snapshot that does not fit, cannot replace a full one.
         stalled = self._stalled_followers(now_ms)
-        self._spare(self._check_space(members, troubles, alive - stalled, now_ms) - {self._own})
+        unconfirmed = self._unconfirmed(members, troubles)
+        to_spare = self._check_space(members, troubles, alive - stalled, unconfirmed, now_ms)
+        self._spare(to_spare - {self._own})
         self.lagging = self.spared | stalled
         if not any(troubles.values()):
             return
-        fit = {node for node in alive if not troubles.get(node)}
+        fit = {node for node in alive - unconfirmed if not troubles.get(node)}
         if has_quorum(members, fit):
             self.lagging |= {node for node, its in troubles.items() if its & _DELAYING}
             if troubles[self._own] and now_ms >= self._hand_over_from_ms:
@@ -141,11 +144,24 @@ class HealthPolicy:
             }
         )
 
+    def _unconfirmed(self, members: Membership, troubles: Mapping[int, Degradation]) -> set[int]:
+        """Return the voters that may be full, and have not reported since this member started.
+
+        A voter may be full if an alarm has named it. If this member is full, any voter may be,
+        because one with space would have been preferred as the leader.
+        """
+        unheard = {int(node) for node in all_voters(members) if node not in troubles}
+        if not unheard or Degradation.NO_SPACE in troubles[self._own]:
+            return unheard
+        alarms = self._directory.reported_short_of_space.values()
+        return {node for node in unheard if any(node in alarm for alarm in alarms)}
+
     def _check_space(
         self,
         members: Membership,
         troubles: Mapping[int, Degradation],
         alive: frozenset[int],
+        unconfirmed: Set[int],
         now_ms: float,
     ) -> frozenset[int]:
         """Decide whose full disks raise an alarm; return the members to spare in place of one."""
@@ -160,7 +176,9 @@ class HealthPolicy:
         # together stop together, and none is left behind for the little that the others can take.
         following = (voters & alive) - self.spared
         unfit = full | _having(Degradation.LOW_SPACE, troubles) if following else full
-        is_short = bool(voters) and not has_quorum(members, set(all_voters(members)) - unfit)
+        with_space = set(all_voters(members)) - unfit
+        is_short = bool(voters) and not has_quorum(members, with_space)
+        may_be_short = bool(voters) and not has_quorum(members, with_space - unconfirmed)
         if is_short:
             self._alarm_until_ms = now_ms + _ALARM_GRACE_MS
         is_ending = bool(following) and now_ms < self._alarm_until_ms
@@ -168,7 +186,7 @@ class HealthPolicy:
         has_reserve = all(map(self._directory.has_disk_reserve.get, voters))
         delay_ms = _ALARM_DELAY_MS if has_reserve else self._patience_ms
         is_lasting = since_ms is not None and now_ms - since_ms >= delay_ms
-        if is_short or is_ending or is_lasting:
+        if may_be_short or is_ending or is_lasting:
             self.short_of_space = voters
         elif since_ms is None:
             self.short_of_space = frozenset()
