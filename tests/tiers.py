@@ -52,6 +52,7 @@ def has_quick_tests(path):
 class Quick:
     """Selects the tests of `make test`."""
 
+    @pytest.hookimpl(trylast=True)  # after pytest has excluded build/ and virtual environments
     def pytest_ignore_collect(self, collection_path):
         return None if has_quick_tests(collection_path) else True
 

@@ -62,6 +62,12 @@ def test_markers_alone_select_the_quick_tests_and_other_files_are_not_imported(p
     assert sorted(passed(project, "--quick")) == ["test_plain", "test_seeds[0]"]
 
 
+@pytest.mark.integration
+def test_the_quick_tests_do_not_search_the_built_site(project):
+    (project / "build/site/examples/test_shop.py").mkdir(parents=True)
+    assert sorted(passed(project, "--quick")) == ["test_plain", "test_seeds[0]"]
+
+
 def test_every_package_has_quick_tests():
     folders = [HERE / "recipes", HERE / "transport", *HERE.glob("coord/*"), *HERE.glob("workers/*")]
     tested = [folder for folder in folders if any(folder.rglob("test_*.py"))]
