@@ -91,8 +91,7 @@ class WatermarkFile:
         mark = self._mark
         with _unless_full():
             if self._file is None:
-                replace_file(self._disk, WATERMARK_NAME, encode_watermark(mark))
-                self._file = self._disk.open(WATERMARK_NAME)
+                self._file = _open_with(self._disk, encode_watermark(mark))
             elif mark != self._synced:
                 self._file.sync()
             self._synced = mark
@@ -101,6 +100,21 @@ class WatermarkFile:
         """Close the file without syncing."""
         if self._file is not None:
             self._file.close()
+
+
+def _open_with(disk: Disk, data: bytes) -> File:
+    """Give the file these contents durably, and return it open."""
+    try:
+        replace_file(disk, WATERMARK_NAME, data)
+    except OSError as error:
+        if not is_full(error) or WATERMARK_NAME not in disk.list():
+            raise
+        # The log can still grow into its allocated space, so the mark must follow it in place.
+        with contextlib.closing(disk.open(WATERMARK_NAME)) as file:
+            if file.size_bytes != len(data):
+                raise
+            file.write_durable(0, [data])
+    return disk.open(WATERMARK_NAME)
 
 
 @contextlib.contextmanager

@@ -150,6 +150,22 @@ def test_a_check_makes_the_high_water_mark_survive_a_power_loss():
         reopen(disk)
 
 
+def test_a_lost_end_is_noticed_after_a_start_on_a_full_disk():
+    disk = SimulatedDisk(1)
+    append(Wal.open(disk, OWNER, TINY_FILES), 1)
+    disk.kill()
+    older_segment = disk.peek(FIRST)
+    disk.capacity_bytes -= disk.free_bytes()
+    wal = Wal.open(disk, OWNER, TINY_FILES)
+    wal.log.append([write(1, entry(2))])  # fits into the space that the segment already has
+    assert disk.free_bytes() == 0
+    wal.check()
+    disk.crash(lambda low, high: low)
+    disk.poke(FIRST, older_segment)
+    with pytest.raises(Corruption, match="was durable up to"):
+        reopen(disk)
+
+
 def test_a_folder_of_an_older_version_opens_unless_its_segment_is_too_short():
     disk = SimulatedDisk()
     append(Wal.open(disk, OWNER, TINY_FILES), 2)
