@@ -232,6 +232,8 @@ def test_a_group_without_running_tasks_does_not_wrap_cancelled(
 def test_a_task_that_suspends_its_function_is_not_logged_as_a_lost_error(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
+    gc.collect()  # the tasks of earlier tests may log when they are freed
+    caplog.clear()
     app = App()
 
     @app.job
