@@ -232,6 +232,7 @@ class Application:
 
     async def _conduct(self, flow: AsyncFlow, start: Start) -> int:
         async def step() -> int:
+            start.step_attempts += 1
             await self._take_time()
             self._maybe_fail(start)
             return start.number

@@ -322,7 +322,10 @@ def _check_outcome(record: Record, trace: JobTrace, stay: Stay, outcome: JobOutc
             failures = (
                 sum(start.fate is StartOutcome.FAILED for start in starts) if is_durable else 0
             )
-            is_right = is_hopeless or max(outcome.attempt, failures) >= job.attempts_max
+            # An interrupted attempt of a step counts too, but only a failure ends the job.
+            step_attempts = sum(start.step_attempts for start in starts) if failures else 0
+            attempts = max(outcome.attempt, failures, step_attempts)
+            is_right = is_hopeless or attempts >= job.attempts_max
         case State.EXPIRED:
             if record.requests[stay.label].way is EnqueueMethod.SCHEDULE and not job.is_durable:
                 # A dead run that a person retries must start in time again.

@@ -100,6 +100,7 @@ class Start:
             if its journal or the format level is read first.
         spawned: the label of the job it has spawned; "" for none.
         awaits: the jobs that a durable function waits for; () for a signal, None for neither.
+        step_attempts: how often the step of a durable function has begun during this start.
     """
 
     number: int
@@ -115,6 +116,7 @@ class Start:
     fate: StartOutcome = StartOutcome.UNKNOWN
     spawned: str = ""
     awaits: tuple[JobId, ...] | None = None
+    step_attempts: int = 0
 
 
 @define
