@@ -15,7 +15,7 @@ import tomllib
 from collections import defaultdict
 from pathlib import Path
 
-TESTS_COMMIT = "ae6f2551"
+TESTS_COMMIT = "f728148a"
 """The source of the tests: the previous release, or a later commit with the same behaviour.
 
 The tests import internal names, so after a large renaming they come from its last commit.

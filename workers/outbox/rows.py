@@ -252,14 +252,15 @@ def _placeholders(count: int) -> str:
 
 
 class _Row(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The text of a row. Exactly one of the last five fields has the stored job.
+    """The text of a row. Exactly one of the last six fields has the stored job.
 
     Attributes:
         job: the job, if it is JSON.
         packed: the job in Base64, if it is not JSON.
         level_4: the same, as 0.8.0 writes a job with a partition.
         level_5: the same, as 0.9.0 writes a job with `latest_wins`.
-        level_6: the job in Base64, if it needs that format level. The writer of a row cannot ask
+        level_6: the same, for a job that needed that format level under 0.10.0.
+        level_7: the job in Base64, if it needs that format level. The writer of a row cannot ask
             the cluster for its level, and an older relay would enqueue the job without checking.
             Such a relay does not know this field, so it finds no job and sets the row aside.
     """
@@ -272,7 +273,8 @@ class _Row(msgspec.Struct, frozen=True, omit_defaults=True):
     packed: str = ""
     level_4: str = ""
     level_5: str = ""
-    level_6: Annotated[str, Since(6)] = ""
+    level_6: str = ""
+    level_7: Annotated[str, Since(7)] = ""
 
 
 def encode_row(new: NewJob, space: bytes) -> str:
@@ -280,7 +282,7 @@ def encode_row(new: NewJob, space: bytes) -> str:
     value = encode_job(new.job)
     row = _Row(new.queue, new.priority, new.when_taken, new.wait_max_ms)
     if any(newer_parts(new.job)):
-        row = replace(row, level_6=base64.b64encode(value).decode())
+        row = replace(row, level_7=base64.b64encode(value).decode())
     elif value[:1] == b"{":
         row = replace(row, job=value.decode())
     else:
@@ -295,7 +297,7 @@ def decode_row(text: str) -> NewJob | None:
     """Return the job of a row; None if it has none."""
     try:
         row = msgspec.json.decode(text, type=_Row)
-        packed = row.packed or row.level_4 or row.level_5 or row.level_6
+        packed = row.packed or row.level_4 or row.level_5 or row.level_6 or row.level_7
         job = decode_job(row.job.encode() or base64.b64decode(packed))
     except (ValueError, TypeError, *UNREADABLE):
         return None

@@ -9,7 +9,7 @@ from typing import Annotated, Any, get_args, get_origin
 import msgspec
 from attrs import frozen
 
-RELEASES = {5: "0.9.0", 6: "0.10.0"}
+RELEASES = {6: "0.10.0", 7: "0.11.0"}
 """The first release of each level that can run beside this one."""
 OLDEST_LEVEL = min(RELEASES)
 NEWEST_LEVEL = max(RELEASES)
