@@ -2,10 +2,7 @@
 
     alerts/RECEIVER/sender        exists under the lease of the process that sends
     alerts/RECEIVER/record/HASH   the name of an alert, and its `Record`
-    alerts/RECEIVER/record6/HASH  the same, hidden from 0.9.0; it takes precedence
-
-A process of 0.9.0 can become the sender during an upgrade. It would call each alert resolved that
-it cannot find itself, and would delete a pager's records without closing their incidents.
+    alerts/RECEIVER/record6/HASH  the same, as 0.10.0 writes most records; it takes precedence
 
 Alerts matter most when the cluster is down or full. The ledger therefore works in memory, and
 saves its updates when it can. Workers never read these keys, so any format level will do.
@@ -27,14 +24,10 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeptLease, SessionStore, only
 from coord.workers.alerts.changes import Record, Updates
 from coord.workers.alerts.state_file import StateFile
-from coord.workers.doctor.acknowledgements import problem_name
-from coord.workers.doctor.approvals import APPROVAL
 from coord.workers.jobs.keys import Places
 
 SENDER_TTL_MS = 20_000
 _WRITTEN_AT_ONCE = 100
-_SCOPED_IN_0_9 = ("waiting", APPROVAL)
-_PROBLEMS_AFTER_0_9 = ("import_failed", "missed_correction")  # the others have a scope
 
 log = structlog.get_logger("alerts")
 
@@ -42,15 +35,12 @@ log = structlog.get_logger("alerts")
 class Ledger:
     """The records of one receiver. Methods with a client raise its errors, and can be repeated."""
 
-    def __init__(
-        self, places: Places, receiver_id: str, state_dir: Path | None, *, is_pager: bool = False
-    ) -> None:
+    def __init__(self, places: Places, receiver_id: str, state_dir: Path | None) -> None:
         self.records: dict[str, Record] = {}
         self._unsaved: Updates = {}
         self._sender_key = places.alerts + f"{receiver_id}/sender".encode()
         self._prefix = places.alerts + f"{receiver_id}/record/".encode()
-        self._hidden_prefix = places.alerts + f"{receiver_id}/record6/".encode()
-        self._is_pager = is_pager
+        self._former_prefix = places.alerts + f"{receiver_id}/record6/".encode()
         self._sessions = AsyncExitStack()
         self._session: KeptLease | None = None
         self._file: StateFile | None = None
@@ -68,7 +58,7 @@ class Ledger:
         """Read the stored records. Unsaved updates take precedence over them."""
         stored, _ = await read_all(client, self._prefix.removesuffix(b"/"), prefix=True)
         self.records = {}
-        for _, kv in sorted(stored.items()):  # the hidden records come last
+        for _, kv in sorted(stored.items()):  # record6/ comes last
             try:
                 name, record = msgspec.json.decode(kv.value, type=tuple[str, Record])
             except UNREADABLE:
@@ -115,18 +105,10 @@ class Ledger:
     def _build_writes(self, name: str) -> list[TxnOp]:
         """Build the operations that store or delete the unsaved record of an alert."""
         digest = _digest(name.encode()).encode()
+        delete_former = ops.delete(self._former_prefix + digest)
         if (record := self._unsaved[name]) is None:
-            return [ops.delete(self._prefix + digest), ops.delete(self._hidden_prefix + digest)]
-        is_hidden = self._is_pager or not _is_known_to_0_9(name, record)
-        prefix = self._hidden_prefix if is_hidden else self._prefix
-        return [ops.put(prefix + digest, msgspec.json.encode((name, record)))]
-
-
-def _is_known_to_0_9(name: str, record: Record) -> bool:
-    """Tell whether 0.9.0 reports a problem under the same name."""
-    problem = record.alert.problem
-    has_scope = name != problem_name(record.alert.about, problem)
-    return problem in _SCOPED_IN_0_9 or not (has_scope or problem in _PROBLEMS_AFTER_0_9)
+            return [ops.delete(self._prefix + digest), delete_former]
+        return [ops.put(self._prefix + digest, msgspec.json.encode((name, record))), delete_former]
 
 
 def _digest(name: bytes) -> str:

@@ -17,7 +17,6 @@ from coord.workers.alerts.debounce import Debouncer
 from coord.workers.alerts.ledger import Ledger
 from coord.workers.alerts.message import Origin
 from coord.workers.alerts.receivers.base import Receiver
-from coord.workers.alerts.receivers.pagers import Pager
 from coord.workers.alerts.sender import Sender
 from coord.workers.events.webhook import Webhook
 from coord.workers.jobs.keys import Places
@@ -100,8 +99,7 @@ class _Channel:
     """One receiver. Each has its own records, so that its outage does not affect the others."""
 
     def __init__(self, places: Places, receiver: Receiver, settings: MonitorSettings) -> None:
-        is_pager = isinstance(receiver, Pager)
-        self.ledger = Ledger(places, receiver.id, settings.state_dir, is_pager=is_pager)
+        self.ledger = Ledger(places, receiver.id, settings.state_dir)
         self._sender = Sender(receiver, settings.origin)
         self._debouncer = Debouncer(1 + math.ceil(settings.delay_ms / settings.interval_ms))
 

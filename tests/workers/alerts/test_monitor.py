@@ -286,20 +286,15 @@ async def test_another_problem_of_the_same_subject_neither_takes_nor_hides_effec
 
 
 @in_loop
-async def test_a_sender_of_0_9_0_cannot_resolve_alerts_that_it_does_not_know():
+async def test_a_record_under_the_prefix_of_0_10_0_takes_precedence_until_it_is_rewritten():
     installation = Installation()
     client = installation.store.client
     dead = evolve(DEAD, scope="send")
-    failed = error("application shop", "cannot be imported").named("import_failed", 1)
-    backlog = error("queue mail", "is stalled", scope="backlog").named("waiting")
-    await installation.see(dead, failed, backlog)
-    await installation.monitors[0].resign()
-    (kv,) = (await client.get(Places().alerts + b"inbox/record/", prefix=True)).kvs
-    assert b"queue/mail/waiting/backlog" in kv.value
-
-    installation.monitors = [installation.start(installation.inbox)]
-    assert await installation.see(dead) == [{"resolved": 2}]
+    key, value = (Path(__file__).parents[2] / "golden/alert-record-4.txt").read_bytes().splitlines()
+    await client.put(key, value)
+    await client.put(key.replace(b"record6", b"record"), value.replace(b"sent_unix_ms", b"other"))
+    assert await installation.see(dead) == []
+    assert await installation.see(dead.named("dead", 50), checks=10) == [{"worse": 1}]
     await installation.monitors[0].resign()
     (kv,) = (await client.get(Places().alerts, prefix=True)).kvs
-    golden = Path(__file__).parents[2] / "golden/alert-record-4.txt"
-    assert [kv.key, kv.value] == golden.read_bytes().splitlines()
+    assert kv.key == key.replace(b"record6", b"record")

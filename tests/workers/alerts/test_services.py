@@ -165,13 +165,3 @@ async def test_the_stored_name_of_an_incident_is_stable(services, monkeypatch):
     (kv,) = (await installation.store.client.get(Places().alerts, prefix=True)).kvs
     golden = Path(__file__).parents[2] / "golden/alert-record-3.txt"
     assert [kv.value.decode(), *services.incidents] == golden.read_text().splitlines()
-
-
-@in_loop
-async def test_an_incident_is_closed_after_a_sender_of_0_9_0_has_deleted_its_records(services):
-    installation = sending_to(PAGERDUTY)
-    await installation.see(DEAD)
-    records = Places().alerts + f"{create_receiver(PAGERDUTY).id}/record/".encode()
-    await installation.store.client.delete(records, prefix=True)
-    await installation.see()
-    assert (len(services.shown), services.incidents) == (1, {})
