@@ -31,7 +31,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from coord.doctor.cluster_facts import ClockReading, ClusterFacts
-from coord.doctor.clusters import foreigners, own_cluster
+from coord.doctor.clusters import ForeignNode, foreigners, own_cluster
 from coord.doctor.finding import Finding, error, note, warning, with_scope
 from coord.doctor.links import SILENT_MS, Links
 from coord.doctor.links import joined as _and
@@ -64,7 +64,15 @@ MEMBERSHIP = "membership"  # the scope of findings about members that have not f
 
 
 def cluster_findings(members: Sequence[Member], facts: ClusterFacts) -> Iterator[Finding]:
-    """Yield all findings about the members.
+    """Yield all findings about the members; see `cluster_checks` for the arguments."""
+    for _, findings in cluster_checks(members, facts):
+        yield from findings
+
+
+def cluster_checks(
+    members: Sequence[Member], facts: ClusterFacts
+) -> Iterator[tuple[str, Iterator[Finding]]]:
+    """Yield the name and the findings of each check. A check runs when its findings are read.
 
     Args:
         members: the members as first read.
@@ -72,39 +80,29 @@ def cluster_findings(members: Sequence[Member], facts: ClusterFacts) -> Iterator
     """
     answers = statuses_of(members)
     ours = own_statuses(members)
-    names = {member.name for status in ours for member in status.members}
     strangers = {foreigner.name: foreigner for foreigner in foreigners(answers)}
-    for name, foreigner in strangers.items():
-        helps = "to use it in this cluster, stop it, empty its data folder"
-        helps += f", run coord member replace {name}" if name in names else ""
-        helps += " and start it as before" if name in names else " and start it with --join"
-        yield error(f"member {name}", f"{foreigner}; {helps}", scope=MEMBERSHIP)
+    yield "cluster_ids", _other_clusters(ours, strangers)
     links = Links(ours, facts.listed)
-    yield from with_scope(CONTACT, _silent(members, ours, facts.listed, strangers, links))
+    yield "contact", with_scope(CONTACT, _silent(members, ours, facts.listed, strangers, links))
     if not ours:
         return
-    yield from network_findings(
-        links, [status.node for status in ours if lacks_cpu(status.machine)]
-    )
+    short_of_cpu = [status.node for status in ours if lacks_cpu(status.machine)]
+    yield "network", network_findings(links, short_of_cpu)
     together = [status for status in ours if not misses_leader(links, status.node)]
-    yield from with_scope("quorum", _agreement(members, together))
-    yield from with_scope("quorum", _tolerance(ours, facts.listed))
-    yield from with_scope("lag", _progress(answers, together, facts))
-    yield from with_scope("lag", _transfers(ours, facts.listed))
-    yield from with_scope(MEMBERSHIP, _newcomers(ours, facts.listed))
-    yield from with_scope("data", _contents(ours, facts))
-    yield from with_scope("disk_space", _disks(ours))
-    yield from with_scope("disk_space", _room_for_copies(ours))
-    yield from backup_findings(ours)
-    yield from certificate_findings(ours)
-    for page in sorted({page for status in ours for page in status.exposed_pages}):
-        yield warning("certificates", f"{page}: {EXPOSED_PAGE}", scope=page)
-    yield from with_scope("clock", _clocks(facts.clocks))
-    yield from _versions(ours, facts.listed)
-    for status in ours:
-        if status.longest_turn_ms > SLOW_TURN_MS:
-            text = f"its event loop was blocked for up to {status.longest_turn_ms:.0f} ms at a time"
-            yield warning(f"member {status.name}", text, scope="event_loop")
+    yield "leader", with_scope("quorum", _agreement(members, together))
+    yield "quorum", with_scope("quorum", _tolerance(ours, facts.listed))
+    yield "lag", with_scope("lag", _progress(answers, together, facts))
+    yield "snapshots", with_scope("lag", _transfers(ours, facts.listed))
+    yield "new_members", with_scope(MEMBERSHIP, _newcomers(ours, facts.listed))
+    yield "data", with_scope("data", _contents(ours, facts))
+    yield "disks", with_scope("disk_space", _disks(ours))
+    yield "room_for_copies", with_scope("disk_space", _room_for_copies(ours))
+    yield "backups", backup_findings(ours)
+    yield "certificates", certificate_findings(ours)
+    yield "exposed_certificates", _exposed_certificates(ours)
+    yield "clocks", with_scope("clock", _clocks(facts.clocks))
+    yield "versions", _versions(ours, facts.listed)
+    yield "event_loops", _blocked_loops(ours)
 
 
 def own_statuses(members: Iterable[Member]) -> list[StatusReply]:
@@ -175,6 +173,17 @@ def _tolerance(statuses: Sequence[StatusReply], listed: Sequence[MemberState]) -
 
 
 # --- presence -----------------------------------------------------------------------------------
+
+
+def _other_clusters(
+    ours: Sequence[StatusReply], strangers: Mapping[str, ForeignNode]
+) -> Iterator[Finding]:
+    names = {member.name for status in ours for member in status.members}
+    for name, foreigner in strangers.items():
+        helps = "to use it in this cluster, stop it, empty its data folder"
+        helps += f", run coord member replace {name}" if name in names else ""
+        helps += " and start it as before" if name in names else " and start it with --join"
+        yield error(f"member {name}", f"{foreigner}; {helps}", scope=MEMBERSHIP)
 
 
 def _silent(
@@ -430,6 +439,18 @@ def _contents(ours: Sequence[StatusReply], facts: ClusterFacts) -> Iterator[Find
 
 
 # --- machines -----------------------------------------------------------------------------------
+
+
+def _exposed_certificates(ours: Sequence[StatusReply]) -> Iterator[Finding]:
+    for page in sorted({page for status in ours for page in status.exposed_pages}):
+        yield warning("certificates", f"{page}: {EXPOSED_PAGE}", scope=page)
+
+
+def _blocked_loops(ours: Sequence[StatusReply]) -> Iterator[Finding]:
+    for status in ours:
+        if status.longest_turn_ms > SLOW_TURN_MS:
+            text = f"its event loop was blocked for up to {status.longest_turn_ms:.0f} ms at a time"
+            yield warning(f"member {status.name}", text, scope="event_loop")
 
 
 def _disks(ours: Sequence[StatusReply]) -> Iterator[Finding]:

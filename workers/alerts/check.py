@@ -14,8 +14,9 @@ from coord.workers.doctor.acknowledgements import problem_name
 from coord.workers.doctor.approvals import APPROVAL, find_approval_findings
 from coord.workers.doctor.backlog import SEE
 from coord.workers.doctor.dead_functions import split_dead_jobs
-from coord.workers.doctor.facts import Facts, find_facts
+from coord.workers.doctor.facts import build_outage_facts, find_facts, with_failures
 from coord.workers.doctor.findings import findings
+from coord.workers.doctor.isolation import CHECK_FAILED, Isolation
 from coord.workers.formatting.redaction import redacted
 from coord.workers.jobs.store import JobStore
 
@@ -72,6 +73,13 @@ class Check:
     intervals: int = 1
     blind_spots: BlindSpots | None = None
 
+    @property
+    def failed_checks(self) -> frozenset[str]:
+        """The names of the alerts about checks of the doctor that have failed."""
+        return frozenset(
+            name for name, alert in self.alerts.items() if alert.problem == CHECK_FAILED
+        )
+
     def can_observe(self, name: str, alert: Alert) -> bool:
         """Tell whether the absence of an earlier alert shows that its problem has ended."""
         scope = name.removeprefix(problem_name(alert.about, alert.problem)).removeprefix("/")
@@ -81,20 +89,23 @@ class Check:
 async def run_check(store: JobStore, *, with_approvals: bool = True) -> Check:
     """Return the current alerts. An unreachable cluster is an alert, not an exception."""
     facts = await find_facts(store, with_disk_usage=False)
-    approvals = []
+    job_space = store.job_space
+    isolation = Isolation(job_space)
+    approvals = list[Finding]()
     try:
-        facts = await split_dead_jobs(store.job_space, facts)
+        facts = await isolation.read("dead_functions", split_dead_jobs(job_space, facts), facts)
         if with_approvals:
-            approvals = await find_approval_findings(store.job_space, facts)
+            reading = find_approval_findings(job_space, facts)
+            approvals = await isolation.read("approvals", reading, [])
     except CoordError as error:
-        facts = Facts(facts.unix_ms, trouble=str(error))
-    all_findings = findings(facts)
-    if facts.overview is None:
+        facts = build_outage_facts(facts.unix_ms, error)
+    all_findings = findings(with_failures(facts, isolation))
+    if facts.trouble:
         # The acknowledgements are unknown, so only problems that cannot have one are reported.
         all_findings = [finding for finding in all_findings if not finding.problem]
     return Check(
         build_alerts(all_findings, approvals),
-        is_complete=facts.overview is not None,
+        is_complete=not facts.trouble,
         blind_spots=BlindSpots(facts, all_findings),
     )
 

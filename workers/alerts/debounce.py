@@ -17,20 +17,25 @@ class Debouncer:
         self._checks = checks
         self._present = Counter[str]()
         self._absent = Counter[str]()
+        # An alert does not depend on the checks that were failing when it was last found.
+        self._found_without: dict[str, frozenset[str]] = {}
 
     def observe(self, check: Check, active: Mapping[str, Alert]) -> tuple[set[str], set[str]]:
         """Return the names of the alerts that have begun, and of the `active` ones that have ended.
 
         A short absence does not reset the count, so a member that keeps crashing is reported.
         """
+        failed_checks = check.failed_checks
         for name in check.alerts:
+            self._found_without[name] = failed_checks
             was_present = name in self._present and name not in self._absent
             self._present[name] += check.intervals if was_present else 1
         missing = {*self._present, *active} - check.alerts.keys()
         self._absent = Counter({name: self._absent[name] for name in missing})
         if check.is_complete:
             for name in missing:
-                if name in active and not check.can_observe(name, active[name]):
+                may_be_hidden = not failed_checks.issubset(self._found_without.get(name, ()))
+                if name in active and (may_be_hidden or not check.can_observe(name, active[name])):
                     self._absent[name] = 0
                 else:
                     self._absent[name] += check.intervals if self._absent[name] else 1
@@ -41,6 +46,7 @@ class Debouncer:
         for name in missing:
             if name in ended or self._absent[name] >= self._checks:
                 del self._present[name]
+                self._found_without.pop(name, None)
         return begun, ended
 
     def _confirm(self, counts: Mapping[str, int]) -> set[str]:

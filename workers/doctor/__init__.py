@@ -3,6 +3,7 @@
 From facts to a report:
   facts, run_health           read the data that the checks need
   findings                    runs the checks; those for members are in `coord.doctor`
+  isolation                   reports a check that fails
   causes                      groups effects under their cause
   acknowledgements, problems  acknowledged problems, and `ProblemStore`
   report                      the findings as text, as JSON and as an archive

@@ -3,14 +3,14 @@
 import asyncio
 import time
 from collections import Counter, defaultdict
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 
 from attrs import evolve, field, frozen
 
 from coord.doctor.cluster_facts import ClusterFacts, find_cluster_facts
 from coord.doctor.finding import Finding
 from coord.doctor.members import Member
-from coord.errors import CoordError
+from coord.errors import CoordError, Refused
 from coord.old_names.renamed import add_old_names
 from coord.recipes.mirror import read_all
 from coord.workers.builds.reports import Builds, read_builds
@@ -22,6 +22,7 @@ from coord.workers.doctor.failed_pushes import read_push_time
 from coord.workers.doctor.failing_schedules import read_failing_schedules
 from coord.workers.doctor.flow_findings import find_flow_findings
 from coord.workers.doctor.import_failures import ImportFailure, read_import_failures
+from coord.workers.doctor.isolation import Isolation
 from coord.workers.doctor.protection_findings import find_protection_findings
 from coord.workers.doctor.relays import RelayReport, read_reports
 from coord.workers.doctor.run_backlogs import (
@@ -47,7 +48,6 @@ from coord.workers.jobs.queries.lookup import find, status_from_key
 from coord.workers.jobs.queries.queues import QueueView
 from coord.workers.jobs.queries.status import JobStatus, why_in_short
 from coord.workers.jobs.quota import QuotaView
-from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.quotas.store import QuotaStore
@@ -63,6 +63,11 @@ DEAD_LOOKED_AT = 50  # per queue, as examples
 # Above this many dead jobs, they are reported without checking each for a later success.
 MADE_UP_MAX = 10_000
 READS = 5  # number of reads to time, one after another
+
+READING_CHECKS: dict[str, Callable[[JobSpace, Overview], Awaitable[Iterable[Finding]]]] = {
+    "settings": find_setting_findings,
+}
+"""The checks that read their own data, by name. The console and the metrics also run them."""
 
 
 @frozen
@@ -104,8 +109,9 @@ class Facts:
     Attributes:
         unix_ms: the time, by this machine's clock.
         members: the members of the cluster.
-        overview: the overview; None if the store does not answer.
+        overview: the overview; None if it cannot be read.
         trouble: why the store does not answer; "" if it does.
+        refusal: the error, if the store has refused this user instead of answering.
         queues: the queues by name.
         limits: the limits by name.
         due_unix_ms: the scheduled time of the steward's earliest timer; None if there is none.
@@ -125,7 +131,8 @@ class Facts:
         backlogs: the pending work that may be stalled.
         successes: the last success of each function.
         expiries: the jobs that have expired, by queue.
-        settings: the settings that programs reject.
+        found: the findings of `READING_CHECKS`, and one for each read that has failed. The facts
+            of such a read have their default values.
         limiting_workers: the workers that keep the space below the newest format level.
         disk_usage: the job functions that use the most space, if a disk is filling.
         import_failures: the workers that could not import their application.
@@ -135,6 +142,7 @@ class Facts:
     members: tuple[Member, ...] = ()
     overview: Overview | None = None
     trouble: str = ""
+    refusal: Refused | None = None
     queues: tuple[QueueFacts, ...] = ()
     limits: tuple[LimitView, ...] = ()
     due_unix_ms: int | None = None
@@ -154,7 +162,7 @@ class Facts:
     backlogs: tuple[Backlog, ...] = ()
     successes: Mapping[str, LastSuccess] = field(factory=dict)
     expiries: Mapping[str, Expired] = field(factory=dict)
-    settings: tuple[Finding, ...] = ()
+    found: tuple[Finding, ...] = ()
     limiting_workers: tuple[str, ...] = ()
     disk_usage: tuple[Finding, ...] = ()
     import_failures: tuple[ImportFailure, ...] = ()
@@ -175,25 +183,55 @@ async def find_facts(
     try:
         facts = await _read_store_facts(store, with_disk_usage)
     except CoordError as error:
-        facts = Facts(now_unix_ms, trouble=str(error) or type(error).__name__)
+        facts = build_outage_facts(now_unix_ms, error)
     # Members get little time to answer, so they are asked after the login.
-    members, cluster = await _examine_members(store, compare_all)
-    return evolve(facts, unix_ms=now_unix_ms, members=members, cluster=cluster)
+    isolation = Isolation(store.job_space)
+    try:
+        members, cluster = await isolation.read(
+            "members", _examine_members(store, compare_all), ((), ClusterFacts())
+        )
+    except CoordError as error:
+        return build_outage_facts(now_unix_ms, error)
+    facts = evolve(facts, unix_ms=now_unix_ms, members=members, cluster=cluster)
+    return with_failures(facts, isolation)
+
+
+def build_outage_facts(now_unix_ms: int, error: CoordError) -> Facts:
+    """Return the facts about a store that does not answer this user."""
+    refusal = error if isinstance(error, Refused) else None
+    return Facts(now_unix_ms, trouble=str(error) or type(error).__name__, refusal=refusal)
+
+
+def with_failures(facts: Facts, isolation: Isolation) -> Facts:
+    """Return a copy of `facts` that also reports the reads that have failed in `isolation`."""
+    return evolve(facts, found=(*facts.found, *isolation.failures))
 
 
 async def _read_store_facts(store: JobStore, with_disk_usage: bool) -> Facts:
     """Read the quick facts, and add those that need slow or timed reads."""
     read_ms = await _time_reads(store)
-    overview = await read_overview(store)
-    facts = await quick_facts(store, overview, all_runs=True)
-    counts, flows, protections = await asyncio.gather(
-        _count_keys(store),
-        find_flow_findings(store, [queue.name for queue in overview.queues if queue.suspended]),
-        find_protection_findings(store, facts.builds, has_outbox=bool(facts.relays)),
+    isolation = Isolation(store.job_space)
+    read = isolation.read
+    overview = await read("overview", read_overview(store), None)
+    if overview is None:
+        facts = await _read_independent_facts(store, store.job_space.timer.now_unix_ms())
+        suspended_queues = None
+    else:
+        facts = await quick_facts(store, overview, all_runs=True)
+        suspended_queues = [queue.name for queue in overview.queues if queue.suspended]
+    finding_protections = find_protection_findings(
+        store, facts.builds, has_outbox=bool(facts.relays)
     )
-    if with_disk_usage:
-        facts = evolve(facts, disk_usage=await find_disk_usage(store.job_space, overview.members))
-    return evolve(facts, read_ms=read_ms, counts=counts, flows=flows, protections=protections)
+    counts, flows, protections = await asyncio.gather(
+        read("key_counts", _count_keys(store), {}),
+        read("durable_functions", find_flow_findings(store, suspended_queues), ()),
+        read("protections", finding_protections, ()),
+    )
+    if with_disk_usage and overview:
+        usage = await read("disk_usage", find_disk_usage(store.job_space, overview.members), ())
+        facts = evolve(facts, disk_usage=usage)
+    facts = evolve(facts, read_ms=read_ms, counts=counts, flows=flows, protections=protections)
+    return with_failures(facts, isolation)
 
 
 async def _examine_members(
@@ -216,56 +254,93 @@ async def quick_facts(
 
     With `all_runs`, the whole history of each schedule is searched for outdated runs. A caller that
     asks repeatedly passes the same `periods`, so that unchanged statistics are decoded only once.
+
+    Raises:
+        CoordError: the store does not answer.
     """
     job_space = store.job_space
-    facts = Facts(
-        unix_ms=overview.unix_ms,
+    isolation = Isolation(job_space)
+    read = isolation.read
+    facts = await _read_independent_facts(store, overview.unix_ms)
+    found = list(facts.found)
+    for name, check in READING_CHECKS.items():
+        found += await read(name, check(job_space, overview), ())
+    runs = await read_run_health(job_space, overview.schedules, all_runs=all_runs)
+    facts = evolve(
+        facts,
         members=overview.members,
         overview=overview,
-        queues=await _read_queue_facts(store, overview),
-        limits=tuple(await count_limits(store.client, store.places, overview.unix_ms)),
-        due_unix_ms=await _read_earliest_timer(store),
         cluster=ClusterFacts(listed=overview.listed),
-        quotas=tuple(await QuotaStore(store.client, store.places, store.job_space.timer).list()),
-        relays=await read_reports(store),
-        import_failures=await read_import_failures(job_space),
-        holds=await read_holds(store.client, store.places),
-        abandoned=tuple(await read_abandoned(store.client, SchedulePlaces(store.places))),
-        runs=await read_run_health(store.job_space, overview.schedules, all_runs=all_runs),
-        acknowledgements=await read_acknowledgements(store.job_space),
-        builds=await read_builds(store),
-        successes=await read_last_successes(job_space),
-        expiries=await _read_expiries(job_space),
-        settings=await find_setting_findings(store.client),
-        limiting_workers=await FormatLevel(store.client, store.places).read_limiting_workers(),
+        queues=await _read_queue_facts(store, overview, isolation),
+        runs=runs,
+        found=(*found, *runs.failed_checks),
     )
-    return await _add_backlogs(job_space, overview, facts, periods)
+    facts = await _add_backlogs(job_space, overview, facts, periods, isolation)
+    return with_failures(facts, isolation)
+
+
+async def _read_independent_facts(store: JobStore, now_unix_ms: int) -> Facts:
+    """Return the quick facts that need no overview."""
+    job_space = store.job_space
+    client = store.client
+    places = store.places
+    isolation = Isolation(job_space)
+    read = isolation.read
+    quotas = QuotaStore(client, places, job_space.timer)
+    format_level = FormatLevel(client, places)
+    facts = Facts(
+        unix_ms=now_unix_ms,
+        limits=tuple(await read("limits", count_limits(client, places, now_unix_ms), [])),
+        due_unix_ms=await read("timers", _read_earliest_timer(store), None),
+        quotas=tuple(await read("quotas", quotas.list(), ())),
+        relays=await read("relays", read_reports(store), ()),
+        import_failures=await read("imports", read_import_failures(job_space), ()),
+        holds=await read("holds", read_holds(client, places), ()),
+        abandoned=tuple(
+            await read("bulk_actions", read_abandoned(client, SchedulePlaces(places)), ())
+        ),
+        acknowledgements=await read("acknowledgements", read_acknowledgements(job_space), {}),
+        builds=await read("builds", read_builds(store), Builds()),
+        successes=await read("successes", read_last_successes(job_space), {}),
+        expiries=await read("expired_jobs", _read_expiries(job_space), {}),
+        limiting_workers=await read("format_level", format_level.read_limiting_workers(), ()),
+    )
+    return with_failures(facts, isolation)
 
 
 async def _add_backlogs(
-    job_space: JobSpace, overview: Overview, facts: Facts, periods: PeriodCache | None
+    job_space: JobSpace,
+    overview: Overview,
+    facts: Facts,
+    periods: PeriodCache | None,
+    isolation: Isolation,
 ) -> Facts:
     """Read all backlogs, and return a copy of `facts` with them and the stalled pipelines."""
     now = facts.unix_ms
     runs = facts.runs
+    schedules = overview.schedules
+    read = isolation.read
     successes = Successes(job_space, facts.successes, now, periods)
-    served_by = {queue.view.name: queue.served_by for queue in facts.queues}
-    backlogs = await read_waiting_backlogs(
+    reading_waiting = read_waiting_backlogs(
         job_space=job_space,
         overview=overview,
-        served_by=served_by,
+        served_by={queue.view.name: queue.served_by for queue in facts.queues},
         runs=runs,
         limits=facts.limits,
         successes=successes,
     )
-    backlogs += await read_started_backlogs(job_space, overview, successes)
+    backlogs = await read("waiting_jobs", reading_waiting, [])
+    backlogs += await read(
+        "started_jobs", read_started_backlogs(job_space, overview, successes), []
+    )
     stalled_subjects = {backlog.about for backlog in backlogs if backlog.is_stalled(now)}
-    stage_backlogs = await read_stage_backlogs(job_space, runs, stalled_subjects, now)
-    backlogs += await read_schedule_backlogs(job_space, overview.schedules, now)
-    with if_permitted():
-        backlogs += await read_failing_schedules(job_space, overview.schedules)
-    backlogs += await read_steward_backlogs(job_space, facts.due_unix_ms)
-    backlogs += await read_celery_backlogs(job_space.client)
+    stage_backlogs = await read(
+        "stages", read_stage_backlogs(job_space, runs, stalled_subjects, now), []
+    )
+    backlogs += await read("late_runs", read_schedule_backlogs(job_space, schedules, now), [])
+    backlogs += await read("failing_schedules", read_failing_schedules(job_space, schedules), [])
+    backlogs += await read("steward", read_steward_backlogs(job_space, facts.due_unix_ms), [])
+    backlogs += await read("celery", read_celery_backlogs(job_space.client), [])
     idle_pipelines = {backlog.about for backlog in stage_backlogs}
     stalled = tuple(
         id_and_run for id_and_run in runs.living if f"pipeline {id_and_run[0]}" in idle_pipelines
@@ -291,7 +366,9 @@ def free_slots(overview: Overview, queue: QueueFacts) -> int:
     )
 
 
-async def _read_queue_facts(store: JobStore, overview: Overview) -> tuple[QueueFacts, ...]:
+async def _read_queue_facts(
+    store: JobStore, overview: Overview, isolation: Isolation
+) -> tuple[QueueFacts, ...]:
     workers = [worker for worker in overview.workers if not worker.ending]
     error_groups = defaultdict[str, list[ErrorGroup]](list)
     for group in overview.errors:
@@ -318,9 +395,12 @@ async def _read_queue_facts(store: JobStore, overview: Overview) -> tuple[QueueF
         )
         return await _add_last_dead(store.job_space, queue, error_groups[view.name])
 
+    async def read_isolated(view: QueueView) -> QueueFacts:
+        return await isolation.read("dead_jobs", read_with_dead_jobs(view), build_facts(view))
+
     queues_with_dead = [view for view in overview.queues if view.counts[State.DEAD]]
     facts_by_queue = {
-        queue.view.name: queue for queue in await with_each(queues_with_dead, read_with_dead_jobs)
+        queue.view.name: queue for queue in await with_each(queues_with_dead, read_isolated)
     }
     return tuple(facts_by_queue.get(view.name) or build_facts(view) for view in overview.queues)
 

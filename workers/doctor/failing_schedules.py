@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Sequence
+from functools import partial
 
 from coord.client import ops
 from coord.protocol.requests import Range
@@ -9,6 +10,7 @@ from coord.recipes.parts.paging import read_each, read_keys
 from coord.workers.doctor.backlog import SEE, Backlog
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job_space import JobSpace
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import RunOutcome
 from coord.workers.schedules.schedule import decode
 from coord.workers.schedules.store import Listed
@@ -29,18 +31,16 @@ async def read_failing_schedules(job_space: JobSpace, schedules: Sequence[Listed
     ]
     if not active:
         return []
-    counts = await _count_unsuccessful(job_space)
-    candidates = [
-        listed
-        for listed in active
-        if counts[job_space.places.run_outcomes(listed.schedule.name)] >= RUNS_IN_A_ROW
-    ]
-    return list(
-        filter(
-            None,
-            await with_each(candidates, lambda listed: _read_failure_streak(job_space, listed)),
-        )
-    )
+    with if_permitted():
+        counts = await _count_unsuccessful(job_space)
+        candidates = [
+            listed
+            for listed in active
+            if counts[job_space.places.run_outcomes(listed.schedule.name)] >= RUNS_IN_A_ROW
+        ]
+        streaks = await with_each(candidates, partial(_read_failure_streak, job_space))
+        return list(filter(None, streaks))
+    return []
 
 
 async def _count_unsuccessful(job_space: JobSpace) -> Counter[bytes]:

@@ -5,14 +5,15 @@ it is repaired or acknowledged.
 """
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from itertools import zip_longest
 
 from attrs import evolve
 
 from coord.doctor.cluster_findings import LAG_ENTRIES as LAG_ENTRIES
 from coord.doctor.cluster_findings import SLOW_TURN_MS as SLOW_TURN_MS
-from coord.doctor.cluster_findings import cluster_findings, off_text, version_findings
+from coord.doctor.cluster_findings import cluster_checks, off_text, version_findings
 from coord.doctor.finding import Finding, Severity, error, note, warning, with_scope
 from coord.durations import span_text
 from coord.old_names.renamed import add_old_names
@@ -29,6 +30,7 @@ from coord.workers.doctor.backlog import (
 from coord.workers.doctor.causes import with_causes
 from coord.workers.doctor.facts import Facts, QueueFacts
 from coord.workers.doctor.import_failures import import_findings
+from coord.workers.doctor.isolation import describe_failure, run_isolated
 from coord.workers.doctor.relays import relay_findings
 from coord.workers.doctor.run_findings import run_findings
 from coord.workers.doctor.run_health import RunHealth
@@ -41,7 +43,6 @@ from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.quota import QUEUE_PREFIX
 from coord.workers.jobs.run_info import local_time
 from coord.workers.jobs.states import State
-from coord.workers.overview.unrunnable import UnrunnableGroup
 from coord.workers.overview.values import Overview
 from coord.workers.schedules.scheduler.plan import is_settled_ahead
 
@@ -55,51 +56,16 @@ CAUSES_LISTED = 5
 
 def findings(facts: Facts) -> list[Finding]:
     """Return all findings, the most severe first, and effects after their cause."""
-    all_findings = [*cluster_findings(facts.members, facts.cluster), *_check_store(facts)]
-    for action in facts.abandoned:
-        text = "an import or bulk action was interrupted, and may block its schedules; undo it"
-        all_findings.append(
-            error("schedules", f"{text} with coord schedule undo --action {action}", scope=action)
-        )
-    if facts.overview is not None:
-        all_findings += [
-            error("hold", f"workers cannot start: {hold}").named("held") for hold in facts.holds
-        ]
-        all_findings += import_findings(
-            facts.import_failures, facts.overview.workers, facts.unix_ms
-        )
-        all_findings += _check_stalls(facts, facts.overview)
-        all_findings += _check_workers(facts, facts.overview)
-        errors = defaultdict[str, list[ErrorGroup]](list)
-        for group in facts.overview.errors:
-            errors[group.queue].append(group)
-        reported_subjects = {
-            finding.about for finding in all_findings if finding.severity is not Severity.NOTE
-        }
-        for queue in facts.queues:
-            all_findings += _check_queue(facts, queue, reported_subjects)
-            all_findings += _check_dead_functions(queue, errors[queue.view.name])
-        all_findings += (
-            _describe_unrunnable(unrunnable)
-            for unrunnable in facts.overview.unrun
-            if not unrunnable.jobs or unrunnable.about not in reported_subjects
-        )
-        all_findings += _check_expired_jobs(facts)
-        all_findings += _check_schedules(facts, facts.overview)
-        all_findings += run_findings(facts.runs, facts.unix_ms)
-        all_findings += gate_findings(facts.runs, facts.unix_ms)
-        all_findings += _check_limits(facts)
-        all_findings += _check_quotas(facts)
-        all_findings += facts.flows
-        all_findings += facts.settings
-        all_findings += facts.protections
-        all_findings += facts.disk_usage
-        all_findings += relay_findings(facts.relays, facts.unix_ms)
-        all_findings += build_findings(facts.builds, facts.unix_ms)
+    all_findings = list[Finding]()
+    for name, check in CHECKS.items():
+        all_findings += run_isolated(name, partial(check, facts))
     all_findings = [
         as_acknowledged(finding, facts.acknowledgements, facts.unix_ms) for finding in all_findings
     ]
-    return with_causes(all_findings, facts)
+    try:
+        return with_causes(all_findings, facts)
+    except Exception as failure:  # noqa: BLE001 - it is reported as a finding
+        return [*all_findings, describe_failure("causes", failure)]
 
 
 def is_healthy(found: list[Finding]) -> bool:
@@ -110,6 +76,22 @@ def is_healthy(found: list[Finding]) -> bool:
 def _format_jobs_are(count: int) -> str:
     """Return "1 job is" or "N jobs are"."""
     return f"{count} job is" if count == 1 else f"{count} jobs are"
+
+
+def _check_members(facts: Facts) -> Iterator[Finding]:
+    for name, found in cluster_checks(facts.members, facts.cluster):
+        yield from run_isolated(name, found.__iter__)
+
+
+def _check_bulk_actions(facts: Facts) -> Iterator[Finding]:
+    text = "an import or bulk action was interrupted, and may block its schedules; undo it"
+    for action in facts.abandoned:
+        yield error("schedules", f"{text} with coord schedule undo --action {action}", scope=action)
+
+
+def _check_holds(facts: Facts) -> Iterator[Finding]:
+    for hold in facts.holds:
+        yield error("hold", f"workers cannot start: {hold}").named("held")
 
 
 def _check_quotas(facts: Facts) -> Iterator[Finding]:
@@ -139,6 +121,10 @@ def _check_store(facts: Facts) -> Iterator[Finding]:
 
 
 # --- workers and queues -------------------------------------------------------------------------
+
+
+def _check_imports(facts: Facts, overview: Overview) -> Iterable[Finding]:
+    return import_findings(facts.import_failures, overview.workers, facts.unix_ms)
 
 
 def _check_stalls(facts: Facts, overview: Overview) -> Iterator[Finding]:
@@ -219,6 +205,18 @@ def _join_names(names: Sequence[str]) -> str:
     return ", ".join(names[:CAUSES_LISTED]) + (", ..." if len(names) > CAUSES_LISTED else "")
 
 
+def _check_queues(facts: Facts) -> Iterator[Finding]:
+    stalled = _find_stalled_subjects(facts)
+    for queue in facts.queues:
+        yield from _check_queue(facts, queue, stalled)
+
+
+def _find_stalled_subjects(facts: Facts) -> set[str]:
+    """Return the subjects for which `_check_stalls` reports a problem."""
+    backlogs = () if facts.holds else facts.backlogs
+    return {backlog.about for backlog in backlogs if backlog.is_stalled(facts.unix_ms)}
+
+
 def _check_queue(facts: Facts, queue: QueueFacts, reported_subjects: set[str]) -> Iterator[Finding]:
     """Yield findings for a queue that is closed, unserved, or has suspended or future jobs.
 
@@ -252,14 +250,17 @@ def _check_queue(facts: Facts, queue: QueueFacts, reported_subjects: set[str]) -
         yield warning(about, text).named("suspended", view.suspended)
 
 
-def _describe_unrunnable(unrunnable: UnrunnableGroup) -> Finding:
-    """Return an error for an unrunnable schedule or handler, and a note for waiting jobs.
+def _check_unrunnable(facts: Facts, overview: Overview) -> Iterator[Finding]:
+    """Yield an error for each unrunnable schedule or handler, and a note for waiting jobs.
 
     A deployment may still bring the jobs' function, so they become a problem only as a backlog.
     """
-    if unrunnable.jobs:
-        return note(unrunnable.about, unrunnable.text)
-    return error(unrunnable.about, unrunnable.text).named("unrunnable")
+    stalled = _find_stalled_subjects(facts)
+    for unrunnable in overview.unrun:
+        if not unrunnable.jobs:
+            yield error(unrunnable.about, unrunnable.text).named("unrunnable")
+        elif unrunnable.about not in stalled:
+            yield note(unrunnable.about, unrunnable.text)
 
 
 def _check_expired_jobs(facts: Facts) -> Iterator[Finding]:
@@ -293,6 +294,14 @@ def _has_unknown_function(status: JobStatus) -> bool:
     """Tell whether a job last failed because its worker did not have the function."""
     failure = status.ending or (last_failure(status.job) if status.job else None)
     return failure is not None and cause_codes.code_of(failure) == cause_codes.UNKNOWN_FUNCTION
+
+
+def _check_dead_queues(facts: Facts, overview: Overview) -> Iterator[Finding]:
+    groups = defaultdict[str, list[ErrorGroup]](list)
+    for group in overview.errors:
+        groups[group.queue].append(group)
+    for queue in facts.queues:
+        yield from _check_dead_functions(queue, groups[queue.view.name])
 
 
 def _check_dead_functions(queue: QueueFacts, groups: list[ErrorGroup]) -> Iterator[Finding]:
@@ -394,5 +403,38 @@ def gate_findings(health: RunHealth, now_unix_ms: int) -> Iterator[Finding]:
             finding = warning(f"gate {gate.name}", f"{text}{FIX}gate shut {gate.name}")
             yield finding.named("held_open", state.openings)
 
+
+# --- all checks ---------------------------------------------------------------------------------
+
+_Check = Callable[[Facts], Iterable[Finding]]
+
+
+def _with_overview(check: Callable[[Facts, Overview], Iterable[Finding]]) -> _Check:
+    """Return a check that is skipped if the overview could not be read."""
+    return lambda facts: check(facts, facts.overview) if facts.overview else ()
+
+
+CHECKS: dict[str, _Check] = {
+    "members": _check_members,
+    "store": _check_store,
+    "bulk_actions": _check_bulk_actions,
+    "holds": _check_holds,
+    "imports": _with_overview(_check_imports),
+    "stalls": _with_overview(_check_stalls),
+    "workers": _with_overview(_check_workers),
+    "queues": _check_queues,
+    "dead_jobs": _with_overview(_check_dead_queues),
+    "unrunnable": _with_overview(_check_unrunnable),
+    "expired_jobs": _check_expired_jobs,
+    "schedules": _with_overview(_check_schedules),
+    "runs": lambda facts: run_findings(facts.runs, facts.unix_ms),
+    "gates": lambda facts: gate_findings(facts.runs, facts.unix_ms),
+    "limits": _check_limits,
+    "quotas": _check_quotas,
+    "reads": lambda facts: (*facts.flows, *facts.found, *facts.protections, *facts.disk_usage),
+    "relays": lambda facts: relay_findings(facts.relays, facts.unix_ms),
+    "builds": lambda facts: build_findings(facts.builds, facts.unix_ms),
+}
+"""The checks that judge the facts, by name. See `READING_CHECKS` for those that read the store."""
 
 add_old_names(__name__)

@@ -41,14 +41,10 @@ class ProblemStore:
         With `with_approvals`, the waiting approvals that `coord alerts` reports are appended.
         """
         facts = await find_facts(self._jobs)
-        all_findings = findings(facts)
+        approvals = list[Finding]()
         if with_approvals:
-            all_findings += await find_approval_findings(self._jobs.job_space, facts)
-        return tuple(
-            finding
-            for finding in all_findings
-            if finding.severity is not Severity.NOTE or finding.acknowledged_by
-        )
+            approvals = await find_approval_findings(self._jobs.job_space, facts)
+        return _select_problems([*findings(facts), *approvals])
 
     async def acknowledge(
         self,
@@ -130,6 +126,22 @@ class ProblemStore:
         for about in dict.fromkeys(finding.about for finding in problems):
             kind, _, name = about.partition(" ")
             await self._jobs.activity.record(action, kind, name, reason, by)
+
+
+async def list_problems_or_refuse(jobs: JobStore) -> tuple[Finding, ...]:
+    """Return the same as `ProblemStore.list`, but raise `Refused` if the store refuses the user."""
+    facts = await find_facts(jobs)
+    if facts.refusal:
+        raise facts.refusal
+    return _select_problems(findings(facts))
+
+
+def _select_problems(all_findings: Sequence[Finding]) -> tuple[Finding, ...]:
+    return tuple(
+        finding
+        for finding in all_findings
+        if finding.severity is not Severity.NOTE or finding.acknowledged_by
+    )
 
 
 def _invalid(detail: str) -> Misuse:

@@ -1,12 +1,13 @@
 """Reads what has gone wrong with schedules and pipelines, for doctor, console and metrics."""
 
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import filterfalse, islice
 
-from attrs import field, frozen
+from attrs import evolve, field, frozen
 
 from coord.client import ops
+from coord.doctor.finding import Finding
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.paging import Pages, read_each, read_keys
 from coord.workers.declarations.store import ManifestStore
@@ -15,6 +16,7 @@ from coord.workers.doctor.incomplete_runs import (
     read_incomplete,
     read_missing_of_failed,
 )
+from coord.workers.doctor.isolation import Isolation
 from coord.workers.doctor.missed_corrections import MissedCorrections, read_missed_corrections
 from coord.workers.doctor.missed_runs import LostDue, read_lost_due_times
 from coord.workers.doctor.outdated_runs import OutdatedRuns, read_outdated
@@ -101,6 +103,7 @@ class RunHealth:
         incomplete: the schedules with runs that have continued without some of their sources.
         missing: by pipeline, the sources that were missing when its gate timed out.
         missed_corrections: the schedules that have no run for a day whose input has changed.
+        failed_checks: a finding for each of these facts that could not be read.
     """
 
     schedules: tuple[ScheduleHealth, ...] = ()
@@ -118,6 +121,7 @@ class RunHealth:
     incomplete: tuple[IncompleteRuns, ...] = ()
     missing: Mapping[str, str] = field(factory=dict)
     missed_corrections: tuple[MissedCorrections, ...] = ()
+    failed_checks: tuple[Finding, ...] = ()
 
 
 async def read_run_health(
@@ -132,30 +136,39 @@ async def read_run_health(
     pipelines = PipelineStore(job_space.client, job_space.places, job_space.timer)
     if schedules is None:
         schedules = await ScheduleStore(job_space.client, job_space.places, job_space.timer).list()
-    live_runs = tuple([id_and_run async for id_and_run in _iter_live_pipelines(pipelines)])
-    open_gates, closed_gates = await _read_gates(job_space)
-    failed = await _read_failed_pipelines(job_space)
-    return RunHealth(
-        schedules=await _read_schedule_health(job_space, schedules),
+    isolation = Isolation(job_space)
+    read = isolation.read
+    live_runs = await read("pipelines", _read_live_pipelines(pipelines), ())
+    open_gates, closed_gates = await read("gates", _read_gates(job_space), ((), ()))
+    failed = await read("failed_pipelines", _read_failed_pipelines(job_space), ())
+    health = RunHealth(
+        schedules=await read("deadlines", _read_schedule_health(job_space, schedules), ()),
         failed=failed,
         stalled=(),
-        conflicts=await ManifestStore(jobs, Catalog()).conflicts(),
+        conflicts=await read("conflicts", ManifestStore(jobs, Catalog()).conflicts(), ()),
         gates=tuple(
             (explanation.gate.name, why)
             for explanation in closed_gates
             for why in _explain_stuck_gate(explanation)
         ),
-        unreadable=await _find_unreadable_schedules(job_space, schedules),
+        unreadable=await read("schedules", _find_unreadable_schedules(job_space, schedules), ()),
         living=live_runs,
         shut=closed_gates,
         open=open_gates,
-        lost=await read_lost_due_times(job_space, schedules),
-        carried=await _read_carried_counts(job_space, schedules),
-        outdated=await _read_outdated_if_permitted(job_space, schedules, all_runs=all_runs),
-        incomplete=await read_incomplete(job_space, schedules),
-        missing=await read_missing_of_failed(job_space, failed),
-        missed_corrections=await read_missed_corrections(job_space, schedules, all_runs=all_runs),
+        lost=await read("missed_runs", read_lost_due_times(job_space, schedules), ()),
+        carried=await read("counts", _read_carried_counts(job_space, schedules), ()),
+        outdated=await read(
+            "outdated_runs",
+            _read_outdated_if_permitted(job_space, schedules, all_runs=all_runs),
+            (),
+        ),
+        incomplete=await read("incomplete_runs", read_incomplete(job_space, schedules), ()),
+        missing=await read("missing_sources", read_missing_of_failed(job_space, failed), {}),
+        missed_corrections=await read(
+            "corrections", read_missed_corrections(job_space, schedules, all_runs=all_runs), ()
+        ),
     )
+    return evolve(health, failed_checks=tuple(isolation.failures))
 
 
 async def _read_outdated_if_permitted(
@@ -333,9 +346,8 @@ async def are_made_up(job_space: JobSpace, dead: Sequence[JobStatus]) -> bool:
     )
 
 
-async def _iter_live_pipelines(pipelines: PipelineStore) -> AsyncIterator[tuple[str, Run]]:
-    after = ""
-    while page := await pipelines.list(limit=PIPELINES_MAX, after=after):
-        for id_and_run in page:
-            yield id_and_run
-        after = page[-1][0]
+async def _read_live_pipelines(pipelines: PipelineStore) -> tuple[tuple[str, Run], ...]:
+    runs = list[tuple[str, Run]]()
+    while page := await pipelines.list(limit=PIPELINES_MAX, after=runs[-1][0] if runs else ""):
+        runs += page
+    return tuple(runs)

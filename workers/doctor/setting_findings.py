@@ -3,16 +3,17 @@
 import shlex
 
 from coord.doctor.finding import Finding, warning
-from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.setting_rejections import read_rejections
 from coord.workers.doctor.backlog import FIX, SEE
+from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.overview.values import Overview
 
 
-async def find_setting_findings(client: KeyStore) -> tuple[Finding, ...]:
+async def find_setting_findings(job_space: JobSpace, overview: Overview) -> tuple[Finding, ...]:
     """Return a warning for each rejected setting; none if the user may not read the reports."""
     with if_permitted():
-        rejections = await read_rejections(client)
+        rejections = await read_rejections(job_space.client)
         return tuple(_describe_rejection(key, programs) for key, programs in rejections.items())
     return ()
 

@@ -10,6 +10,7 @@ from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.harness.skewed_timer import SkewedTimer
 from coord.workers.doctor.facts import Facts, quick_facts
 from coord.workers.doctor.findings import findings
+from coord.workers.doctor.isolation import CHECK_FAILED
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.keys import Places
@@ -93,4 +94,7 @@ class Expectation:
 
 async def _problems(store: JobStore) -> tuple[Facts, list[Finding]]:
     facts = await quick_facts(store, await read_job_overview(store))
-    return facts, [finding for finding in findings(facts) if finding.severity is not Severity.NOTE]
+    problems = [finding for finding in findings(facts) if finding.severity is not Severity.NOTE]
+    if failures := [finding for finding in problems if finding.problem == CHECK_FAILED]:
+        raise Violation(f"checks of the doctor have failed: {failures}")
+    return facts, problems

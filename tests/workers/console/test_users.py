@@ -65,6 +65,7 @@ def log_in(browser: Browser, user: str) -> None:
 def test_without_a_login_all_requests_are_refused(browser: Browser) -> None:
     assert "login required" in browser.get("/api/overview", 401)["error"]
     assert "login required" in browser.get("/api/v1/members", 401)["error"]
+    assert "login required" in browser.get("/api/v1/problems", 401)["error"]
     assert browser.get("/api/jobs/mail:5000000000000012a0000/log", 401)["error"]
     assert browser.post("/api/queues/mail/pause", 401)["outcome"] == "not done"
     for action in ("retry", "cancel", "delete", "wake"):

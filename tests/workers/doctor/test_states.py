@@ -27,6 +27,7 @@ from coord.recipes import Build
 from coord.recipes.parts.line import lease_name
 from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.simulation.jobs.harness.samples import status
+from coord.version import VERSION
 from coord.workers import (
     AllOf,
     AnyOf,
@@ -172,7 +173,7 @@ class Shop:
         if self.queues is not None:
             known = KnownFunctions(functions=dict.fromkeys(self.app.names, Parameters(extra=True)))
             entry = WorkerEntry(
-                "w", "box", 1, "0.9.0", (), 1, jobs=self.running, functions=known.hash,
+                "w", "box", 1, VERSION, (), 1, jobs=self.running, functions=known.hash,
                 queue_patterns=self.queues, **self.entry,
             )  # fmt: skip
             await client.put(at.workers + b"w", msgspec.json.encode(entry), lease=lease)

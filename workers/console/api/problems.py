@@ -9,7 +9,7 @@ from coord.doctor.finding import Finding, Severity
 from coord.workers.console.console import console_of
 from coord.workers.console.needs import Seen
 from coord.workers.console.operation import Body, Done, operation
-from coord.workers.doctor.problems import ProblemStore
+from coord.workers.doctor.problems import ProblemStore, list_problems_or_refuse
 
 PROBLEMS_MAX = 1_000  # in one request
 
@@ -52,7 +52,7 @@ async def list_problems(request: Request) -> list[Problem]:
             text=finding.text,
             acknowledged_by=finding.acknowledged_by,
         )
-        for finding in await ProblemStore(console_of(request).jobs).list()
+        for finding in await list_problems_or_refuse(console_of(request).jobs)
     ]
 
 

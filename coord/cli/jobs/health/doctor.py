@@ -14,8 +14,9 @@ from coord.cli.output import Format, print_json, print_table, write_out
 from coord.doctor.finding import Finding, Severity, warning
 from coord.errors import CoordError, NotDone
 from coord.workers.declarations.store import ManifestStore
-from coord.workers.doctor.facts import find_facts
+from coord.workers.doctor.facts import find_facts, with_failures
 from coord.workers.doctor.findings import findings, is_healthy
+from coord.workers.doctor.isolation import Isolation
 from coord.workers.doctor.report import document, lines, write_archive
 from coord.workers.functions.catalog import Catalog
 from coord.workers.jobs.queries.error_groups import with_whole_lines
@@ -55,21 +56,20 @@ async def doctor(
         coord doctor --out report.tar.gz
     """
     facts = await find_facts(store, compare_all=compare)
+    isolation = Isolation(store.job_space)
+    unstored = list[Finding]()
     if facts.overview is not None:
-        of_celery = (
-            f"in Celery's space {prefix.decode()}, {why}"
-            for prefix, holds in (await celery_holds(store.client)).items()
-            for why in holds
-            if prefix != store.places.space
-        )
-        facts = attrs.evolve(facts, holds=(*facts.holds, *of_celery))
-    if facts.overview is not None and with_values:
-        errors = tuple(await with_whole_lines(store.job_space, facts.overview.errors))
-        facts = attrs.evolve(facts, overview=attrs.evolve(facts.overview, errors=errors))
-    all_findings = findings(facts)
-    if facts.overview is not None:
-        problems = sum(finding.severity is not Severity.NOTE for finding in all_findings)
-        all_findings[problems:problems] = await _find_unstored_declarations(store)
+        overview = facts.overview
+        of_celery = await isolation.read("celery_holds", _read_celery_holds(store), [])
+        if with_values:
+            reading = with_whole_lines(store.job_space, overview.errors)
+            errors = await isolation.read("error_lines", reading, list(overview.errors))
+            overview = attrs.evolve(overview, errors=tuple(errors))
+        facts = attrs.evolve(facts, holds=(*facts.holds, *of_celery), overview=overview)
+        unstored = await _find_unstored_declarations(store)
+    all_findings = findings(with_failures(facts, isolation))
+    problems = sum(finding.severity is not Severity.NOTE for finding in all_findings)
+    all_findings[problems:problems] = unstored
     endpoints = click.get_current_context().params.get("endpoints")
     report = document(facts, all_findings, endpoints, with_values=with_values)
     if form is Format.JSON:
@@ -88,6 +88,15 @@ async def doctor(
         click.echo(f"wrote {out}", err=True)
     if not is_healthy(all_findings):
         raise click.exceptions.Exit(ExitCode.NOT_DONE)
+
+
+async def _read_celery_holds(store: JobStore) -> list[str]:
+    return [
+        f"in Celery's space {prefix.decode()}, {why}"
+        for prefix, holds in (await celery_holds(store.client)).items()
+        for why in holds
+        if prefix != store.places.space
+    ]
 
 
 async def _find_unstored_declarations(store: JobStore) -> list[Finding]:
