@@ -30,6 +30,14 @@ class LinkEvent(Enum):
     DOWN = "down"  #: disconnected; messages in transit in both directions may be lost
 
 
+class PeerState(Enum):
+    """What the connections tell about a peer."""
+
+    UP = "up"  #: connected; its process may still be frozen
+    DOWN = "down"  #: not connected, for any other reason than the next
+    GONE = "gone"  #: the connections of both directions have ended, and new ones are refused
+
+
 @dataclass(frozen=True, slots=True)
 class Refusal:
     """A refused message or connection, as one log entry.
@@ -70,6 +78,14 @@ class PeerTransport(Protocol):
 
     def set_peers(self, addresses: dict[int, str]) -> None:
         """Connect to exactly these peers (node id to address); others are disconnected."""
+        ...
+
+    def state_of(self, peer: int) -> PeerState:
+        """Return the state of a peer; never blocks. An unknown peer is DOWN.
+
+        GONE is a hint. It can be missing, as when a machine loses power. It can be wrong, as when
+        a proxy that carries both directions restarts.
+        """
         ...
 
     def close(self) -> None:

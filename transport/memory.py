@@ -111,6 +111,17 @@ class MemoryNetwork:
         """Whether the direction from one host to another is blocked."""
         return self._space.is_cut(source, target)
 
+    def close_peer_link(self, source: str, target: str, for_ms: float, *, refuses: bool) -> None:
+        """End the peer connection from one host to another, and let it return after `for_ms`.
+
+        With `refuses`, new connections are refused meanwhile, as while a proxy restarts.
+        """
+        self._mesh.close_link(source, target, for_ms, refuses=refuses)
+
+    def hide_exits(self) -> None:
+        """Let no address of an ended process refuse its peers, as after a loss of power."""
+        self._mesh.reports_exits = False
+
     def break_links(self, one: str, other: str) -> None:
         """Break every client connection between two hosts; their channels reconnect."""
         self._network.break_links(one, other)

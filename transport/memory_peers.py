@@ -4,7 +4,7 @@ from collections import deque
 from collections.abc import Callable
 
 from coord.old_names.renamed import add_old_names
-from coord.transport.base import TransportError
+from coord.transport.base import PeerState, TransportError
 from coord.transport.framing import FramingError, size_fault
 from coord.transport.memory_faults import Space
 from coord.transport.settings import LinkSettings
@@ -20,6 +20,10 @@ class PeerMesh:
         """The bandwidth towards a host; missing or 0: no limit."""
         self._busy_until_ms: dict[str, float] = {}
         self._bound: dict[str, MemoryPeers] = {}
+        self.reports_exits = True
+        """False: processes end as if their machines had lost power, so no address refuses."""
+        self._last_host: dict[str, str] = {}  # by address
+        self._closed: dict[tuple[str, str], tuple[float, bool]] = {}  # see `close_link`
 
     def bind(self, address: str, peers: "MemoryPeers") -> None:
         """Assign an address.
@@ -30,10 +34,34 @@ class PeerMesh:
         if address in self._bound:
             raise TransportError(f"cannot listen on {address!r}: already in use")
         self._bound[address] = peers
+        self._last_host[address] = peers.host
 
     def release(self, address: str) -> None:
         """Release an address."""
         self._bound.pop(address, None)
+
+    def close_link(self, source: str, target: str, for_ms: float, *, refuses: bool) -> None:
+        """End the connection from one host to another for a while; see MemoryNetwork."""
+        self._closed[source, target] = (self.space.now_ms + for_ms, refuses)
+
+    def _is_closed(self, source: str, target: str) -> bool:
+        closure = self._closed.get((source, target))
+        return closure is not None and self.space.now_ms < closure[0]
+
+    def state_of(self, host: str, address: str) -> PeerState:
+        """Return what the connections of a host tell about the peer at an address."""
+        other = self._last_host.get(address)
+        if other is None or self.space.is_cut(host, other) or self.space.is_cut(other, host):
+            return PeerState.DOWN
+        if address not in self._bound:
+            return PeerState.GONE if self.reports_exits else PeerState.DOWN
+        if not self._is_closed(host, other):
+            return PeerState.UP
+        _, refuses = self._closed[host, other]
+        # As with sockets, it is unknown whose incoming connection has ended.
+        senders = (source for source, target in self._closed if target == host)
+        has_lost_incoming = any(self._is_closed(source, host) for source in senders)
+        return PeerState.GONE if refuses and has_lost_incoming else PeerState.DOWN
 
     def transmit(self, sender: "MemoryPeers", address: str, payload: bytes) -> bool:
         """Send one message, or lose it at the configured rate.
@@ -42,7 +70,7 @@ class PeerMesh:
             Whether a real socket would have queued it.
         """
         receiver = self._bound.get(address)
-        if receiver is None:
+        if receiver is None or self._is_closed(sender.host, receiver.host):
             return False
         if sender.under_way(address) + receiver.waiting >= self.settings.queue_messages:
             return False
@@ -65,7 +93,9 @@ class PeerMesh:
     def _arrive(self, sender: "MemoryPeers", address: str, payload: bytes) -> None:
         sender.count_arrived(address)
         receiver = self._bound.get(address)  # may be another process by now, or none
-        if receiver is not None and not self.space.is_cut(sender.host, receiver.host):
+        if receiver is None or self._is_closed(sender.host, receiver.host):
+            return
+        if not self.space.is_cut(sender.host, receiver.host):
             receiver.take_in(payload)
 
 
@@ -78,8 +108,8 @@ class MemoryPeers:
         Raises:
             TransportError: it is taken.
         """
-        mesh.bind(address, self)
         self.host = host
+        mesh.bind(address, self)
         self.address = address
         self._mesh = mesh
         self._wake = wake
@@ -112,6 +142,10 @@ class MemoryPeers:
     def set_peers(self, addresses: dict[int, str]) -> None:
         """Use exactly these peers."""
         self._addresses = dict(addresses)
+
+    def state_of(self, peer: int) -> PeerState:
+        """Return what the connections tell about a peer."""
+        return self._mesh.state_of(self.host, self._addresses.get(peer, ""))
 
     def close(self) -> None:
         """Drop received messages and release the address; may be called again."""

@@ -8,6 +8,7 @@ reported to `on_refused` with its address.
 """
 
 import errno
+import math
 import os
 import socket as network
 import struct
@@ -125,6 +126,8 @@ class Listener:
         self._read_until_ms = 0.0  # for this iteration of the poller
         self._is_closed = False
         self._next_sweep_ms = 0.0
+        self.lost_ms = -math.inf
+        """When an established connection last ended."""
         # Accept no connections before this time; set after a lack of resources.
         self._accepts_from_ms = 0.0
         poller.add(self._listening.fileno(), self._on_acceptable)
@@ -413,6 +416,8 @@ class Listener:
         if self._connections.get(connection.fileno) is not connection:
             return  # already closed; its descriptor may belong to another connection
         del self._connections[connection.fileno]
+        if connection.is_ready:
+            self.lost_ms = monotonic_ms()
         self.routes.pop(connection.route, None)
         self._unsent.discard(connection)
         self._unread.pop(connection, None)

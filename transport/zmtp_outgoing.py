@@ -153,6 +153,10 @@ class Outgoing:
         """Whether the connection is established."""
         self.changed_ms = monotonic_ms()
         """Since when it has been established, or not."""
+        self.is_refused = False
+        """Whether nothing listens any more where the last connection was established."""
+        self._target: Target | None = None  # of the present or last attempt
+        self._reached: Target | None = None  # of the last established connection
         self._past = TcpCounts()  # of earlier connections
         self.fault = LinkFault(on_fault)
         """Why it is not connected."""
@@ -290,11 +294,12 @@ class Outgoing:
             self._lookup = None
             self._pause(now_ms, f"no such host: {self._parsed.host}")
             return
-        family, target = lookup.found[self._tried]
+        family, target = self._target = lookup.found[self._tried]
         self._tried += 1
         try:
             stream = begin_to_connect(family, target)
         except (OSError, ValueError) as error:  # the second error: an invalid path
+            self._note_failure(error)
             is_missing = isinstance(error, FileNotFoundError)
             self._pause(now_ms, "no such socket file" if is_missing else reason_of(error))
             return
@@ -370,6 +375,8 @@ class Outgoing:
         if connection.is_ready and not self.is_up:
             self.is_up = True
             self.changed_ms = now_ms
+            self.is_refused = False
+            self._reached = self._target
             self.fault.clear()
             self._asked_ms = 0.0
             self._is_timed = False
@@ -399,9 +406,15 @@ class Outgoing:
     def _end(self, now_ms: float, reason: ConnectionEnded | str) -> None:
         was_up = self.is_up
         self.close()
+        self._note_failure(reason.__cause__ if isinstance(reason, ConnectionEnded) else None)
         self._pause(now_ms, reason)
         if was_up:
             self._on_change(False)
+
+    def _note_failure(self, error: BaseException | None) -> None:
+        # A name can have further addresses, at which the other side has never listened.
+        if self._target == self._reached:
+            self.is_refused = isinstance(error, ConnectionRefusedError | FileNotFoundError)
 
     def _pause(self, now_ms: float, reason: ConnectionEnded | str) -> None:
         addresses = len(self._lookup.found) if self._lookup is not None else 0

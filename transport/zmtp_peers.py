@@ -7,7 +7,7 @@ important ones, and an outdated heartbeat is worse than none.
 from typing import NamedTuple
 
 from coord.transport.addresses import secured
-from coord.transport.base import OnRefused, TransportError
+from coord.transport.base import OnRefused, PeerState, TransportError
 from coord.transport.framing import HEADER_BYTES, PEER_HEADER, Channel, FramingError, size_fault
 from coord.transport.refusal_report import RefusalReport
 from coord.transport.settings import LinkSettings
@@ -134,6 +134,18 @@ class ZmtpPeers:
                     wrong = error
         if wrong is not None:
             raise wrong
+
+    def state_of(self, peer: int) -> PeerState:
+        """Return what the connections tell about a peer; see PeerTransport."""
+        link = self._links.get(peer)
+        if link is None:
+            return PeerState.DOWN
+        if link.is_up:
+            return PeerState.UP
+        # Incoming connections have no names. If none has ended, that of this peer is still open,
+        # and only a proxy in front of its port has stopped.
+        has_lost_incoming = self._listener.lost_ms >= link.changed_ms - self._settings.heartbeat_ms
+        return PeerState.GONE if link.is_refused and has_lost_incoming else PeerState.DOWN
 
     def _link_to(self, peer: int, address: str) -> Outgoing:
         settings = self._settings

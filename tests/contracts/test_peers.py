@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from coord.transport.base import PeerTransport, TransportError
+from coord.transport.base import PeerState, PeerTransport, TransportError
 from tests.contracts.conftest import SETTINGS, Taken, World
 
 
@@ -88,6 +88,26 @@ def test_a_peer_that_comes_back_on_its_address_is_reached_again(world: World) ->
     arrived: Taken[bytes] = Taken()
     world.settle(lambda: one.send(2, b"welcome") and arrived.take(again.receive(10)) != [])
     assert arrived[0] == b"welcome"  # nothing from before was kept for it
+
+
+def test_a_peer_that_has_ended_is_gone_until_it_listens_again(world: World) -> None:
+    one, two = _joined(world)
+    world.settle(lambda: two.send(1, b"both directions stand"))
+    world.settle(lambda: one.receive(10) != [])
+    assert one.state_of(2) is PeerState.UP
+    world.close_node("two")
+    world.settle(lambda: one.state_of(2) is PeerState.GONE)
+    world.open_node("two")
+    world.settle(lambda: one.state_of(2) is PeerState.UP)
+
+
+def test_an_unknown_peer_and_one_that_was_never_reached_are_only_down(world: World) -> None:
+    one, _ = _joined(world)
+    one.set_peers({2: world.peer_address("two"), 3: world.peer_address("three")})
+    world.close_node("two")
+    world.settle(lambda: not one.send(2, b"time passes"))
+    assert one.state_of(3) is PeerState.DOWN
+    assert one.state_of(9) is PeerState.DOWN
 
 
 def test_a_peer_taken_off_the_list_gets_nothing_more(world: World) -> None:

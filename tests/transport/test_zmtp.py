@@ -4,14 +4,15 @@ import resource
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
-from coord.transport.base import LinkEvent, TransportError
+from coord.transport.base import LinkEvent, PeerState, TransportError
 from coord.transport.zeromq_channel import ZmqDialer
 from coord.transport.zmtp import NodeTransport, open_node_transport, raise_file_limit
+from tests.waiting import until
 
 pytestmark = pytest.mark.quick
 
@@ -133,3 +134,27 @@ def test_the_file_limit_is_raised_to_what_the_system_allows() -> None:
     assert raise_file_limit() == before[1]
     assert resource.getrlimit(resource.RLIMIT_NOFILE) == (before[1], before[1])
     resource.setrlimit(resource.RLIMIT_NOFILE, before)
+
+
+def test_a_peer_whose_own_connection_stands_is_not_gone(node: NodeTransport) -> None:
+    """As when a proxy in front of its port stops: `front` stands for that proxy."""
+    front = open_node_transport("tcp://127.0.0.1:0", "tcp://127.0.0.1:0")
+    peer = open_node_transport("tcp://127.0.0.1:0", "tcp://127.0.0.1:0")
+    running = [node, front, peer]
+
+    def run_until(reached: Callable[[], bool]) -> None:
+        until(lambda: [each.poller.wait(1) for each in running] and reached())
+
+    try:
+        node.peers.set_peers({2: front.peers.address})
+        peer.peers.set_peers({1: node.peers.address})
+        run_until(lambda: node.peers.state_of(2) is PeerState.UP and peer.peers.send(1, b"hello"))
+        run_until(lambda: node.peers.receive(10) != [])
+        running.pop(1).close()
+        run_until(lambda: "refused" in node.peers.links[2].fault)
+        assert node.peers.state_of(2) is PeerState.DOWN
+        running.pop().close()
+        run_until(lambda: node.peers.state_of(2) is PeerState.GONE)
+    finally:
+        for each in running[1:]:
+            each.close()

@@ -31,6 +31,7 @@ from coord.raft.messages import (
 from coord.simulation.cluster.harness.listener import RecordingListener
 from coord.simulation.cluster.harness.lone_node import InstantStorage
 from coord.store.mvcc.packer import PackingSettings
+from coord.transport.base import PeerState
 from coord.version import VERSION
 
 ROUTE = b"route"
@@ -56,6 +57,9 @@ class RecordingPeers:
 
     def set_peers(self, addresses: dict[int, str]) -> None:
         """Known already."""
+
+    def state_of(self, peer: int) -> PeerState:
+        return PeerState.DOWN if self.is_cut else PeerState.UP
 
     def close(self) -> None:
         """Nothing to release."""

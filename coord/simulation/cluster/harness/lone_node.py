@@ -33,6 +33,7 @@ from coord.raft.messages import (
 )
 from coord.simulation.cluster.harness.listener import RecordingListener
 from coord.simulation.cluster.machines.disk import SimulatedDisk
+from coord.transport.base import PeerState
 from coord.wal.interfaces import Completion, LogRetention, Recovered, SnapshotSaved
 from coord.wal.part_files import NewPartFiles
 
@@ -158,6 +159,10 @@ class NoPeers:
     def set_peers(self, addresses: dict[int, str]) -> None:
         """There are none."""
         assert not addresses
+
+    def state_of(self, peer: int) -> PeerState:
+        """None is connected."""
+        return PeerState.DOWN
 
     def close(self) -> None:
         """Nothing to release."""

@@ -20,7 +20,7 @@ from coord.raft.messages import (
     Written,
 )
 from coord.simulation.cluster.checks.invariants import CoreView, RaftChecks
-from coord.transport.base import ClientListener, PeerTransport, SendResult
+from coord.transport.base import ClientListener, PeerState, PeerTransport, SendResult
 from coord.wal.interfaces import Completion, LogRetention, Recovered, SnapshotSaved, Storage
 
 Note = Callable[[str, bytes], None]
@@ -120,6 +120,10 @@ class TappedPeers:
     def set_peers(self, addresses: dict[int, str]) -> None:
         """See PeerTransport."""
         self._inner.set_peers(addresses)
+
+    def state_of(self, peer: int) -> PeerState:
+        """See PeerTransport."""
+        return self._inner.state_of(peer)
 
     def close(self) -> None:
         """See PeerTransport."""
