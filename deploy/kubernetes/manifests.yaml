@@ -311,7 +311,7 @@ metadata:
     app.kubernetes.io/version: 0.11.0
     helm.sh/chart: coord-0.11.0
   annotations:
-    coord/pod-checksum: "847d6c26efc1bbd2b5a00ef156017dbe436c0548de7a6f97300b15b7f31e5fa4"
+    coord/pod-checksum: "0f0f1f32edec5df1a4d17812810aa4a11a9ea32a09a499d92f98c212168747d2"
 spec:
   serviceName: coord-members
   replicas: 3
