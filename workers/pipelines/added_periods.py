@@ -8,12 +8,9 @@ import msgspec
 
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.gates.run_reads import RuleVersions, read_schedule_as
-from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.run_info import RunInfo, with_added_period
 from coord.workers.timetable.coverage import CoverageHistory
-
-_LEVEL = 6  # an older worker would hash the added period into `per_run` keys
 
 
 class _Schedule(msgspec.Struct, frozen=True):
@@ -32,7 +29,7 @@ async def add_missing_period(
     schedule = await read_schedule_as(
         client, places, run.schedule, _Schedule, after_revision=started_revision
     )
-    if not (schedule and schedule.covers and await FormatLevel(client, places).is_reached(_LEVEL)):
+    if not (schedule and schedule.covers):
         return run
     versions = await RuleVersions(client, places).of(run.schedule)
     if not any(version.covers for version in versions):  # it was deleted between the reads

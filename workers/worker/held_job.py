@@ -321,13 +321,11 @@ class Leave:
     Attributes:
         wanted: what a worker needs to run it.
         is_for_all: has no effect; programs of 0.2.0 may pass it.
-        may_keep_admission: whether all live workers can take a job that has kept its admission.
-        admission_lease: the lease under which it keeps that admission; set by the committer.
+        admission_lease: the lease under which it keeps its admission; set by the committer.
     """
 
     wanted: Wanted
     is_for_all: bool = False
-    may_keep_admission: bool = False
     admission_lease: int = 0
 
 

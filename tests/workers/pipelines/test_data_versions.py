@@ -5,9 +5,7 @@ from datetime import date
 import pytest
 from structlog.testing import capture_logs
 
-from coord.client import ops
-from coord.errors import ErrorCode, Refused
-from coord.protocol.requests import ErrorReply
+from coord.errors import Refused
 from coord.simulation.jobs.combinations.mortal_kit import MortalKit
 from coord.workers import (
     AnyOf,
@@ -30,8 +28,6 @@ from coord.workers.child.job_context import JobContext
 from coord.workers.errors import UnknownPipeline
 from coord.workers.formatting.pipeline_text import run_json
 from coord.workers.formatting.run_text import record_row
-from coord.workers.jobs.fleet.format_level import announcing
-from coord.workers.jobs.lifecycle import partition_records
 from coord.workers.recovery.restore import uncancel
 from tests.workers.pipelines.sales import doctor
 from tests.workers.pipelines.versioned_sales import DAY, SETTINGS, VersionedSales
@@ -134,7 +130,7 @@ def test_old_data_is_a_change_after_a_failed_write_that_a_run_has_read(shop, end
     assert shop.sent == shop.reports == [3, 7, 3]
 
 
-def test_old_data_is_a_change_after_a_killed_upload_that_an_older_program_cancels(monkeypatch):
+def test_old_data_is_a_change_after_a_killed_upload_that_is_cancelled(monkeypatch):
     shop = VersionedSales()
     doomed_ids = []
 
@@ -148,9 +144,7 @@ def test_old_data_is_a_change_after_a_killed_upload_that_an_older_program_cancel
 
         async def cancel_and_start_worker():
             if has_written():
-                with monkeypatch.context() as older_program:  # 0.9.0 does not know about versions
-                    older_program.setattr(partition_records, "delete_version", lambda *_: ops.txn())
-                    assert await world.store.cancel(doomed_ids.pop(), "mistake") is State.CANCELLED
+                assert await world.store.cancel(doomed_ids.pop(), "mistake") is State.CANCELLED
             await start_worker()
 
         monkeypatch.setattr(world, "_start_worker", cancel_and_start_worker)
@@ -165,16 +159,16 @@ def test_old_data_is_a_change_after_a_killed_upload_that_an_older_program_cancel
         assert shop.ran == []
 
 
-def test_an_upload_runs_and_is_a_change_if_a_full_store_refuses_its_start(shop, monkeypatch):
-    cluster = shop.kit._world.cluster
-    write = cluster.write
-
-    def refuse_start(op):
-        return ErrorReply(ErrorCode.NO_SPACE) if "started_number" in repr(op) else write(op)
-
-    monkeypatch.setattr(cluster, "write", refuse_start)
-    shop.send(north=1)
-    assert shop.ran.count("scan") == 1
+def test_a_version_that_0_10_has_marked_as_being_written_does_not_count(shop):
+    (stored,) = [
+        kv
+        for kv in shop.kit.client.get("coord/", prefix=True).kvs
+        if kv.key.endswith(b"north") and b"claim_revision" in kv.value
+    ]
+    shop.kit.client.put(stored.key, stored.value[:-1] + b',"started_number":"1"}')
+    for _ in range(2):
+        shop.send(north=1)
+        assert shop.ran.count("scan") == 1
 
 
 @pytest.mark.parametrize("sold", [1, 5])
@@ -352,16 +346,6 @@ def test_versions_from_an_earlier_epoch_are_never_equal(shop, event):
 
 def warnings_in(logs):
     return {entry["reason"] for entry in logs if "has no effect" in entry["event"]}
-
-
-def test_versions_are_ignored_alongside_an_older_worker(shop):
-    places = shop.app.places
-    shop.kit.client.put(places.workers + b"old")
-    shop.kit.client.txn(success=announcing(places, "old", 0, level=5))
-    with capture_logs() as logs:
-        shop.send(north=1)
-    assert shop.sent == [3, 3]
-    assert warnings_in(logs) == {"a running worker is below format level 6"}
 
 
 def test_a_schedule_without_recompute_is_reported(shop):

@@ -1,7 +1,7 @@
 """The formats and functions that the workers of a space support.
 
 format_level  the newest stored format that all live workers know
-data_epoch    invalidates all data versions after a restore or a rollback
+data_epoch    invalidates all data versions after a restore
 functions     the job functions that each of them can run
 holds         keep all workers out of a space, as after a restore
 """

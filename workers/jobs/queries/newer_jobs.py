@@ -9,16 +9,11 @@ from attrs import frozen
 from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore, only
-from coord.recipes.parts.paging import Pages, read_each
+from coord.recipes.parts.paging import Pages
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import Job, JobId, enqueued_revision
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lifecycle.partition_records import (
-    PartitionState,
-    duplicate_key,
-    record_key,
-    version_key,
-)
+from coord.workers.jobs.lifecycle.partition_records import PartitionState, duplicate_key, record_key
 
 PAGE_RECORDS = 1_000
 
@@ -31,13 +26,11 @@ class PartitionPosition:
         is_recorded: False if retention has deleted its record, and possibly those of newer jobs.
         was_requeued: whether it had ended, and was then retried, restored or uncancelled.
         newer: the states of the jobs that were enqueued after it.
-        version: the key with the partition's data version, if it has one.
     """
 
     is_recorded: bool
     was_requeued: bool
     newer: frozenset[PartitionState]
-    version: KeyValue | None = None
 
     @property
     def has_newer_success(self) -> bool:
@@ -58,17 +51,7 @@ async def read_position(
     prefix = key.rpartition(b"/")[0] + b"/"
     own_record: KeyValue | None = None
     newer_states = set()
-    end = ops.prefix_end(prefix)
-    reads = [  # in one request, so that a job without a version needs no additional round trip
-        ops.get(key, range_end=end, limit=PAGE_RECORDS),
-        ops.get(version_key(places, job_id, job)),
-    ]
-    first_page, version_reply = await read_each(client, reads)
-    pages = [first_page]
-    if first_page.more:
-        start = ops.key_after(first_page.kvs[-1].key)
-        pages += [page async for page in Pages(client, start, end, limit=PAGE_RECORDS)]
-    for page in pages:
+    async for page in Pages(client, key, ops.prefix_end(prefix), limit=PAGE_RECORDS):
         for record in page.kvs:
             if record.key == key:
                 own_record = record
@@ -81,9 +64,7 @@ async def read_position(
         duplicate = only(await client.get(duplicate_key(places, job_id, job)))
         if duplicate and prefix + duplicate.value > key:
             newer_states.add(PartitionState.SUCCEEDED)
-    return PartitionPosition(
-        own_record is not None, was_requeued, frozenset(newer_states), only(version_reply)
-    )
+    return PartitionPosition(own_record is not None, was_requeued, frozenset(newer_states))
 
 
 def superseded_text(job: Job) -> str:

@@ -31,7 +31,6 @@ from coord.recipes.parts.paging import read_keys
 from coord.workers.jobs.fleet.functions import wanted_by
 from coord.workers.jobs.job import JobId, is_done
 from coord.workers.jobs.keys import Places
-from coord.workers.worker.claiming.unrunnable_jobs import leave_to
 from coord.workers.worker.held_job import HeldJob, Leave, PutBack
 from coord.workers.worker_registry import WorkerEntry, WorkerFunctions, read_worker_functions
 
@@ -177,12 +176,8 @@ class CircuitBreaker:
             if held.job.metered and streak.is_sick:  # a left job would lose its token of the rate
                 streak.left = LEFT_MAX
                 return PutBack()
-            wanted = wanted_by(held.job, why=f"{held.job.name} fails on {self._worker}")
-            leave = leave_to(self._live_workers, wanted)
-            if offer := self.offer_before_leaving(held, leave):
-                return offer
             streak.left += 1
-            return leave
+            return Leave(wanted_by(held.job, why=f"{held.job.name} fails on {self._worker}"))
         is_new = not (held.taken or held.is_probe) and (held.id, held.attempt) not in self._offered
         if (
             is_new
@@ -190,20 +185,6 @@ class CircuitBreaker:
             and any(self._find_other_workers(held, last=1))
         ):
             return self._offer(held)
-        return None
-
-    def offer_before_leaving(self, held: HeldJob, leave: Leave) -> PutBack | None:
-        """Offer a job that would lose its admission to idle workers; None if it has come back.
-
-        This is needed only alongside workers of 0.9.0. A left job then passes its limits again, and
-        goes to any worker. Workers that take turns could each receive the job that they left, every
-        time.
-        """
-        if leave.may_keep_admission or not held.job.limits:
-            return None
-        if (held.id, held.attempt) not in self._offered:
-            return self._offer(held)
-        del self._offered[held.id, held.attempt]
         return None
 
     async def run(self) -> None:

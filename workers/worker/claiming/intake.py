@@ -10,7 +10,6 @@ from coord.client.retrying import until_answered
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.lifecycle import attempts
-from coord.workers.jobs.queries import partition_versions
 from coord.workers.jobs.queries.newer_jobs import read_position, superseded_text
 from coord.workers.worker.claiming.circuit_breaker import CircuitBreaker
 from coord.workers.worker.claiming.claimer import Fetched
@@ -56,9 +55,7 @@ class Intake:
         self._periods = RunPeriods(context)
         self._awaiting_periods = deque[Sequence[HeldJob]]()  # bounded by the held jobs
         self.breaker = CircuitBreaker(client, places, self._name, self._on_circuit_change)
-        self._unrunnable = UnrunnableJobs(
-            client, places, self._name, context.timer, self.breaker.offer_before_leaving
-        )
+        self._unrunnable = UnrunnableJobs(client, places, self._name, context.timer)
         self.room = FreeCapacity(context, runner, self.breaker, room_until_exit, self.on_fetched)
         self.claimer = self.room.claimer
 
@@ -153,22 +150,16 @@ class Intake:
 
     async def _check_partitions(self, jobs: Sequence[HeldJob]) -> None:
         """Cancel the superseded jobs. Their order keys keep newer jobs from starting meanwhile."""
-        on_error = warn("cluster unavailable", worker=self._name)
-        await with_each(
-            jobs, lambda held: until_answered(partial(self._check_partition, held), on_error)
-        )
+        await with_each(jobs, self._cancel_if_superseded)
         self._check_pipelines(jobs)
         self._runner.queue_all(())
         self.claimer.update_soon()
 
-    async def _check_partition(self, held: HeldJob) -> None:
-        """Cancel a job if it is superseded, and record its start in its partition's version."""
-        client = self._context.client
-        places = self._context.places
-        position = await read_position(client, places, held.id, held.job)
+    async def _cancel_if_superseded(self, held: HeldJob) -> None:
+        read = partial(read_position, self._context.client, self._context.places, held.id, held.job)
+        position = await until_answered(read, warn("cluster unavailable", worker=self._name))
         if held.cancel_reason is None and position.is_superseded(held.attempt):
             held.cancel_reason = superseded_text(held.job)
-        await partition_versions.record_start(client, places, held.id, held.job, position)
 
     def _check_pipelines(self, jobs: Sequence[HeldJob]) -> None:
         """Queue jobs; those of a pipeline first wait for a check that it has not stopped."""

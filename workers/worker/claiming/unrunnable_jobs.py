@@ -67,7 +67,7 @@ from coord.workers.worker.held_job import Decision, HeldJob, Leave, dead_letter
 from coord.workers.worker.outage_log import warn
 from coord.workers.worker_registry import WorkerFunctions, read_worker_functions
 
-FRESH_S = 1.0  # maximum age of what is known about other workers, unless a job may be given up
+FRESH_S = 1.0  # a released name
 QUIET_S = 60.0  # after so long without a job of a kind, its announcement is deleted
 TAKEN_MAX = 64  # at once, unless they fill one call
 T = TypeVar("T")
@@ -86,19 +86,11 @@ log = structlog.get_logger("workers")
 class UnrunnableJobs:
     """Decides about the unrunnable jobs of one worker."""
 
-    def __init__(
-        self,
-        client: KeyStore,
-        places: Places,
-        worker: str,
-        timer: Timer,
-        offer_before_leaving: Callable[[HeldJob, Leave], Decision | None] = lambda *_: None,
-    ) -> None:
+    def __init__(self, client: KeyStore, places: Places, worker: str, timer: Timer) -> None:
         self._client = client
         self._places = places
         self._worker = worker
         self._timer = timer
-        self._offer_before_leaving = offer_before_leaving
         self._workers: list[WorkerFunctions] = []
         self._read_s = float("-inf")
         self._read_lock = asyncio.Lock()
@@ -116,23 +108,15 @@ class UnrunnableJobs:
         """
         wanted = wanted_by(held.job, refused, why)
         may_be_mistake = held.job.name in known.functions and not held.job.checked
-        others = await self._find_capable_workers(
-            held.id.queue, wanted, 0.0 if may_be_mistake else FRESH_S
-        )
-        if may_be_mistake and not others:
+        if may_be_mistake and not await self._find_capable_workers(held.id.queue, wanted):
             now_unix_ms = self._timer.now_unix_ms()
             return dead_letter(held, why, self._worker, now_unix_ms, cause_codes.BAD_ARGUMENTS)
-        leave = leave_to(self._workers, wanted)
-        if others and (offer := self._offer_before_leaving(held, leave)):
-            return offer
-        return leave
+        return Leave(wanted)
 
-    async def _find_capable_workers(
-        self, queue: str, wanted: Wanted, age_s: float
-    ) -> list[WorkerFunctions]:
-        """Return the other workers that may run such a job, from data at most `age_s` old."""
+    async def _find_capable_workers(self, queue: str, wanted: Wanted) -> list[WorkerFunctions]:
+        """Return the other workers that may run such a job, from a new read of the registry."""
         clock = asyncio.get_running_loop().time
-        since_s = clock() - age_s
+        since_s = clock()
         async with self._read_lock:  # one request serves all who were waiting for it
             if self._read_s < since_s:
                 read_s = clock()
@@ -503,16 +487,6 @@ class LeftJobs:
             "cannot read the jobs that other workers could not run", worker=self._worker
         )
         return await until_answered(request_in_session, on_error)
-
-
-def leave_to(live_workers: Sequence[WorkerFunctions], wanted: Wanted) -> Leave:
-    """Return the decision that leaves a job to other workers.
-
-    A worker of 0.9.0 would have a job admitted again although it has kept its admission. The format
-    level does not matter, because a kept admission does not outlive the workers.
-    """
-    has_old_worker = any(live.worker.version.startswith("0.9.") for live in live_workers)
-    return Leave(wanted, may_keep_admission=not has_old_worker)
 
 
 def release_entry(entry: bytes, held: KeyValue) -> TxnOp:

@@ -411,7 +411,7 @@ class Committer:
         lease = 0
         if (kept_ms := held.job.kept_ms) and not isinstance(entry.decision, PutBack):
             lease = await self._leases.lease_for(kept_ms)
-        if isinstance(entry.decision, Leave) and entry.decision.may_keep_admission:
+        if isinstance(entry.decision, Leave):
             admission_lease = await self._lease_for_admission(held)
             entry.decision = evolve(entry.decision, admission_lease=admission_lease)
         entry.decision, step = build_storable_txn(

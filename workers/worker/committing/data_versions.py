@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from coord.errors import CoordError
 from coord.workers.gates.run_reads import read_schedule_as
-from coord.workers.jobs.fleet.data_epoch import DATA_VERSIONS_LEVEL, read_data_epoch
+from coord.workers.jobs.fleet.data_epoch import read_data_epoch
 from coord.workers.jobs.queries.partition_versions import prepare_success_record
 from coord.workers.jobs.run_info import run_of
 from coord.workers.worker.held_job import End, HeldJob
@@ -43,9 +43,6 @@ class VersionRecorder:
         client = self._context.client
         places = self._context.places
         epoch = await read_data_epoch(client, places)
-        if epoch is None:
-            self._warn_once(held, f"a running worker is below format level {DATA_VERSIONS_LEVEL}")
-            return success
         digest = hashlib.sha256(epoch + version).hexdigest()[:_DIGEST_CHARS]
         if held.job.partition:
             record = await prepare_success_record(

@@ -115,7 +115,7 @@ class _Shop:
             state.files[shop] = sold
             state.damaged.discard(shop)
             if fate != "has no version":
-                _state_version(ctx, sold)
+                ctx.data_version(str(sold))
 
         @self._app.job(name="deliver")
         def deliver(ctx: Context, shop: str, sold: int, fate: str) -> None:
@@ -133,7 +133,7 @@ class _Shop:
 
         @self._app.job(name="total")
         def total(ctx: Context, sold: int) -> int:
-            _state_version(ctx, sold)
+            ctx.data_version(str(sold))
             return self._write("total", sold)
 
         @self._app.job(name="mail")
@@ -201,11 +201,6 @@ class _Shop:
                     state.events.append("outdated or failed")
             state.elapsed_ms = kit.now_unix_ms - _START_UNIX_MS
             state.snapshot = b"".join(cluster.store.snapshot())
-
-
-def _state_version(ctx: Context, sold: int) -> None:
-    if hasattr(ctx, "data_version"):  # 0.9.0 does not have it
-        ctx.data_version(str(sold))
 
 
 if __name__ == "__main__":

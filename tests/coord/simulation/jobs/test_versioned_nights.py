@@ -5,7 +5,6 @@ import pytest
 from coord.client import ops
 from coord.simulation.jobs.combinations.versioned_nights import run_versioned
 from coord.workers.jobs.fleet import data_epoch
-from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import partition_records
 from coord.workers.jobs.queries import partition_versions
 from coord.workers.pipelines import data_versions
@@ -44,7 +43,6 @@ async def always_one(*_):
     ("owner", "name", "bug"),
     [
         (data_epoch, "cluster_of", always_one),
-        (Places, "data_epoch", property(lambda places: places.features + b"@epoch")),
         (partition_versions, "_is_only_writer", always_one),
         (partition_records, "delete_version", lambda *_: ops.txn()),
         (data_versions, "_is_undisturbed", lambda *_: False),
@@ -52,7 +50,5 @@ async def always_one(*_):
 )
 def test_a_planted_bug_is_found(monkeypatch, previous, owner, name, bug):
     monkeypatch.setattr(owner, name, bug)
-    if owner in (partition_versions, partition_records):  # the recorded start would hide these bugs
-        monkeypatch.setattr(partition_versions, "record_start", always_one)
     failures = (run_versioned(seed, previous=previous).failure for seed in range(30))
     assert next(filter(None, failures)).startswith("Violation")

@@ -96,17 +96,6 @@ def limited(name, seconds=0.0, **options):
 )
 @on_virtual_clock
 async def test_a_random_mixed_fleet_finishes(seed):
-    await finish_random_fleet(seed)
-
-
-@pytest.mark.parametrize("seed", [8, 13, 18, 19])
-@on_virtual_clock
-async def test_jobs_do_not_circle_alongside_workers_that_keep_no_admission(seed, monkeypatch):
-    monkeypatch.setattr("coord.workers.worker.worker.VERSION", "0.9.0")
-    await finish_random_fleet(seed)
-
-
-async def finish_random_fleet(seed):
     rng = random.Random(seed)
     releases = [rng.sample("abcd", rng.randint(1, 2)) for _ in range(rng.randint(2, 6))]
     names = [rng.choice(rng.choice(releases)) for _ in range(rng.randint(2, 10))]
