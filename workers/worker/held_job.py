@@ -29,7 +29,7 @@ from coord.workers.jobs.calls.checks import UNIX_MS_MAX
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.tracebacks import with_last_error
 from coord.workers.jobs.fleet.functions import RELEASED, Wanted
-from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome
+from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome, decode_job, encode_job
 from coord.workers.jobs.job import wait_ms as wait_ms
 from coord.workers.jobs.lifecycle import attempts, retry_time
 from coord.workers.jobs.lifecycle.attempts import LOST as LOST
@@ -77,40 +77,60 @@ class Fetched:
     taken: tuple[Wanted, bytes] | None = None
 
 
-class HeldJob(msgspec.Struct, eq=False):
-    """One claimed job.
+class Phase(Enum):
+    """How far a held job has got. Only `HeldJob.reset_run` returns it to an earlier phase."""
 
-    Attributes:
+    WAITING = "waiting"  #: for its checks, its record, the rest of its batch, or a child
+    ASSIGNED = "assigned"  #: in a child, behind the job that runs there
+    STARTED = "started"  #: its attempt is running, or its outcome is being judged
+    DECIDED = "decided"  #: its `Decision` is being stored; a job that never starts skips to this
+
+
+class HeldJob(msgspec.Struct, eq=False):
+    """One claimed job. The worker changes it only through its methods.
+
+    The exception is the `Recorder` of durable functions, which rewrites their claims. It owns
+    `flow`, and also sets `kv`, `job` and `attempt`.
+
+    The claim, in all phases:
         id: the id of the job.
         kv: the claimed key; its `create_revision` is the token of the claim.
         job: the decoded value.
         attempt: the number of this attempt, from 1.
-        held_s: since when it waits in this worker or runs, on the clock of the event loop.
-        run: the number of this run in this worker; 0 while it waits for a child.
-        started_unix_ms: when it was started; 0 if it was not.
-        cancel_reason: why it is to be cancelled; None if that was not requested.
-        clocks: timers for its time limits.
+        losses: how many attempts it has lost with workers since a worker last wrote it.
         taken: for a job that other workers had left: what it needs, and the key that records this
             worker's claim.
-        stop: why its attempt is stopping, if it is.
-        decision: what happens to the job next, once that is decided.
-        is_probe: whether it is to show that its function works again; see `circuit_breaker`.
         is_regained: whether its claim was lost with a lease, and made again; see `reclaim`.
-        position: its last checkpoint under this claim, as JSON; "" if there is none.
-        stage: the stage of its pipeline, once the worker has read whether that stops.
-        flow: what the worker knows about it as a durable function; None for other jobs.
         was_aborted: whether a run under this claim was given up for reasons unrelated to it.
-        losses: how many attempts it has lost with workers since a worker last wrote it.
-        needs_record: whether its start has yet to be recorded before it may happen.
         recorded_position, recorded_s: the checkpoint in the last record, and when that was made.
         rewrites: how many records have raised the version of its claim.
+        cancel_reason: why it is to be cancelled; None if that was not requested.
+        cancel_code: the code of `cancel_reason`; see `cause_codes`.
+
+    Set while it is WAITING:
+        held_s: since when it waits in this worker or runs, on the clock of the event loop.
+        stage: the stage of its pipeline, once the worker has read whether that stops.
+        needs_record: whether its start has yet to be recorded before it may happen.
+        is_probe: whether it is to show that its function works again; see `circuit_breaker`.
+
+    From ASSIGNED on:
+        run: the number of this run in this worker; 0 before.
         is_restartable: the `restartable` option of its function; see `App.job`.
-        reported_by: the hooks that have reported its failure.
+        stop: why its attempt is stopping, if it is.
+
+    From STARTED on:
+        started_unix_ms: when it was started; 0 before.
+        clocks: timers for its time limits.
+        position: its last checkpoint under this claim, as JSON; "" if there is none.
+        flow: what the worker knows about it as a durable function; None for other jobs.
         progressed_unix_ms: see `CurrentJob`.
         last_report: the last report of its progress.
         progress_count: how often it has shown progress.
         open_waits: how many of its calls are waiting for other jobs.
-        cancel_code: the code of `cancel_reason`; see `cause_codes`.
+        reported_by: the hooks that have reported its failure.
+
+    Once it is DECIDED:
+        decision: what happens to the job next; None before.
     """
 
     id: JobId
@@ -144,11 +164,105 @@ class HeldJob(msgspec.Struct, eq=False):
     open_waits: int = 0
     cancel_code: str = cause_codes.OTHER
 
+    @property
+    def phase(self) -> Phase:
+        """How far the job has got. It follows from the fields, so it cannot contradict them."""
+        if self.decision is not None:
+            return Phase.DECIDED
+        if self.started_unix_ms:
+            return Phase.STARTED
+        return Phase.ASSIGNED if self.run else Phase.WAITING
+
+    # --- changes of the phase ---
+
+    def assign(self, run: int, *, is_restartable: bool = True) -> None:
+        """Note that a waiting job is given to a child."""
+        self.run = run
+        self.is_restartable = is_restartable
+
+    def start(self, now_unix_ms: int) -> None:
+        """Note that the child starts the attempt."""
+        self.started_unix_ms = now_unix_ms
+
+    def decide(self, decision: "Decision") -> None:
+        """Note what happens to the job next."""
+        self.decision = decision
+
+    def reset_run(self) -> None:
+        """Prepare to run again under the same claim, after a child has returned the job."""
+        self.stop_clocks()
+        if self.position or self.stop.is_overdue:
+            self.record_progress()
+        self.was_aborted |= self.started_unix_ms > 0
+        self.stop = AttemptStop(is_overdue=self.stop.is_overdue)
+        self.last_report = None
+        self.open_waits = 0
+        self.run = 0
+        self.started_unix_ms = 0
+
+    def stop_clocks(self) -> None:
+        """Cancel the timers for the attempt's time limits."""
+        for clock in self.clocks:
+            clock.cancel()
+        self.clocks.clear()
+
+    # --- before the start ---
+
+    def wait_from(self, now_s: float) -> None:
+        """Restart the time that the job has waited for a child."""
+        self.held_s = now_s
+
+    def note_taken(self, taken: tuple[Wanted, bytes]) -> None:
+        """Note that other workers had left the job."""
+        self.taken = taken
+
+    def set_stage(self, stage: StageRun | None) -> None:
+        """Note the job's stage; None if its pipeline does not know the job."""
+        self.stage = stage
+
+    def set_headers(self, headers: dict[str, str]) -> None:
+        """Replace the headers, also in the value that the child gets.
+
+        Raises:
+            Misuse: the job would be too large, and is unchanged.
+        """
+        stored_job = decode_job(self.kv.value)  # `job` may already count lost attempts
+        assert stored_job is not None
+        value = encode_job(msgspec.structs.replace(stored_job, headers=headers))
+        self.kv = msgspec.structs.replace(self.kv, value=value)
+        self.job = msgspec.structs.replace(self.job, headers=headers)
+
+    def use_as_probe(self) -> None:
+        """Let the job run here although its function fails on this worker."""
+        self.is_probe = True
+
+    def require_record(self) -> None:
+        """Hold the job back until its start is recorded, unless it already is."""
+        self.needs_record = self.needs_record or not attempts.is_started(self.job)
+
+    def allow_start(self) -> None:
+        """Note that the store has confirmed the record of the start."""
+        self.needs_record = False
+
+    # --- cancellation ---
+
+    def cancel(self, reason: str, code: str | None = None) -> None:
+        """Note that the job is to be cancelled. Without `code`, it keeps the current one."""
+        self.cancel_reason = reason
+        if code is not None:
+            self.cancel_code = code
+
     def note_cancel_request(self, request: str) -> str:
         """Store the reason and code of an encoded cancellation request; return the reason."""
-        reason, self.cancel_code = cause_codes.decode_cancel_request(request)
-        self.cancel_reason = reason
+        reason, code = cause_codes.decode_cancel_request(request)
+        self.cancel(reason, code)
         return reason
+
+    def forget_cancel_request(self) -> None:
+        """Note that the store has no request to cancel the job."""
+        self.cancel_reason = None
+
+    # --- reports of the running attempt ---
 
     @property
     def progress_code(self) -> str:
@@ -156,10 +270,57 @@ class HeldJob(msgspec.Struct, eq=False):
         report = self.last_report
         return cause_codes.code_to_store(report.message, report.code) if report else ""
 
+    def count_progress(self) -> None:
+        """Restart the progress timeout."""
+        self.progress_count += 1
+
     def note_progress(self, now_unix_ms: int) -> None:
         """Count a sign of progress, and keep its time, in whole seconds, for the registry."""
-        self.progress_count += 1
+        self.count_progress()
         self.progressed_unix_ms = now_unix_ms - now_unix_ms % 1_000
+
+    def note_report(self, report: ProgressReport) -> None:
+        """Keep the last progress report."""
+        self.last_report = report
+
+    def note_checkpoint(self, position: str) -> None:
+        """Keep the last checkpoint."""
+        self.position = position
+
+    def note_wait(self, *, has_ended: bool) -> None:
+        """Count the beginning or the end of a wait for another job."""
+        self.open_waits += -1 if has_ended else 1
+
+    def note_reporters(self, hooks: frozenset[str]) -> None:
+        """Keep the hooks that have reported the failure of the attempt."""
+        self.reported_by = hooks
+
+    # --- what is written to the store ---
+
+    def update_job(self, job: Job) -> None:
+        """Replace the value that the next record or outcome is built from."""
+        self.job = job
+
+    def note_record(self, job: Job, now_s: float) -> None:
+        """Note that `job` is about to be recorded in the claim, with the last checkpoint."""
+        self.job = job
+        self.recorded_position = self.position
+        self.recorded_s = now_s
+
+    def count_rewrite(self) -> None:
+        """Note that a record has raised the version of the claim."""
+        self.rewrites += 1
+
+    def reset_attempts(self) -> None:
+        """Count the job's attempts from 1 again."""
+        self.attempt = 1
+
+    def reduced_to(self, job: Job) -> "HeldJob":
+        """Return a copy with a smaller value, and only what the outcome's transaction needs."""
+        return HeldJob(
+            self.id, self.kv, job, self.attempt,
+            flow=self.flow, was_aborted=self.needs_token, rewrites=self.rewrites,
+        )  # fmt: skip
 
     def record_progress(self) -> None:
         """Copy the first start time and the last checkpoint into `job` for its next attempt.
@@ -210,23 +371,7 @@ class HeldJob(msgspec.Struct, eq=False):
             outcome = msgspec.structs.replace(self.decision.ending, token=self.token)
             self.decision = msgspec.structs.replace(self.decision, ending=outcome)
 
-    def reset_run(self) -> None:
-        """Prepare to run again under the same claim, after a child has returned the job."""
-        self.stop_clocks()
-        if self.position or self.stop.is_overdue:
-            self.record_progress()
-        self.was_aborted |= self.started_unix_ms > 0
-        self.stop = AttemptStop(is_overdue=self.stop.is_overdue)
-        self.last_report = None
-        self.open_waits = 0
-        self.run = 0
-        self.started_unix_ms = 0
-
-    def stop_clocks(self) -> None:
-        """Cancel the timers for the attempt's time limits."""
-        for clock in self.clocks:
-            clock.cancel()
-        self.clocks.clear()
+    # --- questions ---
 
     @property
     def token(self) -> int:

@@ -266,7 +266,7 @@ class WorkerSession:
         # Mark all jobs first. Killing one returns the others in its child, and those would
         # otherwise start again without a claim.
         for held in lost_jobs:
-            held.cancel_reason = CLAIM_LOST
+            held.cancel(CLAIM_LOST)
         for held in lost_jobs:
             self._pool.stopper.give_up(held, CLAIM_LOST)
         self._runner.dispatcher.sweep_later()

@@ -1,5 +1,8 @@
 """What follows from an attempt, chosen without a store."""
 
+import re
+from pathlib import Path
+
 import msgspec
 import pytest
 
@@ -7,10 +10,13 @@ from coord.protocol.model import KeyValue
 from coord.workers.child_protocol import Failed, Finished, Outcome, Snoozed
 from coord.workers.jobs.job import FLOW, Backoff, Job, JobId
 from coord.workers.jobs.states import State
+from coord.workers.worker import held_job
 from coord.workers.worker.held_job import (
     Decision,
     End,
     HeldJob,
+    Phase,
+    PutBack,
     RetryLater,
     SnoozeUntil,
     before_start,
@@ -129,3 +135,23 @@ def test_only_a_durable_function_that_dies_outside_its_code_warns_of_its_undos()
         assert isinstance(late, End)
         assert late.ending.log.startswith("said")
         assert {"undos" in each.ending.log for each in (lost, late)} == {bool(args)}
+
+
+def test_the_phase_follows_the_job_through_the_worker() -> None:
+    held = HeldJob(ID, KeyValue(b"k", b"", 1, 1, 1), Job("f"), 1)
+    steps = (
+        lambda: held.assign(1),
+        lambda: held.start(NOW),
+        held.reset_run,
+        lambda: held.decide(PutBack()),
+    )
+    phases = [step() or held.phase for step in steps]
+    assert phases == [Phase.ASSIGNED, Phase.STARTED, Phase.WAITING, Phase.DECIDED]
+
+
+def test_the_worker_changes_a_held_job_only_through_its_methods() -> None:
+    folder = Path(held_job.__file__).parent
+    assignment = re.compile(
+        rf"\b(held|call|member|job)\.({'|'.join(HeldJob.__struct_fields__)}) [-+|]?= "
+    )
+    assert [path.name for path in folder.rglob("*.py") if assignment.search(path.read_text())] == []

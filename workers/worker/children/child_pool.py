@@ -16,7 +16,6 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from itertools import repeat
-from operator import attrgetter
 from typing import Protocol
 
 import structlog
@@ -43,6 +42,7 @@ from coord.workers.errors import AppNotLoaded
 from coord.workers.jobs.fleet.functions import KnownFunctions
 from coord.workers.jobs.job import Job
 from coord.workers.worker.attempt_stop import AttemptStop
+from coord.workers.worker.children.child_group import ChildGroup
 from coord.workers.worker.children.child_process import IN_CHILD as IN_CHILD
 from coord.workers.worker.children.child_process import ChildProcess, find_child, last_output
 from coord.workers.worker.children.edit_gate import EditGate
@@ -113,28 +113,24 @@ class ChildPool:
         """The application, as a child last reported it."""
         self.calls: list[HeldCall] = []
         """The calls of batch functions that were given to children and are not answered."""
-        self.has_few_processes = False
-        """Whether a job may find a free slot, but no process."""
-        self._has_sequential_functions = self._has_concurrent_functions = False
         self.app_path = settings.app
         self.slots = settings.slots
         self.has_progress_timeouts = asyncio.Event()
         """Set once a child has reported a function with a progress timeout."""
         self.mark_guard = MarkGuard()
         self._starts_failing_since_s = 0.0
-        self._failed_starts: dict[bool, str] = {}
-        """Why the last child of a kind, concurrent or not, has ended before it was ready."""
         self._settings = settings
         self._timer = timer
         self._pace = pace
         self._children: list[ChildProcess] = []
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._plain = ChildGroup(self._children, concurrent=False, size=settings.process_count)
+        self._shared = ChildGroup(self._children, concurrent=True, size=1)
+        self._groups = (self._plain, self._shared)
         self._stopping = False
         self._last_run = 0
         self._launcher = Launcher(settings, self)
         self.fork_program = self._launcher.fork_program
         self.keep_template = self._launcher.keep_template
-        self._processes = settings.process_count
         self.edits = EditGate()
         self._starting_indexes: set[int] = set()
         self._is_loaded = asyncio.Event()
@@ -177,7 +173,8 @@ class ChildPool:
         async with self._launcher.first_children():
             await self._start_child(concurrent=False)
             await self._is_loaded.wait()
-            await asyncio.gather(*self._tasks)
+            self._spawn_missing()
+            await asyncio.gather(*self._starts)
         await asyncio.gather(*(child.imported() for child in self._children))
         if self._load_error:
             await self.stop()
@@ -204,9 +201,9 @@ class ChildPool:
         """Kill all children and wait until they have ended."""
         self._stopping = True
         await self.replacements.cancel()
-        for task in self._tasks:
+        for task in self._starts:
             task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await asyncio.gather(*self._starts, return_exceptions=True)
         children = list(self._children)
         for child in children:
             child.kill(STOPPED)
@@ -246,9 +243,7 @@ class ChildPool:
         if not self.application.has_process_hook:
             await self._reloads.switch(prepare, index=0)
         elif self._settings.overlap_hooks:
-            regular_count = self._processes * self._has_sequential_functions
-            regular_count += self._has_concurrent_functions
-            with self.reserve_index(regular_count) as index:
+            with self.reserve_index(sum(group.wanted for group in self._groups)) as index:
                 await self._reloads.switch(prepare, index)
         else:
             await self._reloads.switch_in_place(prepare, on_postponed)
@@ -264,19 +259,30 @@ class ChildPool:
     @property
     def is_retrying_start(self) -> bool:
         """Whether a child has failed to start, and the pool is about to try again."""
-        return bool(self._failed_starts and self._tasks)
+        return self._has_start_error and bool(self._starts)
 
     @property
     def is_settled(self) -> bool:
         """Whether no child is starting, failing to start, or exiting."""
-        if self._stopping or self._starting_indexes or self._failed_starts:
+        if self._stopping or self._starting_indexes or self._has_start_error:
             return False
         return all(child.is_ready or child.assigned for child in self._children)
 
+    @property
+    def _starts(self) -> list[asyncio.Task[None]]:
+        return [task for group in self._groups for task in group.starts]
+
+    @property
+    def _has_start_error(self) -> bool:
+        return any(group.start_error for group in self._groups)
+
+    def _group_of(self, child: ChildProcess) -> ChildGroup:
+        return self._shared if child.concurrent else self._plain
+
     async def wait_for_starts(self) -> None:
         """Wait until each child that is due to start is ready or has failed."""
-        if self._tasks:
-            await asyncio.wait(self._tasks)
+        if starts := self._starts:
+            await asyncio.wait(starts)
         for child in list(self._children):
             await child.imported()
 
@@ -285,38 +291,29 @@ class ChildPool:
         has_grown = slots > self.slots
         self._settings = evolve(self._settings, slots=min(slots, SLOTS_MAX))
         self.slots = self._settings.slots
-        self._processes = self._settings.process_count
-        self._update_needed_kinds()
+        self._plain.size = self._settings.process_count
         self._drop_spare_children()
         if has_grown and "thread" in self.functions.values():  # its threads are limited
-            for child in [child for child in self._children if child.concurrent and child.is_ready]:
+            for child in self._shared.ready:
                 self.replace(child)
         self._spawn_missing()
         self._notify_capacity()
 
     def _spawn_missing(self) -> None:
         """Start as many children of each needed kind as the pool lacks."""
-        for _ in range(
-            self._count_missing(concurrent=False) if self._has_sequential_functions else 0
-        ):
-            self._spawn_child(concurrent=False)
-        if self._has_concurrent_functions and self._count_missing(concurrent=True) > 0:
-            self._spawn_child(concurrent=True)
+        for group in self._groups:
+            for _ in range(group.vacancies if group.is_needed else 0):
+                self._spawn_child(group)
 
     def _update_needed_kinds(self) -> None:
         """Record whether the application needs sequential children, a shared one, or both."""
-        kinds = {kind == IN_CHILD for kind in self.functions.values()} or {True}
-        self._has_sequential_functions = True in kinds
-        self._has_concurrent_functions = False in kinds
-        self.has_few_processes = True in kinds and self._processes < self.slots
+        locations = set(self.functions.values()) or {IN_CHILD}
+        self._plain.is_needed = IN_CHILD in locations
+        self._shared.is_needed = locations != {IN_CHILD}
 
     def _drop_spare_children(self) -> None:
-        """Retire ready children beyond the configured number, highest indexes first."""
-        for child in sorted(self._sequential(), key=attrgetter("index"))[self._processes :]:
-            child.retire()
-        shared = [child for child in self._children if child.concurrent and child.is_ready]
-        for child in sorted(shared, key=attrgetter("index"))[1:]:
-            child.retire()
+        for group in self._groups:
+            group.retire_surplus()
 
     @property
     def pids(self) -> tuple[int, ...]:
@@ -344,6 +341,11 @@ class ChildPool:
         """Whether any child can be given jobs."""
         return any(child.is_ready for child in self._children)
 
+    @property
+    def has_few_processes(self) -> bool:
+        """Whether a job may find a free slot, but no process."""
+        return self._plain.is_needed and self._plain.size < self.slots
+
     def claimable(self, wanted: int, waiting: int) -> int:
         """Return how many of `wanted` jobs to claim if processes are fewer than slots.
 
@@ -352,9 +354,9 @@ class ChildPool:
         """
         if not self.has_few_processes:
             return wanted
-        backlog_max = self._processes + self._pace.ahead(self._processes)
-        if self._has_concurrent_functions:
-            if not waiting and any(not child.assigned for child in self._sequential()):
+        backlog_max = self._plain.size + self._pace.ahead(self._plain.size)
+        if self._shared.is_needed:
+            if not waiting and any(not child.assigned for child in self._plain.ready):
                 return wanted
             backlog_max += LOOKAHEAD
         return min(wanted, backlog_max - waiting)
@@ -366,16 +368,12 @@ class ChildPool:
     @property
     def allows_overtaking(self) -> bool:
         """Whether long jobs occupy all processes, while async and thread jobs could start."""
-        if not (self.has_few_processes and self._has_concurrent_functions):
+        if not (self.has_few_processes and self._shared.is_needed):
             return False
         stuck_before_s = asyncio.get_running_loop().time() - STUCK_S
         return all(
-            child.assigned and child.busy_since_s < stuck_before_s for child in self._sequential()
+            child.assigned and child.busy_since_s < stuck_before_s for child in self._plain.ready
         )
-
-    def _sequential(self) -> Iterator[ChildProcess]:
-        """Iterate over the ready children that run one job at a time."""
-        return (child for child in self._children if not child.concurrent and child.is_ready)
 
     @property
     def is_stalled(self) -> bool:
@@ -402,9 +400,8 @@ class ChildPool:
     @property
     def fault(self) -> str:
         """Why some jobs cannot run, as no child for them can start; "" if all can."""
-        ready_kinds = {child.concurrent for child in list(self._children) if child.is_ready}
         causes = [
-            cause for kind, cause in self._failed_starts.copy().items() if kind not in ready_kinds
+            cause for group in self._groups if (cause := group.start_error) and not group.ready
         ]
         return f"it cannot run jobs, because no child process starts: {causes[0]}" if causes else ""
 
@@ -528,20 +525,18 @@ class ChildPool:
     def _room_for(self, job: Job, depths: dict[ChildProcess, int]) -> Iterator[ChildProcess]:
         """Yield a child for each job like `job` that has room now; see `placement.FindRoom`."""
         free_slots = self._settings.slots - self.running
-        concurrent = not self.needs_process(job)
-        ready_children = [
-            child for child in self._children if child.concurrent is concurrent and child.is_ready
-        ]
-        ready_children = self.replacements.choose_children(ready_children, job.name)
-        if concurrent:
+        group = self._plain if self.needs_process(job) else self._shared
+        ready_children = self.replacements.choose_children(group.ready, job.name)
+        if group.concurrent:
             return repeat(ready_children[0], free_slots) if ready_children else iter(())
         placement = Placement(self._pace, self.application, self._settings, depths)
         return placement.fill(ready_children, job, free_slots, self._timer.now_unix_ms())
 
     def _assign(self, held: HeldJob, child: ChildProcess, now_unix_ms: int) -> RunJob:
         """Assign a job or batch call to a child, and return the message to send to it."""
-        held.run = self._last_run = self._last_run + 1
-        held.is_restartable = held.job.name not in child.application.not_restartable
+        self._last_run += 1
+        is_restartable = held.job.name not in child.application.not_restartable
+        held.assign(self._last_run, is_restartable=is_restartable)
         if child.concurrent or not child.assigned:
             self.stopper.start_clock(held, now_unix_ms)
         child.assigned[held.run] = held
@@ -552,7 +547,7 @@ class ChildPool:
         self.calls.append(call)
         for held in call.members:
             self._last_run += 1
-            held.run = self._last_run
+            held.assign(self._last_run)
             self.stopper.start_member_clock(call, held)
         return call.as_run()
 
@@ -565,7 +560,7 @@ class ChildPool:
             self.edits.on_lost()
             return
         is_first_child = not self._is_loaded.is_set()
-        self._failed_starts.pop(child.concurrent, None)
+        self._group_of(child).start_error = ""
         self.edits.on_loaded()
         self.functions = child.functions
         self.application = child.application
@@ -576,18 +571,12 @@ class ChildPool:
             self.known = KnownFunctions(functions=self.application.parameters)
         self._update_needed_kinds()
         if is_first_child:
-            child.concurrent = not self._has_sequential_functions
+            child.concurrent = not self._plain.is_needed
         child.begin(self._build_child_config(child.concurrent))
         self._check_memory(child.application.rss_bytes)
         self.hooks.send()
-        if is_first_child:
-            self._is_loaded.set()
-            sequential_count = self._processes if self._has_sequential_functions else 0
-            missing_kinds = [False] * (sequential_count - (not child.concurrent))
-            missing_kinds += [True] * (self._has_concurrent_functions and not child.concurrent)
-            for concurrent in missing_kinds:
-                self._spawn_child(concurrent)
-        elif self._is_started:  # a release may have the first function of its kind
+        self._is_loaded.set()
+        if self._is_started:  # a release may have the first function of its kind
             self._spawn_missing()
         self._drop_spare_children()  # it may have been starting when the pool shrank
         self._reloads.make_room(child)
@@ -605,7 +594,8 @@ class ChildPool:
             is_unclean = any(stop.is_lease_in_doubt and stop.is_interrupted for stop in stops)
         outdated_jobs: list[HeldJob] = []
         for held, outcome in answers:
-            held.started_unix_ms = held.started_unix_ms or now_unix_ms
+            if not held.started_unix_ms:  # it has waited in the child, behind another answer
+                held.start(now_unix_ms)
             if held.clocks:
                 held.stop_clocks()
             if type(held) is HeldCall:
@@ -694,15 +684,16 @@ class ChildPool:
     def on_died(self, child: ChildProcess, jobs: list[HeldJob], cause: str) -> None:
         """Report a dead child's running jobs, return its waiting ones, and replace the child."""
         self._children.remove(child)
+        group = self._group_of(child)
         if child.functions is None and not self._is_started:
             self._load_error = cause
             self._is_loaded.set()
             return
         if child.functions is None and child.killed_for not in (STOPPED, RELOADED):
             log.error("a child exited before it was ready", cause=cause)
-            if not self._failed_starts:
+            if not self._has_start_error:
                 self._starts_failing_since_s = asyncio.get_running_loop().time()
-            self._failed_starts[child.concurrent] = cause
+            group.start_error = cause
             if child.not_loaded:
                 self.edits.on_failed()
             else:
@@ -712,15 +703,17 @@ class ChildPool:
             held.stop_clocks()
             self._notify_ended([(held, outcome)])
         self._return_to_owner([held for held in jobs if held not in outcomes])
-        if not self._stopping and self._count_missing(concurrent=child.concurrent) > 0:
-            self._spawn_child(child.concurrent, self._restart_delay_s(child, had_jobs=bool(jobs)))
+        if not self._stopping and group.vacancies > 0:
+            self._spawn_child(group, self._restart_delay_s(child, had_jobs=bool(jobs)))
 
     def _restart_delay_s(self, child: ChildProcess, *, had_jobs: bool) -> float:
         """Return the delay before a dead child is replaced; it grows while starts fail."""
         if child.functions is None:
             failing_s = asyncio.get_running_loop().time() - self._starts_failing_since_s
             # After an edit, `edits` holds children back, and the next edit must apply promptly.
-            backoff_s = failing_s / 2 if self._failed_starts and not self.edits.is_untried else 0.0
+            backoff_s = (
+                failing_s / 2 if self._has_start_error and not self.edits.is_untried else 0.0
+            )
             return min(max(RESTART_S, backoff_s), RESTART_S_MAX)
         # A new child that dies without a job has a cause that will also end the next one.
         return 0.0 if child.ended or had_jobs or child.killed_for else RESTART_S
@@ -770,26 +763,10 @@ class ChildPool:
         wait_s_max = shared_exit_s if child.concurrent and child.assigned else None
         waits_for_exit = child.application.has_process_hook and wait_s_max != 0
         self._spawn_child(
-            child.concurrent,
+            self._group_of(child),
             after=(after or child) if waits_for_exit else None,
             wait_s_max=wait_s_max,
         )
-
-    def _count_missing(self, *, concurrent: bool) -> int:
-        """Return how many more children of a kind are needed, counting those that are starting."""
-        live_children = [
-            child
-            for child in self._children
-            if child.concurrent == concurrent and not child.retiring
-        ]
-        return (
-            (1 if concurrent else self._processes)
-            - len(live_children)
-            - self._count_starting(concurrent)
-        )
-
-    def _count_starting(self, concurrent: bool) -> int:
-        return len([task for task in self._tasks if task.get_name() == _task_name(concurrent)])
 
     def _build_child_config(self, concurrent: bool) -> Configure:
         """Build the message that configures a sequential or concurrent child."""
@@ -807,7 +784,7 @@ class ChildPool:
 
     def _spawn_child(
         self,
-        concurrent: bool,
+        group: ChildGroup,
         delay_s: float = 0.0,
         after: ChildProcess | None = None,
         wait_s_max: float | None = None,
@@ -826,15 +803,13 @@ class ChildPool:
             if after is not None:
                 with suppress(TimeoutError):
                     await asyncio.wait_for(after.over(), wait_s_max)
-            if await self._reloads.offer_place(concurrent=concurrent):
+            if await self._reloads.offer_place(concurrent=group.concurrent):
                 return
             await self.edits.passed()
             if not self._stopping:
-                await self._start_child(concurrent=concurrent)
+                await self._start_child(concurrent=group.concurrent)
 
-        task = asyncio.create_task(start(), name=_task_name(concurrent))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        group.add_start(start())
 
     async def _start_child(self, *, concurrent: bool) -> None:
         """Launch a child process and add it to the pool, without waiting for its import."""
@@ -863,10 +838,6 @@ class ChildPool:
     def _notify_capacity(self) -> None:
         if self.owner is not None:
             self.owner.on_capacity()
-
-
-def _task_name(concurrent: bool) -> str:
-    return "start a host" if concurrent else "start a child"
 
 
 add_old_names(__name__)

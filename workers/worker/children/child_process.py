@@ -540,9 +540,9 @@ class ChildProcess(asyncio.SubprocessProtocol):
     def _on_job_event(self, held: HeldJob, event: JobEvent) -> None:
         """Handle an event of a running job, and record whether it counts as progress."""
         if isinstance(event, Waiting):
-            held.open_waits += -1 if event.has_ended else 1
+            held.note_wait(has_ended=event.has_ended)
             for job in jobs_of(held):  # the wait may be shorter than a tick of `progress_watch`
-                job.progress_count += 1
+                job.count_progress()
             return
         is_waiting = isinstance(event, ProgressReport) and event.code == cause_codes.WAITING_FOR_JOB
         is_repeated = event == held.last_report  # as by a loop that polls something that hangs
@@ -554,7 +554,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
         if isinstance(event, FromFlow):
             self._owner.on_flow_message(held, event.body)
         elif isinstance(event, ProgressReport):
-            held.last_report = event
+            held.note_report(event)
             self._owner.on_progress(held, event)
         elif isinstance(event, Started):
             self._owner.on_started(held)
@@ -564,7 +564,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
             held.stop.stack = event.text
             self._after_stack.get(held.run, lambda: None)()
         else:
-            held.position = event.position
+            held.note_checkpoint(event.position)
 
     def _fail_lost_attempts(self, recalled: Recalled) -> None:
         """Fail attempts that the child has received but no longer has: their outcome was lost."""

@@ -114,8 +114,9 @@ class LeftoverWatch:
         for held, wait in list(self._waits.items()):
             if not wait.is_shown:
                 wait.is_shown = True
-                held.last_report = _as_progress(held, wait)
-                self._show(held, held.last_report)
+                report = _as_progress(held, wait)
+                held.note_report(report)
+                self._show(held, report)
             situation = self._assess(held, wait, working_jobs[wait.child])
             if not wait.deferred_cause:
                 self._apply_policy(held, wait, situation)

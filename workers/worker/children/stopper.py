@@ -30,7 +30,7 @@ from coord.workers.child_protocol import (
 from coord.workers.worker.children.child_process import ChildProcess, find_child
 from coord.workers.worker.children.leftover_watch import LeftoverWatch
 from coord.workers.worker.held_call import HeldCall, jobs_of
-from coord.workers.worker.held_job import WORKER_STOPPED, HeldJob
+from coord.workers.worker.held_job import WORKER_STOPPED, HeldJob, Phase
 from coord.workers.worker.settings import CLEANUP_S, PoolSettings
 
 RETIRE_S_MAX = 600.0  # how long a job that is to be killed waits for its neighbours
@@ -67,7 +67,7 @@ class AttemptStopper:
 
     def start_clock(self, held: HeldJob, now_unix_ms: int) -> None:
         """Record that an attempt starts, and enforce its hard and total limits from now on."""
-        held.started_unix_ms = now_unix_ms
+        held.start(now_unix_ms)
         limit_ms = held.job.hard_limit_ms
         if limit_ms:
             cause = f"hard limit of {limit_ms} ms exceeded"
@@ -82,7 +82,7 @@ class AttemptStopper:
 
     def start_member_clock(self, call: HeldCall, held: HeldJob) -> None:
         """Record that a job starts with its batch call, and enforce its total limit."""
-        held.started_unix_ms = call.started_unix_ms
+        held.start(call.started_unix_ms)
         if held.job.total_limit_ms:
             remaining_ms = held.job.overdue_unix_ms(held.started_unix_ms) - held.started_unix_ms
             self._call_later_if_running(
@@ -108,7 +108,7 @@ class AttemptStopper:
         for child in self._children:
             for held in child.assigned.values():
                 timeout_ms = child.application.progress_timeouts_ms.get(held.job.name)
-                if timeout_ms and held.started_unix_ms and not held.stop.is_decided:
+                if timeout_ms and held.phase is Phase.STARTED and not held.stop.is_decided:
                     yield held, timeout_ms
 
     def stop_stalled(self, held: HeldJob, cause: str) -> None:
@@ -209,7 +209,7 @@ class AttemptStopper:
         """Immediately kill the jobs that survived `interrupt_matching`, and their programs."""
         while self._children_in_doubt:
             child = self._children_in_doubt.pop(0)
-            started_jobs = (held for held in child.assigned.values() if held.started_unix_ms)
+            started_jobs = (held for held in child.assigned.values() if held.phase is Phase.STARTED)
             stops = [held.stop for held in started_jobs if held.stop.is_lease_in_doubt]
             for stop in stops:
                 stop.kill_cause = stop.kill_cause or "the job did not stop, and was killed"

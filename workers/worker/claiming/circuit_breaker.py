@@ -243,7 +243,8 @@ class CircuitBreaker:
         )
         streak.pause_s = min(max(TICK_S, 2 * streak.pause_s * is_served), TRY_S_MAX)
         streak.try_s = self._clock() + streak.pause_s
-        held.is_probe = not (held.is_last_attempt and held.attempt > 1)
+        if held.attempt == 1 or not held.is_last_attempt:
+            held.use_as_probe()
         return held.is_probe
 
     def _is_awaiting_registry(self, streak: _Streak) -> bool:

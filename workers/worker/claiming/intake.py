@@ -104,7 +104,7 @@ class Intake:
                     decisions.append((held, PutBack()))  # claimed before its slots were taken
                 else:
                     if not is_short or attempts.must_record(held.job, held.attempt):
-                        held.needs_record = held.needs_record or not attempts.is_started(held.job)
+                        held.require_record()
                     startable.append(held)
         if startable:
             self.room.is_recording = startable[-1].needs_record
@@ -159,7 +159,7 @@ class Intake:
         read = partial(read_position, self._context.client, self._context.places, held.id, held.job)
         position = await until_answered(read, warn("cluster unavailable", worker=self._name))
         if held.cancel_reason is None and position.is_superseded(held.attempt):
-            held.cancel_reason = superseded_text(held.job)
+            held.cancel(superseded_text(held.job))
 
     def _check_pipelines(self, jobs: Sequence[HeldJob]) -> None:
         """Queue jobs; those of a pipeline first wait for a check that it has not stopped."""
@@ -187,7 +187,7 @@ class Intake:
                 held = self._held.by_claim[claim] = HeldJob(job_id, kv, job, attempts.used(job) + 1)
                 jobs.append(held)
             if fetched.taken is not None and held.taken is None:
-                held.taken = fetched.taken
+                held.note_taken(fetched.taken)
                 self._held.taken += 1
         return jobs
 
@@ -219,7 +219,7 @@ class Intake:
 
     def _record_losses(self, held: HeldJob, *, is_trusted: bool) -> None:
         """Add a job's lost attempts to its history, and report the last one to the hooks."""
-        held.job = self._context.with_retry_time(held.job)
+        held.update_job(self._context.with_retry_time(held.job))
         held.record_losses(trusts_records=is_trusted)
         if held.losses > 0 and held.job.name != NO_JOB:  # earlier ones were told when they happened
             is_fatal = held.attempt > held.job.attempts_max

@@ -5,13 +5,10 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
-from msgspec.structs import replace
-
 from coord.client.retrying import until_answered
 from coord.errors import Misuse
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields.headers import RUN
-from coord.workers.jobs.job import decode_job, encode_job
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import run_headers, run_of
 from coord.workers.pipelines.added_periods import add_missing_period
@@ -57,8 +54,5 @@ class RunPeriods:
             )
         for held in jobs if run.covered else ():
             headers = held.job.headers | run_headers(run)
-            stored_job = decode_job(held.kv.value)  # `held.job` may already count lost attempts
-            assert stored_job is not None
             with suppress(Misuse):  # a job of the maximum size has no room for the period
-                held.kv = replace(held.kv, value=encode_job(replace(stored_job, headers=headers)))
-                held.job = replace(held.job, headers=headers)
+                held.set_headers(headers)

@@ -189,7 +189,7 @@ class Committer:
     def settle_all(self, decisions: Iterable[tuple[HeldJob, Decision]]) -> None:
         """Queue the outcomes of several jobs; see `settle`."""
         for held, decision in decisions:
-            held.job = attempts.released(held.job)
+            held.update_job(attempts.released(held.job))
             self._entries.append(_Entry(held, decision))
         self._idle.clear()
         self.flush_soon()
@@ -367,7 +367,7 @@ class Committer:
             output = entry.decision.attempt.log if isinstance(entry.decision, RetryLater) else ""
             return cancelled(held, self._worker, self._timer.now_unix_ms(), output)
         if isinstance(entry.decision, SnoozeUntil):
-            held.attempt = 1
+            held.reset_attempts()
         return PutBack()
 
     async def _write_draft_pages(self, entry: _Entry, pages: tuple[bytes, ...]) -> None:

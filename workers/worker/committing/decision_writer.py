@@ -98,7 +98,7 @@ class DecisionWriter:
         pipeline_jobs = []
         for job_and_decision in decisions:
             held, decision = job_and_decision
-            held.decision = decision
+            held.decide(decision)
             if self._held.in_capped:
                 self._held.in_capped.get(held.id.queue, set()).discard(held)
             if held.job.limits and held.started_unix_ms and self._context.is_claiming:

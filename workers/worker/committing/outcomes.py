@@ -86,7 +86,7 @@ class Outcomes:
                 if outcome.spawned:
                     self._runaways.add(held, outcome.spawned)
                 if outcome.data_version or (outcome.spawned and _needs_newest_level(outcome)):
-                    held.decision = decision
+                    held.decide(decision)
                     self._context.spawn(self._check_and_settle(held, outcome, decision))
                 else:
                     decisions.append((held, decision))
@@ -146,7 +146,7 @@ class Outcomes:
         """Settle a failed, snoozed or stopped attempt, saving what the next attempt needs."""
         self._context.counters.time(held, now_unix_ms)
         held.record_progress()
-        held.reported_by = outcome.reported_by if isinstance(outcome, Failed) else frozenset()
+        held.note_reporters(outcome.reported_by if isinstance(outcome, Failed) else frozenset())
         if isinstance(outcome, Snoozed):
             held.record_output(outcome, self._name, now_unix_ms)
             self._breaker.on_success(held)
@@ -155,23 +155,22 @@ class Outcomes:
         if held.flow is not None and isinstance(outcome, Failed) and outcome.has_crashed:
             self._recorder.end_steps(held, outcome.cause, is_shared=outcome.is_shared)
         if held.flow is not None and held.flow.left.cancelled is not None:
-            held.cancel_reason = held.flow.left.cancelled
-            held.cancel_code = cause_codes.OTHER
+            held.cancel(held.flow.left.cancelled, cause_codes.OTHER)
         is_crash = isinstance(outcome, Failed) and outcome.is_shared
         if not isinstance(outcome, Stopped):
-            held.job = attempts.crashed(held.job) if is_crash else attempts.ended(held.job)
+            held.update_job(attempts.crashed(held.job) if is_crash else attempts.ended(held.job))
         decision = decide_next_step(held, outcome, self._name, now_unix_ms, self._draw)
         if isinstance(outcome, Failed) and is_crash:
             decision = spared(held, outcome, self._name, now_unix_ms) or decision
         job = self._context.with_retry_time(held.job)
         if isinstance(outcome, Failed) and isinstance(decision, RetryLater) and job.retry_for_ms:
-            held.job = (
+            held.update_job(
                 retry_time.after_crash(job, held.attempt)
                 if outcome.has_crashed
                 else retry_time.after_failure(job, held.attempt, now_unix_ms, decision.due_unix_ms)
             )
         if isinstance(outcome, Snoozed) and outcome.pause:
-            held.decision = decision
+            held.decide(decision)
             self._context.spawn(self._pause_and_settle(held, outcome, decision))
         else:
             self._settle(held, decision)

@@ -99,9 +99,7 @@ def build_storable_txn(
         attempts.ended(without_history), position="", started_unix_ms=0, progress=None
     )
     for job in (_strip_history_logs(held.job), without_history, without_progress):
-        reduced_held = HeldJob(held.id, held.kv, job, held.attempt, flow=held.flow)
-        reduced_held.was_aborted = held.needs_token
-        reduced_held.rewrites = held.rewrites
+        reduced_held = held.reduced_to(job)
         try:
             return _build_txn_within_limit(
                 places, worker, reduced_held, _strip_decision_log(decision, job), lease, now_unix_ms

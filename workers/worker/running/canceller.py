@@ -54,7 +54,7 @@ class Canceller:
             if (request := self._cancels.reason(held.id)) is None:
                 request = fetched.cancels.get(held.id)
             if request is None:
-                held.cancel_reason = None
+                held.forget_cancel_request()
             elif self._needs_undo(held, request):
                 self._request_undo(held, request)
             else:

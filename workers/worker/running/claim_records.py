@@ -65,14 +65,12 @@ class ClaimRecords:
     def add(self, held: HeldJob, *, in_company: bool) -> None:
         """Record that a job starts or runs, with its last checkpoint."""
         job = attempts.started(held.job, held.kv.claims, held.attempt, in_company=in_company)
-        held.job = job
+        held.note_record(job, asyncio.get_running_loop().time())
         if held.position and held.position != job.position:  # as in `HeldJob.record_progress`
             started_unix_ms = job.started_unix_ms or held.started_unix_ms
             job = replace(
                 attempts.progressed(job), position=held.position, started_unix_ms=started_unix_ms
             )
-        held.recorded_position = held.position
-        held.recorded_s = asyncio.get_running_loop().time()
         self.pending[held] = _Record(_encode_claim(held, job))
         self._added.set()
 
@@ -144,7 +142,7 @@ class ClaimRecords:
         for (held, record), answer in zip(batch.items(), reply.replies, strict=True):
             assert isinstance(answer, TxnReply)
             del self.pending[held]
-            held.rewrites += 1
+            held.count_rewrite()
             for callback in record.callbacks:
                 callback()
             if not record.callbacks:

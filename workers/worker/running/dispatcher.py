@@ -94,17 +94,17 @@ class Dispatcher:
         for held in jobs:
             crashes = attempts.crashes(held.job)
             if crashes and not self.suspects.admit(held, self._pool.slots):
-                held.held_s = now_s
+                held.wait_from(now_s)
                 self.suspects.waiting.append(held)
             elif (crashes or held.job.attempts_max == 1) and not self._separation.admit(
                 held, now_s
             ):
-                held.held_s = now_s
+                held.wait_from(now_s)
                 self._separation.waiting.append(held)
             elif held.job.name in batches:
                 self._gatherer.add(held)
             else:
-                held.held_s = now_s
+                held.wait_from(now_s)
                 self.backlog.append(held)
         if jobs:
             self.sweep_later()
@@ -135,14 +135,14 @@ class Dispatcher:
         for held, is_still_claimed in results:
             if not held.needs_record:
                 continue
-            held.needs_record = not is_still_claimed
-            held.held_s = now_s
+            if is_still_claimed:
+                held.allow_start()
+            held.wait_from(now_s)
             if not is_still_claimed and self.remove(held):
                 self._settle(held, PutBack())
         for call in self._gatherer.calls:
-            call.held_s = max(
-                call.held_s, *(held.recorded_s and held.held_s for held in call.members)
-            )
+            recorded_times_s = (held.recorded_s and held.held_s for held in call.members)
+            call.wait_from(max(call.held_s, *recorded_times_s))
         self.dispatch()
 
     def forget(self, jobs: Sequence[HeldJob]) -> None:

@@ -141,13 +141,13 @@ class PipelineStops(Requests):
             stops += ((stop, reply.revision) for stop in stored_stops)
         for held, entry in zip(jobs, entries, strict=True):
             pipeline, stage = _pipeline_and_stage(held)
-            held.stage = stages[pipeline].get(stage)
+            held.set_stage(stages[pipeline].get(stage))
             for stop, revision in stops:
                 if held.cancel_reason is None and _is_stopped(held, stop, revision):
                     held.note_cancel_request(_encode_cancel_request(stop))
             if entry is None:
-                held.stage = None
-                held.cancel_reason = held.cancel_reason or "its pipeline does not know this job"
+                held.set_stage(None)
+                held.cancel(held.cancel_reason or "its pipeline does not know this job")
         self.has_checked = True
         self._checked(jobs)
 

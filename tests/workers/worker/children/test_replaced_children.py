@@ -42,7 +42,7 @@ async def test_a_pool_that_shrinks_keeps_the_lowest_numbers(store: JobStore) -> 
     async with working(store.client, "hanging_app:app", slots=2, crew={"preload": True}) as worker:
         pool = worker._pool
         await pool.start()
-        low, high = sorted(pool._sequential(), key=lambda child: child.index)
+        low, high = sorted(pool._plain.ready, key=lambda child: child.index)
         high.assigned[0] = Mock()  # as if only that one had a job
         pool.resize(1)
         high.assigned.clear()

@@ -1,0 +1,61 @@
+"""The children of one kind: those that run one job at a time, or the shared child."""
+
+import asyncio
+from collections.abc import Coroutine, Sequence
+from operator import attrgetter
+
+from coord.workers.worker.children.child_process import ChildProcess
+
+
+class ChildGroup:
+    """Counts the children of one kind, and tells how many the pool must start or retire.
+
+    Attributes:
+        concurrent: whether its children run several jobs at the same time.
+        size: how many children it has if the application needs this kind.
+        is_needed: whether any function of the application runs in this kind of child.
+        starts: one task for each child that is about to be launched.
+        start_error: why the last child has exited before it was ready; "" once one was ready.
+    """
+
+    def __init__(
+        self, all_children: Sequence[ChildProcess], *, concurrent: bool, size: int
+    ) -> None:
+        self.concurrent = concurrent
+        self.size = size
+        self.is_needed = False
+        self.starts: set[asyncio.Task[None]] = set()
+        self.start_error = ""
+        self._all_children = all_children
+
+    @property
+    def children(self) -> list[ChildProcess]:
+        """Its live children, including those that are starting or retiring."""
+        return [child for child in self._all_children if child.concurrent is self.concurrent]
+
+    @property
+    def ready(self) -> list[ChildProcess]:
+        """The children that can be given jobs."""
+        return [child for child in self.children if child.is_ready]
+
+    @property
+    def wanted(self) -> int:
+        """How many children it should have now."""
+        return self.size if self.is_needed else 0
+
+    @property
+    def vacancies(self) -> int:
+        """How many children it lacks of its size, after those that are starting."""
+        staying_count = sum(not child.retiring for child in self.children)
+        return self.size - staying_count - len(self.starts)
+
+    def add_start(self, start: Coroutine[None, None, None]) -> None:
+        """Run the launch of a child in the background, and count that child meanwhile."""
+        task = asyncio.create_task(start, name="start a child")
+        self.starts.add(task)
+        task.add_done_callback(self.starts.discard)
+
+    def retire_surplus(self) -> None:
+        """Retire the ready children beyond its size, highest indexes first."""
+        for child in sorted(self.ready, key=attrgetter("index"))[self.size :]:
+            child.retire()
