@@ -33,10 +33,11 @@ class ResultStore:
         self.leases = ExpiryLeases(client, WallTimer())
         self.large = LargeValues(client, prefix, self.leases)
         self._unconfirmed: dict[bytes, asyncio.Task[None]] = {}
-        """The writes of `write_soon`, by key."""
+        """The last write of `write_soon` for each key, until it has ended."""
 
     async def read(self, keys: Sequence[bytes]) -> list[bytes | None]:
         """Return the values of keys, None for each that does not exist."""
+        await self._until_confirmed(*keys)
         kvs = await read_keys(self.client, [self.prefix + key for key in keys])
         return [None if kv is None else await self.text(kv) for kv in kvs]
 
@@ -62,23 +63,30 @@ class ResultStore:
             is_success: it is never replaced.
             also: operations to run in the same transaction, even if the value is not stored.
         """
-        if not is_success and (earlier := self._unconfirmed.get(key)):
-            await asyncio.wait((earlier,))  # it could replace this value, but not a success
+        if not is_success:  # an earlier write could replace this value, but not a success
+            await self._until_confirmed(key)
         await self._write(key, value, ttl_ms, is_success=is_success, also=also)
 
     def write_soon(self, key: bytes, value: str | bytes, ttl_ms: int) -> None:
-        """Store a value that a later one replaces, in the background. A failure is only logged."""
+        """Store a value in the background, in order with other calls. A failure is only logged."""
+        earlier = self._unconfirmed.get(key)
 
         async def write() -> None:
             try:
+                if earlier is not None:
+                    await asyncio.wait((earlier,))
                 await self._write(key, value, ttl_ms, is_success=False)
             except CoordError as error:
                 log.warning("the state of %s cannot be stored: %s", key.decode(), error)
             finally:
-                del self._unconfirmed[key]
+                if self._unconfirmed[key] is asyncio.current_task():
+                    del self._unconfirmed[key]
 
-        if key not in self._unconfirmed:
-            self._unconfirmed[key] = asyncio.create_task(write(), name="celery state")
+        self._unconfirmed[key] = asyncio.create_task(write(), name="celery state")
+
+    async def _until_confirmed(self, *keys: bytes) -> None:
+        if writes := [self._unconfirmed[key] for key in keys if key in self._unconfirmed]:
+            await asyncio.wait(writes)
 
     async def _write(
         self,
@@ -111,6 +119,7 @@ class ResultStore:
 
     async def delete(self, key: bytes) -> None:
         """Delete a value."""
+        await self._until_confirmed(key)
         await self.client.txn(
             success=[ops.delete(self.prefix + key), self.large.delete_all(_owner(key))]
         )

@@ -9,6 +9,7 @@ task and deletes its message. No crash can come between the two, and the worker 
 acknowledgement.
 """
 
+import os
 import threading
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
@@ -149,7 +150,7 @@ class Results(AsyncBackendMixin, BaseKeyValueStoreBackend):  # type: ignore[misc
             result=result, state=state, traceback=traceback, request=request
         )
         try:
-            self._write_meta(task_id, meta, message)
+            self._write_meta(task_id, meta, message, waits=not _is_start(state, result, request))
         except Misuse as error:
             if error.code is not ErrorCode.VALUE_TOO_LARGE:
                 raise
@@ -164,14 +165,16 @@ class Results(AsyncBackendMixin, BaseKeyValueStoreBackend):  # type: ignore[misc
         return result
 
     @recording()
-    def _write_meta(self, task_id: str, meta: dict[str, Any], message: Sequence[TxnOp]) -> None:
+    def _write_meta(
+        self, task_id: str, meta: dict[str, Any], message: Sequence[TxnOp], *, waits: bool = True
+    ) -> None:
         meta["task_id"] = bytes_to_str(task_id)
         key = self.get_key_for_task(task_id)
         value = self.encode(meta)
         is_success = meta["status"] == states.SUCCESS
         store = self.store
         ttl_ms = self._ttl_ms(meta["status"])
-        if meta["status"] == states.STARTED:  # the task need not wait for this
+        if not waits:
             self.cluster.call_soon(store.write_soon, key, value, ttl_ms)
             return
         self.cluster.run(store.write(key, value, ttl_ms, is_success=is_success, also=message))
@@ -248,6 +251,16 @@ class Results(AsyncBackendMixin, BaseKeyValueStoreBackend):  # type: ignore[misc
         return super().__reduce__(
             args, {**(kwargs or {}), "expires": self.expires, "url": self.url}
         )
+
+
+def _is_start(state: str, result: Any, request: Any) -> bool:
+    """Whether a state is the one that `task_track_started` stores before the task runs.
+
+    The task does not wait for it, or prefetched tasks could not run during an outage.
+    """
+    if state != states.STARTED or type(result) is not dict:
+        return False
+    return result == {"pid": os.getpid(), "hostname": getattr(request, "hostname", None)}
 
 
 async def _new_store(cluster: ClusterConnection, prefix: bytes) -> ResultStore:

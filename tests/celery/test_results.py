@@ -1,6 +1,7 @@
 """The result backend together with the transport, without Celery's workers."""
 
 import asyncio
+import os
 from collections.abc import Iterator
 from typing import Any
 
@@ -109,7 +110,8 @@ def test_a_task_does_not_wait_until_its_start_is_stored(
         return await txn(*args, **kwargs)
 
     monkeypatch.setattr(client, "txn", delayed)
-    backend.mark_as_started("task", pid=1)
+    start = {"pid": os.getpid(), "hostname": "a@test"}  # as `task_track_started` stores it
+    backend.store_result("task", start, "STARTED", request=Context(hostname="a@test"))
     if state == "SUCCESS":
         backend.mark_as_done("task", 3)
         backend.cluster.call_soon(is_stored.set)
@@ -118,6 +120,19 @@ def test_a_task_does_not_wait_until_its_start_is_stored(
         backend.mark_as_failure("task", ValueError("no"))
     for _ in range(2):
         assert backend.get_task_meta("task", cache=False)["status"] == state
+
+
+@pytest.mark.parametrize("state", ["STARTED", "PROGRESS", "PENDING"])
+def test_a_report_is_stored_when_update_state_returns(app: Celery, state: str) -> None:
+    request = Context(hostname="a@test")
+    start = {"pid": os.getpid(), "hostname": "a@test"}
+    caller = type(app.backend)(app, url=app.backend.url)
+    for step in range(5):
+        for _ in range(2):
+            app.backend.store_result("task", start, "STARTED", request=request)
+        app.backend.store_result("task", {"step": step}, state, request=request)
+        meta = caller.get_task_meta("task", cache=False)
+        assert (meta["status"], meta["result"]) == (state, {"step": step})
 
 
 def test_a_large_result_is_kept_until_it_is_forgotten(app: Celery) -> None:
