@@ -10,10 +10,8 @@
 """
 
 import contextlib
-import hashlib
 import logging
 import math
-import re
 import time
 from collections.abc import Iterable, Sequence
 from datetime import datetime
@@ -25,8 +23,10 @@ from celery import beat, schedules
 from kombu.utils.json import dumps
 
 from coord.celery.address import Address
+from coord.celery.beat_applications import Application, BeatKeys, call_of, register, valid_name
 from coord.celery.cron_lines import cron_line, zone_name
-from coord.celery.keys import quoted
+from coord.celery.keys import quoted, unquoted
+from coord.celery.prefix_reads import read_prefix
 from coord.client import ops
 from coord.client.client import Client
 from coord.errors import Misuse
@@ -43,6 +43,7 @@ from coord.workers import (
     ScheduleStore,
     UnknownSchedule,
 )
+from coord.workers.jobs.fields.names import NAME_CHARS_MAX
 from coord.workers.schedules.checks import CATCH_UP_MS_MIN, decode_schedule
 from coord.workers.schedules.schedule import encode
 from coord.workers.timetable.times import iso
@@ -54,7 +55,6 @@ SOON_MS = 100
 """How long at least Celery is not asked again about an entry."""
 LATER_MS = 300_000
 """When it is asked again if it could not answer."""
-_NOT_IN_NAMES = re.compile(r"[^A-Za-z0-9_.@\-]+")
 _NAME_CHARS = 60
 
 log = logging.getLogger(beat.__name__)
@@ -79,12 +79,12 @@ class BeatEntry:
 
 def names_prefix(address: Address) -> str:
     """Return the prefix of an application's schedules and of its queue, such as "celery."."""
-    return _NOT_IN_NAMES.sub("-", address.prefix.decode().rstrip("/")) + "."
+    return BeatKeys(address.prefix).names_prefix
 
 
 def beat_queue(address: Address) -> str:
-    """Return the queue of coord jobs in which due tasks wait for a beat to send them."""
-    return f"{names_prefix(address)}beat"
+    """Return `BeatKeys.queue` of the first application of a space."""
+    return BeatKeys(address.prefix).queue
 
 
 def beat_entries(entries: Iterable[Any], address: Address, app: Any) -> list[BeatEntry]:
@@ -179,18 +179,25 @@ def unix_ms() -> int:
 class EntryStore:
     """Keeps the schedules of an application equal to its `beat_schedule`.
 
-    The key beat/entry/NAME has the schedule as it was last translated. Only entries that have
+    A key in `BeatKeys.entries` has the schedule as it was last translated. Only entries that have
     changed since then are written. So an edit made with `coord schedule` or the console remains
     until the entry changes in `beat_schedule`.
 
-    For an entry that Celery times, beat/last/NAME has the Unix milliseconds of its last run.
+    For an entry that Celery times, `BeatKeys.last_runs` has the Unix milliseconds of its last run.
     """
 
     def __init__(self, client: Client, prefix: bytes) -> None:
         self._client = client
-        self._entries = prefix + b"beat/entry/"
-        self._last_runs = prefix + b"beat/last/"
+        self.keys = BeatKeys(prefix)
+        """Those of the first application of the space, until `register` has returned."""
+        self.schedule_names: dict[str, str] = {}
+        """The schedule of each entry that `update` has written."""
         self._schedules = ScheduleStore(client)
+
+    async def register(self, application: Application, entries: Sequence[BeatEntry]) -> None:
+        """Use the keys and the queue of an application from now on."""
+        calls = set(filter(None, (call_of(_encode(entry.schedule)) for entry in entries)))
+        self.keys = await register(self._client, self.keys.space, application, calls)
 
     async def update(self, entries: Sequence[BeatEntry], names: Iterable[str] = ()) -> None:
         """Write new and changed entries, and remove the schedules of those no longer there.
@@ -199,26 +206,59 @@ class EntryStore:
             entries: those that can run.
             names: the names of other entries. One that cannot run keeps its earlier schedule.
         """
-        reply = await self._client.get(self._entries, prefix=True)
-        known = {kv.key[len(self._entries) :]: kv.value for kv in reply.kvs}
+        prefix = self.keys.entries
+        known = {
+            unquoted(kv.key[len(prefix) :]): kv.value
+            for kv in await read_prefix(self._client, prefix)
+        }
         for entry in entries:
-            value = _encode(entry.schedule)
-            if entry.is_timed_by_celery:
-                last_run = self._last_runs + quoted(entry.name)
-                await self._client.txn([ops.missing(last_run)], [self.record_run(entry.name)])
-            if known.get(quoted(entry.name)) != value:
-                try:
-                    await self._set(entry.schedule)
-                except Misuse as error:
-                    report_entry(entry.name, error)
-                else:
-                    await self._client.put(self._entries + quoted(entry.name), value)
-        for name in known.keys() - set(map(quoted, {*names, *(entry.name for entry in entries)})):
-            with contextlib.suppress(UnknownSchedule):  # removed by somebody else
-                await self._schedules.remove(msgspec.json.decode(known[name])["name"], by=BY)
-            await self._client.txn(
-                success=[ops.delete(self._entries + name), ops.delete(self._last_runs + name)]
+            await self._write(entry, known.get(entry.name))
+        for name in sorted(known.keys() - {*names, *(entry.name for entry in entries)}):
+            await self._remove(name, _name_in(known[name]))
+
+    async def _write(self, entry: BeatEntry, stored: bytes | None) -> None:
+        name = await self._take_name(entry) if stored is None else _name_in(stored)
+        self.schedule_names[entry.name] = name
+        schedule = msgspec.structs.replace(entry.schedule, name=name, queue=self.keys.queue)
+        if entry.is_timed_by_celery:
+            last_run = self.keys.last_runs + quoted(entry.name)
+            await self._client.txn([ops.missing(last_run)], [self.record_run(entry.name)])
+        if (value := _encode(schedule)) != stored:
+            try:
+                await self._set(schedule)
+            except Misuse as error:
+                report_entry(entry.name, error)
+            else:
+                await self._client.put(self.keys.entries + quoted(entry.name), value)
+
+    async def _take_name(self, entry: BeatEntry) -> str:
+        """Return the name for a new entry's schedule: the usual one, unless another has it."""
+        name = entry.schedule.name
+        label = self.keys.label
+        owner = self.keys.name_owner(name)
+        # 0.10.0 has not recorded the owners of its names.
+        in_first = BeatKeys(self.keys.space).entries + quoted(entry.name)
+        is_free = [ops.missing(owner), ops.missing(in_first)]
+        if (await self._client.txn(is_free, [ops.put(owner, label)])).succeeded:
+            return name
+        if [kv.value for kv in (await self._client.get(owner)).kvs] == [label.encode()]:
+            return name
+        suffix = f"@{label or 'first'}"
+        if len(name + suffix) > NAME_CHARS_MAX:
+            name = valid_name(name, NAME_CHARS_MAX - len(suffix) - len("-12345678"))
+        return name + suffix
+
+    async def _remove(self, entry: str, schedule: str) -> None:
+        with contextlib.suppress(UnknownSchedule):  # removed by somebody else
+            await self._schedules.remove(schedule, by=BY)
+            log.warning(
+                "beat: removed the schedule %s, because %r is no longer in beat_schedule",
+                schedule,
+                entry,
             )
+        keys = self.keys
+        records = (keys.entries + quoted(entry), keys.last_runs + quoted(entry))
+        await self._client.txn(success=map(ops.delete, (*records, keys.name_owner(schedule))))
 
     async def _set(self, schedule: Schedule) -> None:
         """Write a schedule. A time at which to ask Celery is kept also if it passes meanwhile."""
@@ -239,12 +279,12 @@ class EntryStore:
 
     async def last_run(self, name: str) -> int:
         """Return the Unix milliseconds when an entry has last run, or else when it was new."""
-        reply = await self._client.get(self._last_runs + quoted(name))
+        reply = await self._client.get(self.keys.last_runs + quoted(name))
         return int(reply.kvs[0].value) if reply.kvs else unix_ms()
 
     def record_run(self, name: str) -> TxnOp:
         """Return the operation that stores the present time as that of an entry's last run."""
-        return ops.put(self._last_runs + quoted(name), str(unix_ms()))
+        return ops.put(self.keys.last_runs + quoted(name), str(unix_ms()))
 
     async def is_planned(self, schedule: str, tags: Iterable[str]) -> bool:
         """Whether a job with these tags is for the time at which Celery is to be asked.
@@ -280,6 +320,11 @@ def _encode(schedule: Schedule) -> bytes:
     return msgspec.json.encode(schedule)
 
 
+def _name_in(stored: bytes) -> str:
+    name: str = msgspec.json.decode(stored)["name"]
+    return name
+
+
 def _call(entry: Any) -> dict[str, Any] | None:
     """Return the task and its arguments; None if JSON would change them.
 
@@ -299,12 +344,5 @@ def _call(entry: Any) -> dict[str, Any] | None:
 
 
 def schedule_name(address: Address, name: str) -> str:
-    """Return the name of an entry's schedule, different for each entry."""
-    return names_prefix(address) + _valid(name)
-
-
-def _valid(name: str) -> str:
-    valid = _NOT_IN_NAMES.sub("-", name)
-    if valid == name and len(name) <= _NAME_CHARS:
-        return name
-    return f"{valid[:_NAME_CHARS]}-{hashlib.sha256(name.encode()).hexdigest()[:8]}"
+    """Return the usual name of an entry's schedule, different for each entry."""
+    return names_prefix(address) + valid_name(name, _NAME_CHARS)

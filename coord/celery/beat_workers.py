@@ -18,6 +18,7 @@ entries.
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 
 from coord.celery.admission import Admission
 from coord.celery.keys import Keys
@@ -37,7 +38,8 @@ class BeatWorkers:
     Args:
         client: sends the requests.
         keys: of beat's space.
-        prepare: brings the schedules up to date; awaited each time before it begins to send.
+        prepare: brings the schedules up to date; awaited with the name of its connection each
+            time before it begins to send.
         new_worker: returns a worker that sends tasks if called with True, else a mere steward.
     """
 
@@ -45,7 +47,7 @@ class BeatWorkers:
         self,
         client: Client,
         keys: Keys,
-        prepare: Callable[[], Awaitable[None]],
+        prepare: Callable[[str], Awaitable[None]],
         new_worker: Callable[[bool], Worker],
     ) -> None:
         self._client = client
@@ -96,19 +98,19 @@ class BeatWorkers:
 
     async def _follow_in_session(self) -> None:
         async with self._client.session(ttl_ms=TTL_MS, patient=True) as session:
-            name = f"{session.lease:016x}".encode()
-            admission = Admission(self._client, self._keys, name, session.lease)
+            name = f"{session.lease:016x}"
+            admission = Admission(self._client, self._keys, name.encode(), session.lease)
             with suppress(SessionLost):
-                await while_kept(session, admission.run(self._obey))
+                await while_kept(session, admission.run(partial(self._obey, name)))
 
-    async def _obey(self, is_granted: bool) -> None:
+    async def _obey(self, connection: str, is_granted: bool) -> None:
         if not is_granted and self.is_sending:
             await self._end_worker(True)
         # A mere steward stays after the hold: a gap between two stewards could skip a scheduled
         # time.
         if is_granted not in self._running:
             if is_granted:
-                await self._prepare()
+                await self._prepare(connection)
             worker = self._new_worker(is_granted)
             task = asyncio.create_task(worker.run(), name="celery beat's worker")
             task.add_done_callback(self._note_end)

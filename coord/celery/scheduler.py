@@ -21,13 +21,12 @@ from celery import beat
 
 from coord.celery.address import Address, address_of, connection_address, is_coord_url
 from coord.celery.batch import send_once
+from coord.celery.beat_applications import Application
 from coord.celery.beat_entries import (
     EntryStore,
     ask,
     beat_entries,
-    beat_queue,
     report_entry,
-    schedule_name,
     unix_ms,
 )
 from coord.celery.beat_workers import BeatWorkers
@@ -39,6 +38,7 @@ from coord.protocol.requests import TxnOp
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import WallTimer
 from coord.workers import App, Context, PoolSettings, Snooze, Worker, WorkerSettings
+from coord.workers.schedules.scheduler.beat_queues import STEWARD_SUFFIX
 from coord.workers.testing.inline_children import InlineChildPool
 
 SLOTS = 4
@@ -96,7 +96,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
     def _plan_missed(self, cluster: ClusterConnection) -> None:
         """Plan entries that Celery times again if no beat was there at their last planned time."""
         for entry in filter(self._is_timed_by_celery, self.schedule.values()):
-            name = schedule_name(self.address, entry.name)
+            name = self._entries.schedule_names[entry.name]
             at_unix_ms = ask(entry, unix_ms()).next_unix_ms
             try:
                 cluster.run(self._entries.plan(name, at_unix_ms, only_missed=True))
@@ -129,12 +129,15 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         new_worker = partial(self._new_worker, cluster)
         return BeatWorkers(cluster.client, keys, self._write_entries, new_worker)
 
-    async def _write_entries(self) -> None:
+    async def _write_entries(self, connection: str) -> None:
+        default_queue = self.app.conf.task_default_queue or ""
+        application = Application(self.app.main or "", default_queue, connection)
+        await self._entries.register(application, self._translated)
         await self._entries.update(self._translated, {*self.schedule, *self.app.conf.beat_schedule})
 
     def _new_worker(self, cluster: ClusterConnection, sends: bool) -> Worker:
         jobs = App()
-        queue = beat_queue(self.address)
+        queue = self._entries.keys.queue
 
         @jobs.job(name="celery.send", queue=queue, run_in="thread")
         def send(ctx: Context, entry: str, call: Mapping[str, Any] | None = None) -> None:
@@ -142,7 +145,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
 
         crew = PoolSettings("coord.celery", SLOTS)
         settings = WorkerSettings(
-            f"beat-{socket.gethostname()}-{os.getpid()}{'' if sends else '-steward'}",
+            f"beat-{socket.gethostname()}-{os.getpid()}{'' if sends else STEWARD_SUFFIX}",
             crew,
             queues=(queue,) if sends else (),
             places=jobs.places,
@@ -157,7 +160,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         listed = self.schedule.get(name)
         answer = None
         is_timed = listed is not None and self._is_timed_by_celery(listed)
-        schedule = schedule_name(self.address, name)
+        schedule = self._entries.schedule_names.get(name, "")
         if is_timed and cluster.run(self._entries.is_planned(schedule, ctx.tags)):
             answer = ask(listed, cluster.run(self._entries.last_run(name)))
         if answer is None or answer.is_due:

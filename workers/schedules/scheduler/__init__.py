@@ -11,6 +11,7 @@ repairs, outdated                prepares such a run; marks the runs that are ou
 replaced_runs                    removes the dead job and the child jobs of the earlier run
 recomputation/                   reruns outdated runs automatically
 approval_turns                   lets other runs start while one waits for an approval
+beat_queues                      postpones the schedules of a Celery beat that has stopped
 periods                          the period that a new run covers
 misses                           records missed scheduled times until they are run
 deadlines, expiry                reports late runs; deletes a schedule after its last run

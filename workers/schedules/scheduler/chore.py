@@ -47,6 +47,7 @@ from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.pauses.gaps import paused_until
 from coord.workers.schedules.schedule import Overlap, Schedule, ScheduleState
 from coord.workers.schedules.scheduler.approval_turns import plan_turn_releases
+from coord.workers.schedules.scheduler.beat_queues import RECHECK_MS, without_beat
 from coord.workers.schedules.scheduler.cache import ScheduleCache
 from coord.workers.schedules.scheduler.expiry import build_expiry_txn, read_expiry_unix_ms
 from coord.workers.schedules.scheduler.firing import (
@@ -173,6 +174,11 @@ class _Scheduler:
         """Carry out one step of each schedule that has one, and record when to check it next."""
         next_snapshots: list[ScheduleSnapshot] = []
         txns: list[PendingTxn] = []
+        queues = {name: self._cache.queue_of(name) for name in names}
+        postponed = await without_beat(self._tenure.client, self._tenure.places, queues)
+        for name in postponed:
+            self._agenda.put_by(name, self._timer.now_unix_ms() + RECHECK_MS)
+        names = [name for name in names if name not in postponed]
         actions_before_read = self._cache.undecided
         for initial_snapshot in await self._load_snapshots(names):
             await self._register_awaited_input(initial_snapshot)

@@ -1,0 +1,154 @@
+"""Applications that share a space keep their own schedules."""
+
+import asyncio
+import random
+from pathlib import Path
+
+import msgspec
+import pytest
+from celery import Celery
+
+from coord.celery.address import Address
+from coord.celery.beat_applications import Application, BeatKeys
+from coord.celery.beat_entries import EntryStore, beat_entries
+from coord.celery.keys import Keys
+from coord.celery.scheduler import Scheduler
+from coord.testing.local import LocalCluster
+from coord.workers import ScheduleStore
+from coord.workers.jobs.keys import Places
+from coord.workers.schedules.scheduler.beat_queues import without_beat
+from coord.workers.worker_registry import WorkerEntry
+
+GOLDEN = Path(__file__).parents[1] / "golden/celery-applications-1.json"
+SPACE = b"celery/"
+
+
+def entries_of(tasks):
+    app = Celery(set_as_current=False)
+    entries = [Scheduler.Entry(name, task, schedule=3600, app=app) for name, task in tasks.items()]
+    return beat_entries(entries, Address(), app)
+
+
+async def deploy(client, name, tasks, queue="celery"):
+    """Do what a starting beat does; return its queue."""
+    store = EntryStore(client, SPACE)
+    await store.register(Application(name, queue, name), entries_of(tasks))
+    await store.update(entries_of(tasks))
+    return store.keys.queue
+
+
+async def deploy_without_owner(client, tasks):
+    """Store entries as 0.10.0 did."""
+    await EntryStore(client, SPACE).update(entries_of(tasks))
+    await client.delete(SPACE + b"beat/name/", prefix=True)
+
+
+async def stored(client):
+    schedules = [listed.schedule for listed in await ScheduleStore(client).list()]
+    return {each.name: (each.queue, each.job.args["call"]["task"]) for each in schedules}
+
+
+def run(test):
+    asyncio.run(test(LocalCluster().client()))
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_each_application_has_exactly_the_entries_of_its_last_deployment(seed):
+    rng = random.Random(seed)
+    # Two of them have the same name, and two have names that are equal as labels.
+    applications = [("shop", "celery"), ("shop", "mail"), ("a b", "celery"), ("a-b", "celery")]
+    names = ("sweep", "report", "daily mail", "x" * 200)
+
+    async def test(client):
+        expected = {}
+        queues = {}
+
+        async def redeploy(number):
+            name, default_queue = applications[number]
+            tasks = {entry: f"{number}.{entry}" for entry in rng.sample(names, rng.randint(0, 4))}
+            queue = await deploy(client, name, tasks, default_queue)
+            assert queues.setdefault(number, queue) == queue
+            expected[number] = [(queue, task) for task in tasks.values()]
+
+        for _ in range(8):
+            await asyncio.gather(*map(redeploy, rng.sample(range(4), rng.randint(1, 3))))
+            wanted = [call for calls in expected.values() for call in calls]
+            assert sorted((await stored(client)).values()) == sorted(wanted)
+        assert len(set(queues.values())) == len(queues)
+
+    run(test)
+
+
+def test_a_removal_is_logged(caplog):
+    async def test(client):
+        await deploy(client, "shop", {"sweep": "sweep", "report": "report"})
+        await deploy(client, "shop", {"sweep": "sweep"})
+
+    run(test)
+    assert caplog.messages == [
+        "beat: removed the schedule celery.report, because 'report' is no longer in beat_schedule"
+    ]
+
+
+def test_entries_without_an_owner_go_to_the_application_that_has_them(caplog):
+    async def test(client):
+        await deploy_without_owner(client, {"sweep": "billing.sweep", "old": "billing.old"})
+        await ScheduleStore(client).pause("celery.sweep")
+        before = await stored(client)
+        await deploy(client, "mail", {"sweep": "mail.sweep", "digest": "mail.digest"})
+        of_mail = {
+            "celery.sweep@mail": ("celery.beat@mail", "mail.sweep"),
+            "celery.digest": ("celery.beat@mail", "mail.digest"),
+        }
+        assert await stored(client) == before | of_mail
+        assert "no running beat: celery.old, celery.sweep." in caplog.text
+
+        await deploy(client, "billing", {"sweep": "billing.sweep"})
+        assert await stored(client) == {"celery.sweep": before["celery.sweep"]} | of_mail
+        assert (await ScheduleStore(client).find("celery.sweep")).schedule.paused
+
+    run(test)
+
+
+@pytest.mark.parametrize("is_running", [False, True])
+def test_the_same_entries_under_a_new_name_are_continued_if_their_beat_has_stopped(is_running):
+    async def test(client):
+        await deploy(client, "shop", {"sweep": "sweep"})
+        if is_running:
+            await client.put(Keys(SPACE).worker(b"shop"))
+        await deploy(client, "store", {"sweep": "sweep"})
+        assert len(await stored(client)) == 1 + is_running
+
+    run(test)
+
+
+def test_the_stored_list_of_applications_stays_readable():
+    async def test(client):
+        await client.put(BeatKeys(SPACE).applications, GOLDEN.read_bytes())
+        assert await deploy(client, "mail", {}, "mail") == "celery.beat@mail"
+        assert await deploy(client, "billing", {}) == "celery.beat"
+
+    run(test)
+
+
+@pytest.mark.parametrize(
+    ("workers", "postponed"),
+    [
+        ({"beat-1": ["celery.beat"]}, {"mail", "spaced"}),
+        ({"beat-1": ["celery.beat@mail"], "beat-2": ["celery.a.beat"]}, {"first"}),
+        ({"beat-1": ["celery.beat"], "native": ["default"]}, set()),
+        ({"beat-1": ["celery.beat"], "only-a-steward": []}, set()),
+        ({"beat-1": ["celery.beat"], "beat-2-steward": []}, set()),  # during a hold
+        ({"beat-1": ["celery.beat"], "beat-1-steward": []}, {"mail", "spaced"}),  # after it
+        ({f"beat-{number}": ["celery.beat"] for number in range(40)} | {"z": ["z"]}, set()),
+    ],
+)
+def test_only_native_workers_fire_the_schedules_of_a_stopped_beat(workers, postponed):
+    async def test(client):
+        for name, served in workers.items():
+            entry = WorkerEntry(name, "host", 1, "0.11.0", tuple(served), 1)
+            await client.put(Places().workers + name.encode(), msgspec.json.encode(entry))
+        queues = {"first": "celery.beat", "mail": "celery.beat@mail", "spaced": "celery.a.beat"}
+        assert await without_beat(client, Places(), queues | {"native": "other"}) == postponed
+
+    run(test)
