@@ -22,6 +22,7 @@ from coord.celery.publisher import OutgoingMessage, QueueInfo
 from coord.celery.revocations import known_as_revoked, revoked_by
 from coord.celery.stored_message import StoredMessage, encode_message
 from coord.celery.successors import SENT, revocation_time
+from coord.celery.unread import UnreadMessages, unread_messages
 from coord.celery.unsupported import check_consumer, check_exchange, check_queue
 from coord.errors import ErrorCode, Unavailable
 
@@ -55,6 +56,10 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         self._window = self._cluster.run(_new_window())
         self._unacked: dict[str, tuple[bytes, int]] = {}
         """Key and token of each message that the application has, by delivery tag."""
+        self._borrowed: dict[str, tuple[UnreadMessages, Delivery]] = {}
+        """Those that `basic_get` has taken from a consumer of this process; see `unread.py`."""
+        self.lister_group: str | None = None
+        """Set on the channel on which a Celery worker receives its tasks; see `Subscription`."""
 
     # --- exchanges and queues ---------------------------------------------------------------
 
@@ -223,8 +228,11 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             with known_as_revoked(message.headers["id"]):
                 return callback(message)
 
-        self.connection.callbacks[queue] = deliver
-        self._cluster.run(self._broker.subscribe(Subscription(queue, self._window, no_ack)))
+        self.connection.subscribe(queue, deliver)
+        subscription = Subscription(queue, self._window, no_ack, self.lister_group)
+        self._cluster.run(self._broker.subscribe(subscription))
+        if no_ack and not self.qos.prefetch_count:
+            self.connection.offer_unread(queue)
 
     def basic_cancel(self, consumer_tag: str) -> None:
         """Deliver no more messages to a consumer. Those it has not read return to the queue."""
@@ -238,8 +246,9 @@ class Channel(virtual.Channel):  # type: ignore[misc]
 
     def basic_get(self, queue: str, no_ack: bool = False, **_: Any) -> Any:
         """Return the first message of a queue, or None."""
-        delivery = self._cluster.run(self._broker.fetch(queue))
-        return None if delivery is None else self._message(delivery, no_ack=no_ack)
+        unread = unread_messages(self.connection.address, queue)
+        delivery = unread.take() if unread else self._cluster.run(self._broker.fetch(queue))
+        return None if delivery is None else self._message(delivery, no_ack=no_ack, lender=unread)
 
     def basic_ack(self, delivery_tag: str, multiple: bool = False) -> None:
         """Delete a message in the background, and with `multiple` all delivered before it.
@@ -251,20 +260,35 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         tags = list(self._unacked) if multiple else [delivery_tag]
         for tag in tags[: tags.index(delivery_tag) + 1]:
             if delivery := self._unacked.pop(tag, None):
-                self._cluster.call_soon(self.connection.acknowledge, delivery[0])
+                self._acknowledge(tag, delivery[0])
+
+    def _acknowledge(self, tag: str, key: bytes) -> None:
+        if borrowed := self._borrowed.pop(tag, None):
+            borrowed[0].acknowledge(key)
+        else:
+            self._cluster.call_soon(self.connection.acknowledge, key)
 
     def basic_reject(self, delivery_tag: str, requeue: bool = False) -> None:
         """Delete a message, or return it to its old place in the queue."""
         if not requeue:
             self.basic_ack(delivery_tag)
-        elif delivery := self._unacked.pop(delivery_tag, None):
-            self._cluster.run(self.connection.requeue([delivery]))
+        elif delivery_tag in self._unacked:
+            self._requeue([delivery_tag])
 
     def basic_recover(self, requeue: bool = False) -> None:
         """Return all unacknowledged messages to their old places in the queues."""
-        deliveries = list(self._unacked.values())
-        self._unacked.clear()
-        self._cluster.run(self.connection.requeue(deliveries))
+        self._requeue(list(self._unacked))
+
+    def _requeue(self, tags: list[str]) -> None:
+        own = []
+        for tag in reversed(tags):  # a borrowed message returns to the front
+            held = self._unacked.pop(tag, None)
+            if borrowed := self._borrowed.pop(tag, None):
+                lender, delivery = borrowed
+                lender.put_back(delivery)
+            elif held is not None:
+                own.append(held)
+        self._cluster.run(self.connection.requeue(own))
 
     def basic_qos(
         self, prefetch_size: int = 0, prefetch_count: int = 0, apply_global: bool = False
@@ -285,7 +309,9 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         if self.connection is not None:
             self.connection.close_channel(self)
 
-    def _message(self, delivery: Delivery, *, no_ack: bool) -> Any:
+    def _message(
+        self, delivery: Delivery, *, no_ack: bool, lender: UnreadMessages | None = None
+    ) -> Any:
         content = decoded(delivery.message)
         # The copies of a message in several queues were sent with the same tag.
         content["properties"]["delivery_tag"] = self._next_delivery_tag()
@@ -296,8 +322,10 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         held = [self.connection.address.login, delivery.key.decode(), delivery.large_body.decode()]
         info["held"] = held
         message = self.Message(content, channel=self)
+        if lender is not None:
+            self._borrowed[message.delivery_tag] = (lender, delivery)
         if no_ack:
-            self._cluster.call_soon(self.connection.acknowledge, delivery.key)
+            self._acknowledge(message.delivery_tag, delivery.key)
         else:
             self._unacked[message.delivery_tag] = (delivery.key, delivery.token)
         return message

@@ -36,7 +36,7 @@ from coord.client.session import Session
 from coord.errors import CoordError, ErrorCode
 from coord.protocol.limits import CLAIM_KEYS_MAX
 from coord.protocol.model import EventKind, KeyValue
-from coord.protocol.requests import ClaimReply, TxnOp
+from coord.protocol.requests import ClaimReply, RangeReply, TxnOp
 from coord.recipes.delay_queue import DelayQueue, Mover
 from coord.recipes.election import Election
 from coord.recipes.errors import SessionLost
@@ -143,11 +143,13 @@ class Subscription:
         queue: the queue.
         window: limits how many are delivered.
         no_ack: they are not acknowledged, and can be lost if this connection ends.
+        lister_group: if this is a Celery worker, its control exchange; see `delayed_tasks.py`.
     """
 
     queue: str
     window: PrefetchWindow
     no_ack: bool = False
+    lister_group: str | None = None
 
 
 class Consumer:
@@ -199,6 +201,11 @@ class Consumer:
         """The lease that ends with this connection."""
         return self._session.lease
 
+    @property
+    def is_receiving(self) -> bool:
+        """Whether messages can still be delivered to this connection; any thread may ask."""
+        return not (self._session.lost.is_set() or self._watching.done())
+
     # --- queues -----------------------------------------------------------------------------
 
     def subscribe(self, subscription: Subscription) -> None:
@@ -214,8 +221,11 @@ class Consumer:
 
     def unsubscribe(self, queue: str) -> None:
         """Deliver no more messages of a queue."""
-        if self._subscriptions.pop(queue, None):
+        if subscription := self._subscriptions.pop(queue, None):
             self._claiming.pop(queue).cancel()
+            if subscription.lister_group is not None:
+                lister = self._keys.lister(subscription.lister_group, queue, self.connection)
+                self._acks.add(lister, ops.delete(lister))
             idle = self._keys.idle(queue) + self.connection
             self._acks.add(idle, ops.delete(idle))
 
@@ -230,6 +240,20 @@ class Consumer:
                 return None
             if delivery := await self._decode(queue, claimed.kvs[0]):
                 return delivery
+
+    async def catch_up(self, queue: str) -> None:
+        """Pass on the messages that are on their way, and the next one of a subscribed queue."""
+        target = self._keys.unacked(self.connection, queue)
+        claim = ops.claim(self._keys.ready(queue), target, self.lease, 1)
+        held = ops.get(target, prefix=True, keys_only=True)
+        is_free = ops.missing(self._keys.holds, prefix=True)
+        reply = (await self._client.txn([is_free], [claim, held], [held])).replies[-1]
+        assert isinstance(reply, RangeReply)
+        revision = max((kv.mod_revision for kv in reply.kvs), default=0)
+        await first_of(self._until_seen(revision), self._session.lost.wait(), self._watch_ended())
+
+    async def _watch_ended(self) -> None:
+        await asyncio.wait((self._watching,))
 
     async def is_mover(self) -> bool:
         """Whether this connection moves delayed messages to their queues when they are due."""
@@ -254,6 +278,11 @@ class Consumer:
         await self._session.close()
 
     # --- messages ---------------------------------------------------------------------------
+
+    def mark_read(self, key: bytes) -> None:
+        """Note that the application has read a message."""
+        if window := self._windows.get(key):
+            window.mark_read(key)
 
     def acknowledge(self, key: bytes) -> None:
         """Delete a message, because it was processed."""
@@ -386,6 +415,9 @@ class Consumer:
 
     async def _claim_forever(self, subscription: Subscription) -> None:
         await self._admission.granted.wait()
+        if (group := subscription.lister_group) is not None:
+            lister = self._keys.lister(group, subscription.queue, self.connection)
+            self._acks.add(lister, ops.put(lister, lease=self.lease))
         await self._until_seen(1)
         await keep_running(lambda: self._claim_or_wait(subscription))
 

@@ -11,6 +11,8 @@ hexadecimal. P sorts by priority, see `rank_of`. ID numbers messages in the orde
     got/C/Q/P ID               the same, but fetched with basic_get
     later/MS P Q/ID            to be delivered at a time: Unix milliseconds as 16 hex digits
     mover/                     election of the connection that moves due messages to ready/
+    lister/E/Q/C               C is a Celery worker of Q with the control exchange E; under C's
+                               lease, see `delayed_tasks.py`
     unsent/NAME/N              refers to messages that count as sent, see `unsent.py`
     finisher/                  lock of the connection that publishes them for a dead sender
     worker/C                   C consumes or is a beat, so no hold can be set; under C's lease
@@ -20,7 +22,7 @@ hexadecimal. P sorts by priority, see `rank_of`. ID numbers messages in the orde
     known/Q                    Q was declared; the time to live of its messages, if they have one
     exchange/E                 type of E; written again whenever its bindings change
     bind/E/Q/KEY/C             a binding; C is empty if it does not end with a connection
-    beat/                      see `beat_entries.py` and `scheduler.py`
+    beat/                      see `beat_applications.py`, `beat_entries.py` and `scheduler.py`
     result/, group/, chord/    see `results.py` and `chords.py`
     large/queue/Q/NAME/N       the parts of large messages, see `large_values.py`; also of results,
                                chords and unsent messages, after large/result/TASK/,
@@ -105,6 +107,10 @@ class Keys:
         # One byte precedes the queue. The rest of a longer rank is moved as a part of the ID.
         return self.delayed + due + rank[:1] + quoted(queue) + b"/" + rank[1:]
 
+    def delayed_due_unix_ms(self, key: bytes) -> int:
+        """Return when a message that is to be delivered later is due."""
+        return int(key[len(self.delayed) :][:TIME_DIGITS], 16)
+
     def delayed_queue(self, key: bytes) -> str:
         """Return the queue of a message that is to be delivered later."""
         return unquoted(key[len(self.delayed) + TIME_DIGITS + 1 :].partition(b"/")[0])
@@ -113,6 +119,19 @@ class Keys:
     def mover(self) -> bytes:
         """The election of the connection that moves due messages; named by the same recipe."""
         return self.prefix + b"mover/"
+
+    @property
+    def all_listers(self) -> bytes:
+        """Prefix of the workers that can list delayed tasks."""
+        return self.prefix + b"lister/"
+
+    def listers(self, group: str) -> bytes:
+        """Prefix of those with one control exchange."""
+        return self.all_listers + quoted(group) + b"/"
+
+    def lister(self, group: str, queue: str, connection: bytes) -> bytes:
+        """The key that exists while such a worker consumes a queue."""
+        return self.listers(group) + quoted(queue) + b"/" + connection
 
     @property
     def unsent(self) -> bytes:

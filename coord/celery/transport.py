@@ -19,6 +19,7 @@ from coord.celery.outage_retries import outage_s
 from coord.celery.passwords import hide_passwords
 from coord.celery.pipeline import send_groups_at_once
 from coord.celery.successors import note_successors
+from coord.celery.unread import UnreadMessages
 from coord.celery.unsupported import EXCHANGE_TYPES, check_options
 from coord.celery.worker_features import DRIVER, enable_worker_features
 from coord.errors import CoordError, MaybeDone, NotDone
@@ -83,6 +84,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         self.callbacks: dict[str, Callable[[Delivery], Any]] = {}
         """Passes the messages of a queue to their consumer."""
         self._inbox: deque[Delivery | CoordError] = deque()
+        self._unread: UnreadMessages | None = None
 
     def driver_version(self) -> str:
         """Return the version of coord."""
@@ -144,11 +146,10 @@ class Transport(virtual.Transport):  # type: ignore[misc]
             socket.timeout: no message arrived in time.
             Unavailable: the connection is closed, or belongs to the parent process.
         """
-        while not self._inbox:
+        while not self._dispatch_next():
             if not self._inbox_waker.wait(timeout):
                 self.cluster.check_usable()
                 raise TimeoutError
-        self._dispatch(self._inbox.popleft())
 
     def register_with_event_loop(self, connection: "Transport", loop: Any) -> None:
         """Let kombu's event loop call `on_readable` when messages have arrived."""
@@ -162,11 +163,31 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         """Pass all messages that have arrived to their consumers."""
         self._inbox_waker.hush()
         for _ in range(len(self._inbox)):
-            if self._inbox:
-                self._dispatch(self._inbox.popleft())
+            self._dispatch_next()
+
+    def offer_unread(self, queue: str) -> None:
+        """Let `basic_get` in this process take the messages that a consumer has not read."""
+        consumer = self.broker.consumer
+        if consumer is not None and self.callbacks.keys() == {queue}:
+            self._withdraw_unread()
+            self._unread = UnreadMessages(
+                self.cluster, consumer, queue, self._inbox, self._inbox_waker
+            )
+            self._unread.offer(self.address)
+
+    def _withdraw_unread(self) -> None:
+        if self._unread is not None:
+            self._unread.withdraw()
+            self._unread = None
+
+    def subscribe(self, queue: str, callback: Callable[[Delivery], Any]) -> None:
+        """Pass the messages of a queue to a consumer."""
+        self._withdraw_unread()  # the inbox may now contain the messages of several queues
+        self.callbacks[queue] = callback
 
     def unsubscribe(self, queue: str) -> None:
         """Consume no more messages of a queue, and return those that no consumer has read."""
+        self._withdraw_unread()
         self.callbacks.pop(queue, None)
         inbox = self._inbox.copy()  # the client's thread adds to it
         unread = [
@@ -195,13 +216,19 @@ class Transport(virtual.Transport):  # type: ignore[misc]
                 consumer.requeue(key, token)
             await consumer.flush()
 
-    def _dispatch(self, received: Delivery | CoordError) -> None:
+    def _dispatch_next(self) -> bool:
+        """Pass on the first entry of the inbox; return False if it is empty."""
+        try:
+            received = self._inbox.popleft()
+        except IndexError:  # not checked beforehand, because another thread may take the entry
+            return False
         if isinstance(received, CoordError):
             raise received
         if callback := self.callbacks.get(received.queue):
             callback(received)
         else:
             self.cluster.run(self.requeue([(received.key, received.token)]))
+        return True
 
     def _receive(self, received: Delivery | CoordError) -> None:
         """Add a message or an error to the inbox. Called on the client's thread."""
