@@ -7,6 +7,7 @@ from typing import Any
 UNSAFE = {"pickle", "marshal", "shelve", "dill"}
 # Each of these files has one sleep, for a reason other than to wait for something.
 SLEEPS = {
+    "tests/outcomes/stateful_app.py": "a download is slow enough to overlap its retry",
     "tests/recipes/test_live.py": "a read and a close take several ticks of a view's clock",
     "tests/workers/alerts/test_monitor.py": "a check takes longer than its interval",
     "tests/workers/console/shop_runs.py": "sample jobs take time, so that screenshots have bars",
