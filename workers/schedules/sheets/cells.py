@@ -20,6 +20,8 @@ WEEKDAYS = ("Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat")
 _OTHER_WEEKDAYS = (
     "sunday monday tuesday wednesday thursday friday saturday",
     "sonntag montag dienstag mittwoch donnerstag freitag samstag",
+    "sundays mondays tuesdays wednesdays thursdays fridays saturdays",
+    "sonntags montags dienstags mittwochs donnerstags freitags samstags",
     "so mo di mi do fr sa",
     "周日 周一 周二 周三 周四 周五 周六",
     "星期日 星期一 星期二 星期三 星期四 星期五 星期六",
@@ -29,7 +31,10 @@ _WEEKDAY_OF = {
     word: name
     for line in _OTHER_WEEKDAYS
     for word, name in zip(line.split(), WEEKDAYS, strict=True)
-}
+} | {"tues": "Tue", "weds": "Wed", "thur": "Thu", "thurs": "Thu"}
+_WEEKDAY = "|".join(sorted(_WEEKDAY_OF, key=len, reverse=True))
+_LEADING_WEEKDAY = re.compile(rf"({_WEEKDAY})\.?(?:, ?| )(?:the |de[nr] )?")
+_ORDINAL_SUFFIX = re.compile(r"(?<=\d)(?:st|nd|rd|th)\b(?: of\b)?")
 _DAY_SETS = {
     **dict.fromkeys((DAILY, "every day", "everyday", "all days", "täglich", "每天"), DAILY),
     **dict.fromkeys(("weekdays", "weekday", "every weekday", "wochentags"), "Mon-Fri"),
@@ -48,8 +53,11 @@ _MIDNIGHT = re.compile(r"[ t](00?:00(:00)?|12:00(:00)? am)\Z")
 _CLOCK = re.compile(
     r"(上午|下午)? ?(\d\d?)(?:[:时点](\d\d)分?(?::?(\d\d)秒?)?)? ?(am|pm|上午|下午|uhr)?"
 )
+_DOTTED_CLOCK = re.compile(r"(?<![\d.:])(\d\d?)\.(\d\d)( ?(?:[ap]m|uhr))?\Z")
+_DECIMAL = re.compile(r"\d\d?[.,]\d+")
 _DATE_AND_TIME = re.compile(
-    r"(.+?[\d日])(?:,? |t|(?<=日))((?:[上下]午 ?)?\d\d?(?:[:时点]\d\d.*| ?(?:am|pm|uhr)))"
+    r"(.+?[\d日])(?:,? (?:at |um )?|t|(?<=日))"
+    r"((?:[上下]午 ?)?\d\d?(?:[:时点]\d\d.*|\.\d\d(?![.\d]).*| ?(?:am|pm|uhr)))"
 )
 _GROUPED = r"[-+]?[1-9]\d{0,2}(?:%s\d{3})+"
 
@@ -83,7 +91,7 @@ def read_truth(cell: str) -> str:
 
 def date_order(cells: Iterable[str]) -> DateOrder:
     """Return the order that dates such as 24/12/2027 show; "" if they show none, or both."""
-    matches = (_YEAR_LAST.match(_normalize(cell)) for cell in cells)
+    matches = (_YEAR_LAST.match(_split_weekday(cell)[1]) for cell in cells)
     pairs = [(int(match[1]), int(match[3])) for match in matches if match and match[2] != "."]
     is_dmy = any(first > 12 for first, _ in pairs)
     is_mdy = any(second > 12 for _, second in pairs)
@@ -93,8 +101,9 @@ def date_order(cells: Iterable[str]) -> DateOrder:
 
 
 def read_date(cell: str, order: DateOrder) -> str:
-    """Return a date such as "2027-03-01"."""
-    text = _MIDNIGHT.sub("", _normalize(cell))
+    """Return a date such as "2027-03-01". A weekday before the date must be the right one."""
+    weekday, text = _split_weekday(cell)
+    text = _ORDINAL_SUFFIX.sub("", _MIDNIGHT.sub("", text))
     year = month = day = 0
     if match := _YEAR_FIRST.fullmatch(text):
         year, month, day = map(int, match.groups())
@@ -113,14 +122,40 @@ def read_date(cell: str, order: DateOrder) -> str:
         )
         day = int(match[1] or match[3])
         year = int(match[4])
-    with suppress(ValueError):
-        return date(year + 2000 * (year < 100), month, day).isoformat()
-    raise _invalid_option_error(f"{cell!r:.50} is not a date; write it like 2027-03-01")
+    try:
+        found = date(year + 2000 * (year < 100), month, day)
+    except ValueError:
+        detail = f"{cell!r:.50} is not a date; write it like 2027-03-01"
+        raise _invalid_option_error(detail) from None
+    if weekday not in ("", real_weekday := WEEKDAYS[found.isoweekday() % 7]):
+        raise _invalid_option_error(
+            f"{cell!r:.50} has the wrong weekday, because {found} is a {real_weekday}; "
+            "correct the weekday or the date"
+        )
+    return found.isoformat()
+
+
+def is_weekday(text: str) -> bool:
+    """Return whether a text is the name of a weekday."""
+    return _normalize(text).removesuffix(".") in _WEEKDAY_OF
+
+
+def _split_weekday(cell: str) -> tuple[str, str]:
+    """Return the weekday with which a cell begins, or "", and the rest of the cell."""
+    text = _normalize(cell)
+    match = _LEADING_WEEKDAY.match(text)
+    return (_WEEKDAY_OF[match[1]], text[match.end() :]) if match else ("", text)
 
 
 def read_time(cell: str) -> str:
     """Return a time of day such as "09:00", with seconds if it has any."""
-    match = _CLOCK.fullmatch(_normalize(cell))
+    text = re.sub(r"([ap])\.m\.?", r"\1m", _normalize(cell))
+    # Spreadsheets turn 9.30 into the number 9.3, and store 6:00 as 0.25 days.
+    if _DECIMAL.fullmatch(text) and (text.startswith("0.") or not _DOTTED_CLOCK.match(text)):
+        raise _invalid_option_error(
+            f"{cell!r:.50} is not a time of day, and may be a decimal number; write it like 09:30"
+        )
+    match = _CLOCK.fullmatch(_DOTTED_CLOCK.sub(r"\1:\2\3", text))
     if match and (match[3] or match[5]):
         hour = int(match[2])
         half = match[1] or match[5]
@@ -133,9 +168,10 @@ def read_time(cell: str) -> str:
 
 def read_date_time(cell: str, order: DateOrder) -> str:
     """Return ISO 8601 for any date that `read_date` accepts, with an optional time after it."""
-    with suppress(ValueError):
-        datetime.fromisoformat(cell)
-        return cell  # it may have an offset or a fraction
+    if not re.search(r"[ tT]\d\d[.,]", cell):  # Python would read 09.30 as 09:00:00.3
+        with suppress(ValueError):
+            datetime.fromisoformat(cell)
+            return cell  # it may have an offset or a fraction
     match = _DATE_AND_TIME.fullmatch(_normalize(cell))
     if match is None:
         return read_date(cell, order)
@@ -167,10 +203,12 @@ def time_text(time_of_day: time) -> str:
 
 def read_days(cell: str) -> str:
     """Return days of the week such as "Mon-Wed Sat", or DAILY."""
-    text = re.sub(r" ?(?:[-\u2013~至到]|\bto\b|\bbis\b) ?", "-", _normalize(cell))
+    text = re.sub(r" ?(?:[-\u2013~至到]|\b(?:to|through|thru|bis)\b) ?", "-", _normalize(cell))
+    text = text if text in _DAY_SETS else re.sub(r"^(?:every|each|on|jeden) ", "", text)
     if text in _DAY_SETS:
         return _DAY_SETS[text]
-    spans = [part.split("-") for part in re.findall(r"[^ ,;/、]+", text)]
+    parts = re.findall(r"[^ ,;/、&+]+", re.sub(r"\.|\b(?:and|und)\b", " ", text.replace(".-", "-")))
+    spans = [part.split("-") for part in parts]
     if not spans or any(len(span) > 2 or {*span} - _WEEKDAY_OF.keys() for span in spans):
         raise _invalid_option_error(
             f"{cell!r:.50} is not a list of days; write {DAILY}, Mon-Fri or Sat Sun"

@@ -46,24 +46,32 @@ _MISSPELLING_SIMILARITY = 0.75
 
 @frozen
 class Parameters:
-    """The parameter names of the functions in a file, and whether all functions are known."""
+    """The parameters of the functions in a file.
+
+    Attributes:
+        names: the names of all parameters.
+        is_complete: whether the file has functions, and all are known.
+        unknown_functions: the functions whose parameters nobody has declared.
+    """
 
     names: frozenset[str]
     is_complete: bool
+    unknown_functions: tuple[str, ...] = ()
 
 
 def find_parameters(functions: Iterable[str], catalog: Catalog) -> Parameters:
     """Return the parameters of some functions. An unknown function is assumed to have `text`."""
-    signatures = [catalog.signature(function) for function in set(functions)]
+    signatures = {function: catalog.signature(function) for function in sorted(set(functions))}
     names = {
         parameter.name
-        for signature in signatures
+        for signature in signatures.values()
         if signature
         for parameter in signature.parameters
     }
-    if None in signatures:
+    unknown = tuple(function for function, signature in signatures.items() if signature is None)
+    if unknown:
         names.add("text")
-    return Parameters(frozenset(names), bool(signatures) and None not in signatures)
+    return Parameters(frozenset(names), bool(signatures) and not unknown, unknown)
 
 
 def is_notes(heading: str) -> bool:
@@ -146,6 +154,14 @@ def _unknown_column_error(heading: str, parameters: Parameters) -> Misuse:
     similar = _similar_column(heading, parameters)
     suggestion = f"{similar}, or " if similar else ""
     column = _normalize(heading)
+    if parameters.unknown_functions and not similar:
+        return _invalid_option_error(
+            f"column job: no worker has declared the function "
+            f"{parameters.unknown_functions[0]!r:.100}, so coord cannot tell whether "
+            f"{heading!r:.100} is one of its arguments; correct the function's name, or start its "
+            f"worker. Otherwise write {ARGS}{column:.100} for an argument, or x-{column:.100} for "
+            "notes"
+        )
     return _invalid_option_error(
         f"unknown column {heading!r:.100}; write {suggestion}{ARGS}{column:.100} for an argument "
         f"of the job, or x-{column:.100} for notes"

@@ -40,6 +40,7 @@ from coord.workers.schedules.sheets.cells import (
     NumberCell,
     check_unit,
     date_order,
+    is_weekday,
     read_date,
     read_date_time,
     read_days,
@@ -112,8 +113,14 @@ def read_dates(text: str, order: DateOrder) -> list[str]:
 
 
 def _split_dates(text: str) -> list[str]:
-    """Split a list of dates, but not at the comma of "Mar 1, 2027"."""
-    return re.split(r"[,;]?\s*\n|;|,(?! ?(?:\d\d){1,2} *(?:[,;\n]|$))", text)
+    """Split a list of dates, but not at the commas of "Friday, Mar 5, 2027"."""
+    dates: list[str] = []
+    for part in re.split(r"[,;]?\s*\n|;|,(?! ?(?:\d\d){1,2} *(?:[,;\n]|$))", text):
+        if dates and is_weekday(dates[-1]):
+            dates[-1] += f",{part}"
+        else:
+            dates.append(part)
+    return dates
 
 
 def in_order(columns: set[str]) -> list[str]:
@@ -281,7 +288,7 @@ def _canonical_cell(column: str, cell: str, style: Style) -> str:
     if column == "overlap":
         return _OVERLAP_LABELS.get(cell.lower(), cell)
     if column in ("time", "days"):
-        return (read_time if column == "time" else read_days)(cell_text(cell))
+        return (read_time if column == "time" else read_days)(cell_text(read_text(cell)))
     if SETTING_TYPES.get(column) is bool:
         return read_truth(cell_text(cell))
     return cell
