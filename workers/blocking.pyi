@@ -62,6 +62,7 @@ from coord.workers.schedules.sheets.cells import DateOrder
 from coord.workers.schedules.sheets.changes import ChangePlan
 from coord.workers.schedules.sheets.csv_file import Separator
 from coord.workers.schedules.sheets.imported_rows import Choice as SheetsChoice
+from coord.workers.schedules.sheets.overwritten_edits import Importer
 from coord.workers.schedules.store_methods.edits import Preview
 from coord.workers.schedules.store_methods.reads import Listed, SchedulePage
 from coord.workers.timetable.intervals import Fired
@@ -610,6 +611,7 @@ class ScheduleStore:
         by: str = ...,
         next_period: bool | None = ...,
         progress: Progress | None = ...,
+        _importer: Importer = ...,
     ) -> ChangePlan:
         """Return what a CSV or .xlsx file would create and change; nothing is changed."""
     def plan_edit(

@@ -55,3 +55,12 @@ def test_an_import_is_rejected_if_its_only_change_has_become_a_conflict(browser)
     seen = browser.post(f"{CHANGES}/import/preview", file=file)["fingerprint"]
     browser.post("/api/v1/schedules/b/edit", settings={"args": {"text": "Saft"}})
     browser.post(f"{CHANGES}/import", 409, file=file, fingerprint=seen)
+
+
+def test_a_return_to_an_earlier_value_is_a_conflict_on_the_page_but_not_for_a_program(browser):
+    plan, fix = (base64.b64encode(it.encode()).decode() for it in (FILE, "name,text\nb,Saft"))
+    for file in (plan, fix):
+        browser.post(f"{CHANGES}/import", file=file)
+    assert len(browser.post(f"{CHANGES}/import/preview", file=plan)["conflicts"]) == 1
+    browser.headers = {}
+    assert browser.post(f"{CHANGES}/import/preview", file=plan)["conflicts"] == []

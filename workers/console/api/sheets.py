@@ -8,8 +8,9 @@ import msgspec
 from starlette.requests import Request
 
 from coord.errors import Refused
+from coord.process.user import on_behalf_of
 from coord.workers.console.api.schedules import Name
-from coord.workers.console.console import console_of, schedules_with_app
+from coord.workers.console.console import Console, console_of, schedules_with_app
 from coord.workers.console.operation import Body, JsonObject, operation
 from coord.workers.console.responses import read_request_catalog
 from coord.workers.schedules.bulk_actions.action_work import Progress
@@ -19,6 +20,7 @@ from coord.workers.schedules.sheets.changes import BadRow, ChangePlan, RowChange
 from coord.workers.schedules.sheets.csv_file import ROWS_MAX, Separator
 from coord.workers.schedules.sheets.export import write_template
 from coord.workers.schedules.sheets.imported_rows import Choice
+from coord.workers.schedules.sheets.overwritten_edits import Importer
 from coord.workers.schedules.sheets.ownership import AbsentRow
 from coord.workers.schedules.sheets.recognition import RecognizedFile, recognize_file
 
@@ -220,7 +222,15 @@ async def _plan_changes(request: Request, body: Import | EditOfMany) -> ChangePl
             by=console_of(request).user,
             next_period=next_period,
             progress=progress,
+            _importer=_importer_of(console_of(request)),
         )
+
+
+def _importer_of(console: Console) -> Importer:
+    if not console.person:
+        return Importer.PROGRAM
+    is_known = on_behalf_of.get() or console.cluster_user
+    return Importer.KNOWN_PERSON if is_known else Importer.ANONYMOUS_PERSON
 
 
 def _to_preview(plan: ChangePlan) -> ChangePreview:

@@ -46,6 +46,7 @@ from coord.workers.schedules.sheets.headings import (
     setting_of,
 )
 from coord.workers.schedules.sheets.imported_rows import Choice
+from coord.workers.schedules.sheets.overwritten_edits import Importer
 from coord.workers.schedules.sheets.ownership import (
     NO_SHEET,
     AbsentRow,
@@ -166,6 +167,7 @@ class ImportOptions:
     source: str
     remove: Collection[str]
     partial: bool
+    importer: Importer
 
 
 @frozen
@@ -290,6 +292,7 @@ class SheetPlanner:
             choices=options.choices,
             overwrite=options.overwrite,
             source=NO_SHEET if options.partial else options.source,
+            importer=options.importer,
         )
         results: dict[str, RowResult] = {}
 

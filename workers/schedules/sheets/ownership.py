@@ -15,7 +15,7 @@ file is called:
 With several sheets:
 
 - A second sheet gets a row with a different value: a conflict. The second sheet wins unless you
-  choose Keep current.
+  choose Keep current, or it would undo somebody else's change in the console.
 - The first sheet is imported again, with its old value: a conflict, until the sheets agree. The
   current value stays unless you choose Use file.
 - You import an export as a sheet: it becomes an owner of another sheet's rows only if it changes

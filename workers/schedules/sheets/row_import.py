@@ -31,6 +31,7 @@ from coord.workers.schedules.sheets.imported_rows import (
     merge_without_base,
     with_fields,
 )
+from coord.workers.schedules.sheets.overwritten_edits import EditGuard, Importer
 from coord.workers.schedules.sheets.ownership import NO_SHEET, Owners
 from coord.workers.schedules.sheets.rows import REVISION, Style, with_cells
 from coord.workers.timetable.calendar import as_stored
@@ -79,6 +80,7 @@ class RowImporter:
     choices: Mapping[str, Choice]
     overwrite: bool
     source: str
+    importer: Importer
     _is_import: dict[str, bool] = Factory(dict)  # by action
 
     async def result(self, name: str, present: Schedule | None) -> RowResult:
@@ -118,6 +120,8 @@ class RowImporter:
                 merged = self._keep_other_sheet(name, history, merged, from_row)
             elif last_import.source:
                 merged = self._override_other_sheet(last_import.source, present, merged)
+        guard = EditGuard(self.kind, self.importer, self.author)
+        merged = guard.protect(history, present, merged, from_row)
         result = self._choose(name, merged)
         is_unresolved = merged.conflict and result.choice == "current" and name not in self.choices
         next_base = merged.open_base if is_unresolved else from_row

@@ -28,6 +28,7 @@ from coord.workers.schedules.sheets.changes import (
 from coord.workers.schedules.sheets.csv_file import Separator
 from coord.workers.schedules.sheets.export import export_schedules
 from coord.workers.schedules.sheets.imported_rows import Choice
+from coord.workers.schedules.sheets.overwritten_edits import Importer
 from coord.workers.schedules.store_methods.reads import ScheduleReads
 
 
@@ -193,6 +194,7 @@ class BulkActions(ScheduleReads):
         by: str = "",
         next_period: bool | None = None,
         progress: Progress | None = None,
+        _importer: Importer = Importer.PROGRAM,
     ) -> ChangePlan:
         """Return what a CSV or .xlsx file would create and change; nothing is changed.
 
@@ -232,6 +234,7 @@ class BulkActions(ScheduleReads):
             source=source,
             remove=_unique_names(remove),
             partial=partial,
+            importer=_importer,
         )
         return await planner.plan_file_import(data, options)
 
