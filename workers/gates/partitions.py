@@ -7,11 +7,12 @@ A pipeline that you start with `due` or `params` but without a schedule sees the
 `ctx.run.day`.
 """
 
+from collections import Counter
 from collections.abc import Iterable
 from datetime import UTC, date, datetime, time, timedelta
 from typing import TypeAlias
 
-from attrs import frozen
+from attrs import field, frozen
 
 from coord.client import ops
 from coord.protocol.model import KeyValue
@@ -27,10 +28,11 @@ from coord.workers.gates.conditions import (
 from coord.workers.jobs.fields.partition_names import time_name
 from coord.workers.jobs.lifecycle.partition_records import PartitionKeys, PartitionState
 from coord.workers.jobs.run_info import RunInfo
-from coord.workers.timetable.zones import find_zone, first_shown
+from coord.workers.timetable.zones import find_zone, first_shown, offset_at
 
 DAYS_AGO_MAX = 366
 _ONE_DAY = timedelta(days=1)
+_ONE_HOUR = timedelta(hours=1)
 
 PartitionLeaf: TypeAlias = QueueSize | Drained | NoneDead
 
@@ -52,19 +54,22 @@ class Window:
     Attributes:
         first_day, last_day: the dates, including both.
         start, end: the times in UTC, including `start` and excluding `end`.
+        skipped: how far the clocks were put forward in the window.
     """
 
     first_day: date
     last_day: date
     start: datetime
     end: datetime
+    skipped: timedelta = field(default=timedelta(), eq=False)  # it follows from the bounds
 
     @classmethod
     def of(cls, run: RunInfo, days_ago: int = 0) -> "Window":
         """Return the window of a run. A stage's `days_ago` applies only if it has no period."""
         if period := run.covered:
-            start = period.start.astimezone(UTC)
-            return cls(period.first_day, period.last_day, start, period.end.astimezone(UTC))
+            return cls._between(
+                period.first_day, period.last_day, period.start, period.end, period.zone
+            )
         start, end = run.interval
         first_day = min(start.date() + _ONE_DAY, run.day) - timedelta(days_ago)
         last_day = run.day - timedelta(days_ago)
@@ -72,7 +77,31 @@ class Window:
         if days_ago or not has_interval:
             start = _start_of_day(first_day, run.zone)
             end = _start_of_day(last_day + _ONE_DAY, run.zone)
-        return cls(first_day, last_day, start.astimezone(UTC), end.astimezone(UTC))
+        return cls._between(first_day, last_day, start, end, run.zone)
+
+    @classmethod
+    def _between(
+        cls, first_day: date, last_day: date, start: datetime, end: datetime, zone: str
+    ) -> "Window":
+        # Use the second before each bound, because some zones change their clocks at midnight.
+        start_offset_s, end_offset_s = (
+            offset_at(find_zone(zone), int(bound.timestamp()) - 1) for bound in (start, end)
+        )
+        skipped = timedelta(seconds=max(0, end_offset_s - start_offset_s))
+        return cls(first_day, last_day, start.astimezone(UTC), end.astimezone(UTC), skipped)
+
+    def count_per_hour(self, count: int) -> int:
+        """Return the hourly share of a count for whole days, if these lack an hour; else 0."""
+        usual_length = self.end - self.start + self.skipped
+        if not self.skipped or usual_length % _ONE_DAY:
+            return 0
+        share, remainder = divmod(count, usual_length // _ONE_HOUR)
+        return 0 if remainder else share
+
+    @property
+    def hours(self) -> int:
+        """The number of whole hours that pass in the window."""
+        return (self.end - self.start) // _ONE_HOUR
 
     def ranges(self, keys: PartitionKeys) -> list[tuple[bytes, bytes]]:
         """Return the key ranges of the records in this window."""
@@ -150,6 +179,23 @@ class PartitionTally:
             deciding_record.mod_revision
         )
 
+    def required(self, count: int) -> int:
+        """Return how many successes a count for the whole window needs.
+
+        If the clocks skip an hour, and every other hour has its share, nothing more can arrive.
+        """
+        share = self.window.count_per_hour(count)
+        succeeded = self.by_state[PartitionState.SUCCEEDED]
+        reduced_count = share * self.window.hours
+        if not share or len(succeeded) < reduced_count:
+            return count
+        times = (datetime.fromisoformat(name.partition("/")[0]) for name in succeeded)
+        by_hour = Counter(
+            (moment - self.window.start) // _ONE_HOUR for moment in times if moment.tzinfo
+        )
+        is_complete = all(by_hour[hour] >= share for hour in range(self.window.hours))
+        return reduced_count if is_complete else count
+
     def state_of(self, leaf: PartitionLeaf, accepted_revision: int) -> LeafState:
         """Return the state of a condition.
 
@@ -162,9 +208,17 @@ class PartitionTally:
             state = PartitionState.SUCCEEDED if leaf.place == "done" else PartitionState.FAILED
             count = len(self.by_state[state])
             # Accepting the input excuses missing successes. It does not make failures appear.
-            if accepted_revision and leaf.place == "done" and count < leaf.at_least:
+            required = self.required(leaf.at_least) if leaf.place == "done" else leaf.at_least
+            if accepted_revision and leaf.place == "done" and count < required:
                 return ACCEPTED
-            return LeafState(count, leaf.at_least, by="partitions of this run")
+            note = "partitions of this run"
+            reduced_count = self.window.count_per_hour(required) * self.window.hours
+            if leaf.place == "done" and 0 < reduced_count <= count < required:
+                note += (
+                    f", which has only {self.window.hours} hours because the clocks change. To "
+                    'wait for each hour, start the partitions with their time: partition="{hour}"'
+                )
+            return LeafState(count, required, by=note)
         state = PartitionState.RUNNING if isinstance(leaf, Drained) else PartitionState.FAILED
         for name, revision in reversed(self.by_state[state].items()):
             if revision > accepted_revision:

@@ -153,7 +153,7 @@ async def check_sources(
     earlier_records = _select_stage_records(records, run, stage)
     shortfalls = []
     for queue, tally in observed.tallies.items():
-        required_count = _required_count(stage, queue)
+        required_count = tally.required(_required_count(stage, queue))
         if observed.was_accepted:  # a count that was raised later does not apply to this run
             recorded_counts = (
                 shortfall.required for shortfall in _select_queue_shortfalls(earlier_records, queue)

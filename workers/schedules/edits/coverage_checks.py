@@ -13,8 +13,8 @@ If you later remove `covers` from the upstream schedule, the waiting stage fails
 cause.
 """
 
-from collections.abc import Mapping
-from itertools import islice, pairwise
+from collections.abc import Iterator, Mapping
+from itertools import chain, islice, pairwise
 
 from coord.errors import ErrorCode, Misuse
 from coord.workers.gates.run_reads import read_schedule_as
@@ -29,8 +29,10 @@ from coord.workers.schedules.schedule import Rule, Schedule
 from coord.workers.timetable.coverage import CoverageHistory, parse_covers
 from coord.workers.timetable.timeline import RuleVersion, Timeline
 from coord.workers.timetable.times import dues, iso, previous_due
+from coord.workers.timetable.zones import find_zone, first_set, offset_at
 
 _RUNS_CHECKED = 32  # enough to include a weekend, a night, or the end of a month
+_RUNS_AT_CHANGE = 4  # the last run before the clocks change, and the next ones
 _RUNS_MATCHED = 4  # compared with their upstream runs, of which each may have thousands
 
 
@@ -63,11 +65,13 @@ def coverage_warnings(old: Schedule | None, new: Schedule, now_unix_ms: int) -> 
     if not new.covers:
         removal = "without covers, ctx.run.period fails, and so does a RunDone that matches by it"
         return [removal] if old and old.covers else []
-    upcoming = _upcoming_periods(without_stops(new.rule), new.covers, now_unix_ms)
+    rule = without_stops(new.rule)
+    upcoming = _upcoming_periods(rule, new.covers, now_unix_ms)
     periods = sorted(upcoming.values(), key=lambda period: period.start_unix_ms)
     if old and old.covers and (last_due := previous_due(without_stops(old.rule), now_unix_ms + 1)):
         periods.insert(0, parse_covers(old.covers).period_of(old.rule, last_due))
-    for earlier, later in pairwise(periods):
+    around_changes = _iter_periods_at_clock_changes(rule, new.covers, now_unix_ms)
+    for earlier, later in chain.from_iterable(map(pairwise, (periods, *around_changes))):
         if earlier.end_unix_ms < later.start_unix_ms:
             gap = Period(earlier.end_unix_ms, later.start_unix_ms, later.zone)
             return [
@@ -87,6 +91,21 @@ def _upcoming_periods(rule: Rule, covers: str, now_unix_ms: int) -> dict[int, Pe
     """Return the data period of each of the next runs, by scheduled time."""
     upcoming = islice(dues(rule, now_unix_ms, now_unix_ms + 2 * YEAR_MS), _RUNS_CHECKED)
     return {due: parse_covers(covers).period_of(rule, due) for due in upcoming}
+
+
+def _iter_periods_at_clock_changes(
+    rule: Rule, covers: str, now_unix_ms: int
+) -> Iterator[list[Period]]:
+    """Yield the periods of the runs around each change of the clocks in the next year."""
+    zone = find_zone(rule.zone)
+    unix_s = now_unix_ms // 1000
+    last_unix_s = (now_unix_ms + YEAR_MS) // 1000
+    while change_unix_s := first_set(zone, unix_s + 1, last_unix_s, offset_at(zone, unix_s)):
+        unix_s = change_unix_s
+        after_unix_ms = max(now_unix_ms, (previous_due(rule, unix_s * 1000) or 0) - 1)
+        due_times = islice(dues(rule, after_unix_ms, after_unix_ms + 2 * YEAR_MS), _RUNS_AT_CHANGE)
+        periods = (parse_covers(covers).period_of(rule, due) for due in due_times)
+        yield sorted(periods, key=lambda period: period.start_unix_ms)
 
 
 def _find_problem(schedule: Schedule, upstream: Schedule, now_unix_ms: int) -> str:
