@@ -439,11 +439,13 @@ class GateUpdater:
         """Return the closed state if the gate is open and should close, and otherwise None."""
         if not state.is_open or await self._should_stay_open(state, reading):
             return None
+        # The reason is shown until the gate opens again, so it must stay true when jobs arrive.
         is_batch_gate = self.gate.rearm == "empty"
-        empty_reason = (
-            "no job in its queue is waiting for it" if reading.ready else "its queue is empty"
+        reasons = (
+            "it has released its last batch"
+            if is_batch_gate
+            else "its condition is no longer true",
         )
-        reasons = (empty_reason if is_batch_gate else "its condition is no longer true",)
         return msgspec.structs.replace(state, is_open=False, since_unix_ms=now_unix_ms, by=reasons)
 
     async def _should_stay_open(self, state: GateState, reading: GateReading) -> bool:

@@ -229,7 +229,7 @@ def test_an_explanation_counts_the_next_batch_also_while_it_is_far_from_full():
         kit.run()
         found = app.gates.explain("batch")
         assert (found.verdict.value, found.parked) == (0, 4)
-        assert found.state.by == ("no job in its queue is waiting for it",)
+        assert found.state.by == ("it has released its last batch",)
 
 
 @pytest.mark.parametrize("rearm", ["never", "empty"])
