@@ -385,6 +385,10 @@ class PipelineStore:
         allow_outdated: bool = ...,
     ) -> None:
         """Send a signal to the gates of a pipeline; it remains until the pipeline ends."""
+    def reject(
+        self, pipeline: str, name: str, reason: str, *, by: str = ..., if_retries: int | None = ...
+    ) -> None:
+        """Reject the results that are waiting for an `Approval`."""
     def plan_retry(
         self,
         pipeline: str,
@@ -394,6 +398,7 @@ class PipelineStore:
         overlap: bool = ...,
         removed: Collection[str] | None = ...,
         definition: Pipeline | None = ...,
+        allow_outdated: bool = ...,
     ) -> tuple[StageRetry, ...]:
         """Return what `retry` would do with each stage, or refuse as it would; nothing changes."""
     def retry(
@@ -405,6 +410,7 @@ class PipelineStore:
         overlap: bool = ...,
         removed: Collection[str] | None = ...,
         definition: Pipeline | None = ...,
+        allow_outdated: bool = ...,
     ) -> None:
         """Retry a pipeline's failed jobs, and rerun the stages that used their data."""
     def mark_done(

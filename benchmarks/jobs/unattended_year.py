@@ -108,13 +108,7 @@ class Year:
         """Count an action for the figure that was last mailed, by what has happened since."""
         if self.published.get(result) != sold:
             return
-        totals = set(self._since_mail[result])
-        if None in totals:
-            reason = "after a failed attempt"
-        elif totals != {sold}:
-            reason = "after a change that was reverted before its approval"
-        else:
-            reason = NEEDLESS
+        reason = "after a failed attempt" if None in self._since_mail[result] else NEEDLESS
         self.events[f"{action} again {reason}"] += 1
 
     def _declare_uploads(self) -> None:

@@ -177,7 +177,11 @@ def test_examples_run_on_a_pipeline(line, kit, shop, shell, monkeypatch):
         Path("nightly.yaml").write_text(NIGHTLY % "broken")
     if "open-gate" in line:
         Path("nightly.yaml").write_text(NIGHTLY.replace("release,", "scan,") % "publish")
+    if "reject" in line:
+        Path("nightly.yaml").write_text(NIGHTLY.replace("signal", "approval") % "publish")
     started = shell("pipeline start nightly.yaml")
+    if "reject" in line:
+        kit.run()
     if "give-up" in line:
         kit.run()
         started = next(shop.app.pipelines.failures(started, "parse")).job

@@ -117,6 +117,8 @@ async def _read_pipeline_approvals(
         explanation = await pipelines.explain(pipeline, brief=True)
     except (UnknownPipeline, Misuse):
         return []  # it was just deleted, or it is unreadable and the steward will fail it
+    if explanation.replaced_by:
+        return []
     return [
         WaitingApproval("pipeline", pipeline, signal, run.retries, run.title)
         for stage in explanation.stages

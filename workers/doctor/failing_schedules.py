@@ -76,7 +76,7 @@ async def _read_failure_streak(job_space: JobSpace, listed: Listed) -> Backlog |
     streak = list[RunOutcome]()
     for run, kv in zip(runs, kvs, strict=True):
         outcome = decode(kv.value, RunOutcome) if kv else None
-        if outcome and outcome.state == "done":
+        if outcome and (outcome.state == "done" or outcome._is_rejected):
             break
         if outcome and not run.firing.is_for_the_past:  # a cancelled backfill is not an outage
             streak.append(outcome)

@@ -11,10 +11,12 @@ you rename a whole chain, also run the day in its downstream schedules.
 """
 
 from collections.abc import Collection, Mapping, Sequence
+from itertools import chain
 from weakref import WeakKeyDictionary
 
 from attrs import define, field, frozen
 
+from coord.workers.doctor.stopped_runs import StoppedRun
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.run_info import RunInfo
 from coord.workers.pipelines.gating.outdated import OutdatedSearch
@@ -75,7 +77,7 @@ class SearchProgress:
 class _LastCheck:
     """The result of the previous search, and the period in which it may be reused."""
 
-    result: tuple[OutdatedRuns, ...] = ()
+    result: tuple[OutdatedRuns | StoppedRun, ...] = ()
     reused_unix_ms: range = range(0)
     progress: Mapping[str, SearchProgress] = field(factory=dict)
 
@@ -86,8 +88,8 @@ _last_checks: WeakKeyDictionary[object, dict[bytes, _LastCheck]] = WeakKeyDictio
 
 async def read_outdated(
     job_space: JobSpace, schedules: Sequence[Listed], *, all_runs: bool = False
-) -> tuple[OutdatedRuns, ...]:
-    """Return one entry for each schedule in which a run is outdated.
+) -> tuple[OutdatedRuns | StoppedRun, ...]:
+    """Return one entry for each schedule with outdated runs, and one for each `StoppedRun`.
 
     Without `all_runs`, a long history is spread over several calls. This is for callers that poll.
     """
@@ -107,7 +109,7 @@ async def read_outdated(
         )
         for schedule in gated
     ]
-    result = tuple(filter(None, summaries))
+    result = tuple(chain.from_iterable(summaries))
     now_unix_ms = job_space.timer.now_unix_ms()
     reuse_ms = 0 if all_runs else (search.checked_count - RUNS_WITHOUT_REUSE) * REUSE_MS_PER_RUN
     reused_unix_ms = range(now_unix_ms, now_unix_ms + reuse_ms)
@@ -126,28 +128,36 @@ async def _find_outdated_runs(
     progress: SearchProgress,
     *,
     all_runs: bool,
-) -> OutdatedRuns | None:
-    """Summarize the outdated runs of one schedule that have no rerun pending; else None.
+) -> list[OutdatedRuns | StoppedRun]:
+    """Summarize the outdated runs of one schedule that have no rerun pending; add stopped runs.
 
     Without `all_runs`, only the runs that `progress` selects are checked. `progress` is updated.
     """
     runs = last_runs(await read_fired(job_space.client, job_space.places, schedule.name))
     due_times = list(runs) if all_runs else progress.next_due_times(runs)
     outdated = {}
+    stopped = {}
     for run in await read_runs(job_space, schedule, [runs[due] for due in due_times]):
         stages = await search.stale_stages(schedule.name, run.due_unix_ms, run.state, run.id)
         if stages:
             outdated[run.due_unix_ms] = next(iter(stages.values()))
-    progress.outdated_due_times = set(outdated)
+        elif run.is_rejected:
+            stopped[run.due_unix_ms] = StoppedRun(schedule.name, run)
+        elif run.state == "cancelled" and (
+            correction := await search.unprocessed_correction(schedule.name, run.due_unix_ms)
+        ):
+            stopped[run.due_unix_ms] = StoppedRun(schedule.name, run, correction)
+    progress.outdated_due_times = {*outdated, *stopped}
     for due in await read_pending(job_space, schedule) if outdated else ():
         outdated.pop(due, None)  # its rerun is already pending
     if not outdated:
-        return None
+        return [*stopped.values()]
     due_unix_ms = min(outdated)
-    return OutdatedRuns(
+    summary = OutdatedRuns(
         RunInfo(due_unix_ms, due_unix_ms, schedule.rule.zone, schedule=schedule.name),
         outdated[due_unix_ms].reason,
         outdated[due_unix_ms].origin,
         len(outdated),
         max(runs[due].number for due in outdated),
     )
+    return [summary, *stopped.values()]

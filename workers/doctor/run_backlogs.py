@@ -15,12 +15,15 @@ from coord.workers.doctor.incomplete_runs import awaited_sources_text
 from coord.workers.doctor.run_health import RunHealth
 from coord.workers.errors import UnknownPipeline
 from coord.workers.gates.conditions import RunDone, leaves
+from coord.workers.gates.run_reads import RuleVersions, RunHistory
+from coord.workers.gates.run_states import format_scheduled_time
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.events import LifecycleEvent
 from coord.workers.pipelines.keys import group_of
 from coord.workers.pipelines.plan import find_stages_at_gates, next_check_unix_ms
+from coord.workers.pipelines.replacement import is_replaced
 from coord.workers.pipelines.run import STAGE_ENDED, Run
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.pipelines.store import PipelineStore
@@ -146,8 +149,8 @@ async def read_stage_backlogs(
 ) -> list[Backlog]:
     """Return a backlog for each pipeline in which no stage has changed for a day.
 
-    Pipelines that wait for a known time are omitted. So are those with unfinished jobs, unless a
-    queue of these jobs is among the subjects in `stalled`.
+    Pipelines that wait for a known time or were replaced are omitted. So are those with unfinished
+    jobs, unless a queue of these jobs is among the subjects in `stalled`.
     """
     pipelines = PipelineStore(job_space.client, job_space.places, job_space.timer)
     live_runs = {(run.schedule, run.info.due_unix_ms) for _, run in runs.living if run.info}
@@ -157,6 +160,8 @@ async def read_stage_backlogs(
         try:
             spec = await pipelines.spec(pipeline)
             if next_check_unix_ms(spec, run, now) is not None:
+                return None
+            if await is_replaced(job_space, pipeline, run):
                 return None
         except (UnknownPipeline, Misuse):
             return None  # deleted meanwhile, or unreadable, so that the steward fails it
@@ -186,11 +191,13 @@ async def read_stage_backlogs(
         if run.schedule:
             advice += f"; after a release, coord pipeline retry {pipeline} updates its stages"
         missing = await awaited_sources_text(job_space, spec, run)
+        has_rejections = any(stopped.schedule in awaited for stopped in runs.stopped)
+        rejected = await _describe_rejected_input(job_space, spec, run) if has_rejections else ""
         return Backlog(
             f"pipeline {pipeline}", "stalled", f"no stage of {run.title} has started or finished",
             advanced_unix_ms(run), DAY_MS, advice=advice, extent=(advanced_unix_ms(run),),
             is_held=True, awaits=(*sorted(queues), *sorted(failed), "steward"),
-            why=missing, safe_why=missing and "sources are missing",
+            why=rejected or missing, safe_why=rejected or (missing and "sources are missing"),
         )  # fmt: skip
 
     idle_runs = [
@@ -203,6 +210,19 @@ def _find_awaited_schedules(spec: Pipeline, run: Run) -> set[str]:
     """Return the schedules whose runs the gates of a pipeline's waiting stages refer to."""
     conditions = (leaf for stage in find_stages_at_gates(spec, run) for leaf in leaves(stage.gate))
     return {leaf.schedule for leaf in conditions if isinstance(leaf, RunDone)}
+
+
+async def _describe_rejected_input(job_space: JobSpace, spec: Pipeline, run: Run) -> str:
+    """Name the first rejected run that a pipeline is waiting for; "" if there is none."""
+    rules = RuleVersions(job_space.client, job_space.places)
+    for leaf in (leaf for stage in find_stages_at_gates(spec, run) for leaf in leaves(stage.gate)):
+        if run.info and isinstance(leaf, RunDone):
+            history = RunHistory(job_space.client, job_space.places, leaf.schedule, rules)
+            for upstream in await history.awaited_at_gate(run.info, leaf) or ():
+                if upstream.is_rejected and not upstream.is_done:
+                    due = format_scheduled_time(run.info, upstream.due_unix_ms)
+                    return f"{leaf.schedule} of {due} was rejected, and needs a correction"
+    return ""
 
 
 def _may_depend_on(run: Run, other: Run) -> bool:

@@ -12,6 +12,8 @@ from coord.workers.doctor.run_health import RunHealth, ScheduleHealth
 from coord.workers.formatting.run_text import backfill_text
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.run_info import due_text, local_time
+from coord.workers.pipelines.cause_codes import IMPOSSIBLE_GATE
+from coord.workers.pipelines.run import Run
 from coord.workers.reconcile.reconciler import conflict_text
 
 RECENT_MS = 7 * DAY_MS  # how long a past problem is still mentioned
@@ -25,6 +27,7 @@ def run_findings(health: RunHealth, now_unix_ms: int) -> Iterator[Finding]:
     yield from map(_describe_outdated_runs, health.outdated)
     yield from (runs.finding() for runs in health.incomplete)
     yield from (missed.finding() for missed in health.missed_corrections)
+    yield from (stopped.finding() for stopped in health.stopped)
     for name, stage, unix_ms in health.carried:
         if now_unix_ms - unix_ms < RECENT_MS:
             yield warning(
@@ -46,11 +49,21 @@ def run_findings(health: RunHealth, now_unix_ms: int) -> Iterator[Finding]:
         finding = warning(f"pipeline {pipeline}", summary + advice)
         if missing := health.missing.get(pipeline):
             finding = evolve(finding, text=f"{summary}; {missing}{advice}", safe_text=finding.text)
+        elif cause := _find_impossible_gate(run):  # a retry alone would fail again
+            safe_text = f"{summary}{SEE}pipeline show {pipeline}"
+            text = f"{summary}: {cause}. After that, use coord pipeline retry {pipeline}"
+            finding = evolve(finding, text=text, safe_text=safe_text)
         failure_times = (
             run.stages[name].since_unix_ms for name in run.causes if name in run.stages
         )
         extent = run.retries, max(failure_times, default=0)
         yield finding.named("failed", *extent)
+
+
+def _find_impossible_gate(run: Run) -> str:
+    """Return why the gate of a failed stage could not open; "" if no stage has failed so."""
+    stages = run.stages.values()
+    return next((stage.cause for stage in stages if stage.cause_code == IMPOSSIBLE_GATE), "")
 
 
 def _describe_outdated_runs(runs: OutdatedRuns) -> Finding:

@@ -20,6 +20,7 @@ from coord.workers.doctor.isolation import Isolation
 from coord.workers.doctor.missed_corrections import MissedCorrections, read_missed_corrections
 from coord.workers.doctor.missed_runs import LostDue, read_lost_due_times
 from coord.workers.doctor.outdated_runs import OutdatedRuns, read_outdated
+from coord.workers.doctor.stopped_runs import StoppedRun
 from coord.workers.doctor.superseded_jobs import superseded_among
 from coord.workers.errors import UnknownGate
 from coord.workers.functions.catalog import Catalog
@@ -103,6 +104,7 @@ class RunHealth:
         incomplete: the schedules with runs that have continued without some of their sources.
         missing: by pipeline, the sources that were missing when its gate timed out.
         missed_corrections: the schedules that have no run for a day whose input has changed.
+        stopped: the rejected runs, and the cancelled runs whose input was corrected.
         failed_checks: a finding for each of these facts that could not be read.
     """
 
@@ -121,6 +123,7 @@ class RunHealth:
     incomplete: tuple[IncompleteRuns, ...] = ()
     missing: Mapping[str, str] = field(factory=dict)
     missed_corrections: tuple[MissedCorrections, ...] = ()
+    stopped: tuple[StoppedRun, ...] = ()
     failed_checks: tuple[Finding, ...] = ()
 
 
@@ -141,6 +144,9 @@ async def read_run_health(
     live_runs = await read("pipelines", _read_live_pipelines(pipelines), ())
     open_gates, closed_gates = await read("gates", _read_gates(job_space), ((), ()))
     failed = await read("failed_pipelines", _read_failed_pipelines(job_space), ())
+    checked_runs = await read(
+        "outdated_runs", _read_outdated_if_permitted(job_space, schedules, all_runs=all_runs), ()
+    )
     health = RunHealth(
         schedules=await read("deadlines", _read_schedule_health(job_space, schedules), ()),
         failed=failed,
@@ -157,11 +163,8 @@ async def read_run_health(
         open=open_gates,
         lost=await read("missed_runs", read_lost_due_times(job_space, schedules), ()),
         carried=await read("counts", _read_carried_counts(job_space, schedules), ()),
-        outdated=await read(
-            "outdated_runs",
-            _read_outdated_if_permitted(job_space, schedules, all_runs=all_runs),
-            (),
-        ),
+        outdated=tuple(entry for entry in checked_runs if isinstance(entry, OutdatedRuns)),
+        stopped=tuple(entry for entry in checked_runs if isinstance(entry, StoppedRun)),
         incomplete=await read("incomplete_runs", read_incomplete(job_space, schedules), ()),
         missing=await read("missing_sources", read_missing_of_failed(job_space, failed), {}),
         missed_corrections=await read(
@@ -173,7 +176,7 @@ async def read_run_health(
 
 async def _read_outdated_if_permitted(
     job_space: JobSpace, schedules: Sequence[Listed], *, all_runs: bool
-) -> tuple[OutdatedRuns, ...]:
+) -> tuple[OutdatedRuns | StoppedRun, ...]:
     with if_permitted():
         return await read_outdated(job_space, schedules, all_runs=all_runs)
     return ()

@@ -18,7 +18,7 @@ def run_row(pipeline: str, run: Run, waits_for: str = "") -> tuple[object, ...]:
         pipeline,
         run.name,
         str(run.info or ""),
-        state_text(run.state.value, find_unchanged_stage(run)),
+        state_text(run.state.value, find_unchanged_stage(run), is_rejected=run.is_rejected),
         f"{done_count}/{len(run.stages)}",
         " ".join(at_work(run)) or waits_for or run.cause,
         when(run.started_unix_ms),
@@ -26,8 +26,10 @@ def run_row(pipeline: str, run: Run, waits_for: str = "") -> tuple[object, ...]:
     )
 
 
-def state_text(state: str, unchanged_at: str) -> str:
-    """Return the state of a run for a table, with a note if it has found its data unchanged."""
+def state_text(state: str, unchanged_at: str, *, is_rejected: bool) -> str:
+    """Return the state of a run for a table, with a note if it was unchanged or rejected."""
+    if is_rejected:
+        return f"{state} (rejected)"
     return f"{state} (unchanged)" if unchanged_at and state == "done" else state
 
 
@@ -38,6 +40,7 @@ def run_json(pipeline: str, run: Run) -> dict[str, Any]:
         **as_json(run),
         "title": run.title,
         "lacks": run.lacks,
+        "is_rejected": run.is_rejected,
         "unchanged_at": find_unchanged_stage(run),
         "results_in": run._versions.results_in,
     }
@@ -49,7 +52,7 @@ def explanation_json(found: PipelineExplanation) -> dict[str, Any]:
         _flatten_stage(as_json(stage)) | {"version_warning": stage.run._version_warning}
         for stage in found.stages
     ]
-    return {**run_json(found.id, found.run), "stages": stages}
+    return {**run_json(found.id, found.run), "replaced_by": found.replaced_by, "stages": stages}
 
 
 def _flatten_stage(stage: dict[str, Any]) -> dict[str, Any]:

@@ -20,7 +20,7 @@ DUE_TIMES_LISTED = 14
 def record_row(run: RunRecord, state: str = "") -> tuple[str, ...]:
     """Return a table row for a run. `state` replaces its own, to say what it waits for."""
     duration = span_text(run.ended_unix_ms - run.fired_unix_ms) if run.ended_unix_ms else ""
-    state = state or state_text(run.state, run.unchanged_at)
+    state = state or state_text(run.state, run.unchanged_at, is_rejected=run.is_rejected)
     return due_text(run.due), state, run.cause.value, duration, str(run.id), run.error
 
 
@@ -68,4 +68,5 @@ def interval_json(record: IntervalRecord) -> dict[str, Any]:
         "id": record.id and str(record.id),
         "error": record.error,
         "outdated_by": record.outdated_by,
+        "is_rejected": record.is_rejected,
     }

@@ -147,6 +147,7 @@ class AwaitedRun:
         ended_unix_ms: when the run or awaited stage finished with any outcome; None while it is
             unfinished, and 0 if unknown.
         has_same_output: whether the run has found the data of the run before it unchanged.
+        is_rejected: whether a reviewer has rejected the run; `error` says who and why.
     """
 
     due_unix_ms: int
@@ -158,6 +159,7 @@ class AwaitedRun:
     stages: tuple[str, ...] = ()
     ended_unix_ms: int | None = 0
     has_same_output: bool = False
+    is_rejected: bool = False
 
     @property
     def is_done(self) -> bool:
@@ -560,6 +562,7 @@ def _build_awaited_run(
     due = run.firing.due_unix_ms
     revision = kv.mod_revision if kv else 0
     ended_unix_ms = None if outcome.state == "running" else outcome.ended_unix_ms
+    versions = outcome._versions
     whole_run = AwaitedRun(
         due,
         outcome.state,
@@ -567,7 +570,8 @@ def _build_awaited_run(
         outcome.error,
         revision,
         ended_unix_ms=ended_unix_ms,
-        has_same_output=outcome._versions.has_same_output,
+        has_same_output=versions.has_same_output and stage not in versions.unversioned,
+        is_rejected=outcome._is_rejected,
     )
     if pipeline is None:
         return whole_run

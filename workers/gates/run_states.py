@@ -100,6 +100,11 @@ def _describe_upstream_run(leaf: RunDone, waiting_run: RunInfo, run: AwaitedRun)
         return f"a backfill has yet to run {due}"
     if run.run is None:
         advice = "backfill it, or mark it as done"
+        if run.state == "early":
+            time = local_time(run.due_unix_ms, waiting_run.zone).isoformat()
+            advice += (
+                f". To run it, use `coord schedule run {leaf.schedule} --due {time} --overlap`"
+            )
         reason_by_state = {
             "missing": f", which was skipped; {advice}",
             "early": f", when it did not exist; {advice}",
@@ -108,6 +113,8 @@ def _describe_upstream_run(leaf: RunDone, waiting_run: RunInfo, run: AwaitedRun)
         return f"it has no run for {due}{reason_by_state.get(run.state, '')}"
     if run.stages:
         return f"its run of {due} has only the stages {', '.join(run.stages)}"
+    if run.is_rejected and not run.is_done:
+        return f"its run of {due} needs a correction and a new approval, as it was {run.error}"
     part = "that stage of " if leaf.stage and run.stage_unix_ms else ""
     error = f": {run.error}" if run.error and not run.is_done else ""
     return f"{part}its run of {due} is {run.state}{error}"

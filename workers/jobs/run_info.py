@@ -176,6 +176,7 @@ class DataVersions(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         unchanged_at: the stage at which the run ended because its version was the same; else "".
         results_in: the pipeline that has the results of the stages that this run skipped.
         has_same_output: whether the versions of the earlier stages were the same too.
+        unversioned: the stages before `unchanged_at` that ran again, and stated no usable version.
     """
 
     since: ClassVar[int] = 6
@@ -184,6 +185,7 @@ class DataVersions(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     unchanged_at: str = ""
     results_in: str = ""
     has_same_output: bool = False
+    unversioned: Annotated[tuple[str, ...], Since(7, is_optional=True)] = ()
 
 
 NO_VERSIONS = DataVersions()
@@ -216,6 +218,7 @@ class RunOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
     error: str = ""
     stale_stage: str = ""
     _versions: Annotated[DataVersions, Since(6)] = NO_VERSIONS
+    _is_rejected: Annotated[bool, Since(7)] = False  # its state is then "cancelled"
 
     @classmethod
     def of_job(cls, job_outcome: JobOutcome) -> "RunOutcome":

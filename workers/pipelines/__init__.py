@@ -26,7 +26,7 @@ Results and status:
   result_pages          results that are too large for one value
   progress              follows the progress of a pipeline or a group of jobs
   job_explanation       why one job does not run
-  cause_codes           why a stage was skipped or a pipeline stopped
+  cause_codes           why a stage did not run or a pipeline stopped
 
 Stopping and deleting:
   cancellation, stops  decide how to cancel, and tell workers which jobs must stop
@@ -42,6 +42,7 @@ Retrying and repairing:
                            outdates
   job_repair               retries or gives up one job
   missing_inputs           checks whether later stages can run without a skipped result
+  replacement              finds the later run that has replaced a pipeline
   run_steps                whether durable functions have recorded steps in a run
   earlier_failures         keeps the errors and logs of a stage that a repair restarts
   stage_reset              deletes the old results and jobs of a stage that restarts

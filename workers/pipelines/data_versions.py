@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from coord.workers.jobs.run_info import NO_VERSIONS, DataVersions
 from coord.workers.pipelines import cause_codes
-from coord.workers.pipelines.data_flow import REACTING, find_consumers
+from coord.workers.pipelines.data_flow import REACTING, find_consumers, iter_sources
 from coord.workers.pipelines.gating.run_gates import needs_reading
 from coord.workers.pipelines.run import (
     STAGE_ENDED_WELL,
@@ -41,7 +41,7 @@ def compare_version(spec: Pipeline, run: Run, name: str, tally: GetTally) -> Run
     warning = _explain_unusable_version(spec, run, name, tally)
     run = run.with_stage(name, replace(run.stages[name], _version_warning=warning))
     baseline = run._baseline
-    if warning or baseline is None or not _is_undisturbed(spec, run, name, tally):
+    if warning or baseline is None or not _is_undisturbed(spec, run, name, baseline, tally):
         return run
     if baseline.versions.by_stage.get(name) != _compute_digest(spec, run, name, tally):
         return run
@@ -62,7 +62,23 @@ def record_versions(spec: Pipeline, run: Run, tally: GetTally) -> Run:
 
 def find_unchanged_stage(run: Run) -> str:
     """Return the stage at which a run has found its data unchanged; "" if there is none."""
-    return "" if run.retries else run._versions.unchanged_at
+    automatic_retries = run._baseline.retries if run._baseline else 0
+    return run._versions.unchanged_at if run.retries == automatic_retries else ""
+
+
+def carry_baseline(run: Run, retries: int = 0) -> Baseline | None:
+    """Return the baseline for the automatic recomputation of a waiting or rejected run, if any.
+
+    `retries` is the value of `Run.retries` with which that recomputation starts.
+    """
+    baseline = run._baseline
+    if baseline is None or baseline.retries != run.retries:
+        return None
+    if run.causes or run.failed or run.lacks or run._versions.unchanged_at:
+        return None
+    started = (name for name, stage_run in run.stages.items() if stage_run.opened_unix_ms)
+    overwritten = tuple(sorted({*baseline.overwritten, *started}))
+    return replace(baseline, overwritten=overwritten, retries=retries)
 
 
 def _explain_unusable_version(spec: Pipeline, run: Run, name: str, tally: GetTally) -> str:
@@ -75,6 +91,8 @@ def _explain_unusable_version(spec: Pipeline, run: Run, name: str, tally: GetTal
     later_names = spec.later_than(name) - {name}
     consumers = find_consumers(spec, _find_skippable_stages(spec, name))
     for stage in spec.stages:
+        if stage.name in earlier_names - {name} and later_names.intersection(stage.feeds):
+            return f"the earlier stage {stage.name} adds jobs to a later stage"
         if stage.name in later_names:
             if needs_reading(stage, run):
                 return f"the later stage {stage.name} waits for input of its own"
@@ -91,16 +109,20 @@ def _find_skippable_stages(spec: Pipeline, name: str) -> set[str]:
     return {later for later in later_names if spec.stage(later).when not in REACTING}
 
 
-def _is_undisturbed(spec: Pipeline, run: Run, name: str, tally: GetTally) -> bool:
+def _is_undisturbed(
+    spec: Pipeline, run: Run, name: str, baseline: Baseline, tally: GetTally
+) -> bool:
     """Tell whether every job up to a stage has run exactly once, and no later stage has begun."""
-    if run.state is not RunState.RUNNING or run.retries or run.lacks:
+    if run.state is not RunState.RUNNING or run.retries != baseline.retries or run.lacks:
         return False
     for earlier in spec.earlier_than(name):
         stage_run = run.stages[earlier]
         if stage_run.state not in STAGE_ENDED_WELL or stage_run.rounds or tally(earlier).repeated:
             return False
     later_names = _find_skippable_stages(spec, name)
-    return all(run.stages[later].state is StageState.WAITING for later in later_names)
+    return later_names.isdisjoint(baseline.overwritten) and all(
+        run.stages[later].state is StageState.WAITING for later in later_names
+    )
 
 
 def _skip_later_stages(
@@ -123,7 +145,13 @@ def _skip_later_stages(
         for stage, digest in previous.by_stage.items()
         if stage == name or stage in skipped_names
     }
-    versions = DataVersions(digests, name, results_in, has_same_output=digests == previous.by_stage)
+    versions = DataVersions(
+        by_stage=digests,
+        unchanged_at=name,
+        results_in=results_in,
+        has_same_output=digests == previous.by_stage,
+        unversioned=tuple(sorted(spec.earlier_than(name) - digests.keys())),
+    )
     return replace(run, _versions=versions)
 
 
@@ -155,9 +183,20 @@ def _has_run_in_order(spec: Pipeline, run: Run, name: str) -> bool:
 
 
 def _compute_digest(spec: Pipeline, run: Run, name: str, tally: GetTally) -> str:
-    """Hash all that later stages depend on: a version, their definition and the parameters."""
+    """Hash all that later stages depend on: a version, their input, definition and parameters."""
     (version,) = tally(name).versions.values()
     later_stages = tuple(map(spec.stage, sorted(_find_skippable_stages(spec, name))))
     definition = encode(replace(spec, stages=later_stages))
     params = msgspec.json.encode(run.info.params if run.info else {}, order="sorted")
-    return hashlib.sha256(version.encode() + params + definition).hexdigest()[:_DIGEST_CHARS]
+    digest = hashlib.sha256(version.encode() + params + definition)
+    sources = {source for stage in later_stages for source, use in iter_sources(spec, stage) if use}
+    for source in sorted(sources & spec.earlier_than(name) - {name}):
+        digest.update(msgspec.json.encode((source, _list_output_hashes(tally(source)))))
+    return digest.hexdigest()[:_DIGEST_CHARS]
+
+
+def _list_output_hashes(tally: Tally) -> list[str]:
+    """Return the version of each successful job, or else the hash of its result, oldest first."""
+    # After the queue and the priority, an ID has the job's position in the order of enqueuing.
+    jobs = sorted(tally.checksums, key=lambda job: job.rpartition(":")[2][1:])
+    return [tally.versions.get(job) or f"{tally.checksums[job]:x}" for job in jobs]

@@ -40,6 +40,7 @@ from coord.workers.pipelines.gating.run_gates import RunGates, needs_reading
 from coord.workers.pipelines.gating.stage_partitions import PartitionReport, read_partition_reports
 from coord.workers.pipelines.keys import PipelinePlaces, group_of
 from coord.workers.pipelines.plan import Facts, evaluate_stage
+from coord.workers.pipelines.replacement import describe_replacement, read_replacement
 from coord.workers.pipelines.results import PAGE_FAILURES, Failure, endings, read_failure
 from coord.workers.pipelines.run import (
     RUN_ENDED,
@@ -219,16 +220,17 @@ def _format_call(failure: Failure) -> str:
 
 
 class PipelineExplanation(msgspec.Struct, frozen=True):
-    """A pipeline at one moment."""
+    """A pipeline at one moment. `replaced_by` is the ID of a later run that has replaced it."""
 
     id: str
     run: Run
     stages: tuple[StageExplanation, ...]
+    replaced_by: str = ""
 
     def lines(self) -> Iterator[str]:
         """Yield the explanation as text."""
         succeeded_count = sum(stage.run.state in STAGE_ENDED_WELL for stage in self.stages)
-        state = self.run.state.value
+        state = "rejected" if self.run.is_rejected else self.run.state.value
         yield f"pipeline {self.id} ({self.run.name}) is {state}: " + (
             f"{succeeded_count} of {len(self.stages)} stages have succeeded"
         )
@@ -247,15 +249,19 @@ class PipelineExplanation(msgspec.Struct, frozen=True):
                 f"{self.run._versions.results_in} still apply"
             )
         if self.run.cause:
-            yield f"because {self.run.cause}"
+            yield f"because {'it was ' * self.run.is_rejected}{self.run.cause}"
+        if self.replaced_by:
+            yield describe_replacement(self.replaced_by)
         for stage in self.stages:
             yield from stage.lines()
-            for signal in stage.signals:
+            for signal in () if self.replaced_by else stage.signals:
                 yield f"  to send it: coord pipeline signal {self.id} {signal}"
 
     @property
     def waits_for(self) -> str:
         """What the stage that is closest to opening waits for, as text; "" if none waits."""
+        if self.replaced_by:
+            return describe_replacement(self.replaced_by)
         stages = [stage for stage in self.stages if stage.is_at_gate] or self.stages
         waiting_stages = [
             (stage.name, stage.waits_for) for stage in stages if stage.waits_for is not None
@@ -327,7 +333,8 @@ async def explain(
             for definition, stage in zip(spec.stages, stages, strict=True)
         )
     )
-    return PipelineExplanation(pipeline, run, tuple(stages))
+    replacement = await read_replacement(site, pipeline, run)
+    return PipelineExplanation(pipeline, run, tuple(stages), replacement.run_id)
 
 
 async def _with_history(

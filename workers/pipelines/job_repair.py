@@ -18,7 +18,7 @@ from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
 from coord.workers.jobs.lifecycle.transitions import PendingTxn
 from coord.workers.jobs.queries.lookup import find
 from coord.workers.jobs.queries.status import JobStatus
-from coord.workers.jobs.role_fallback import if_permitted, send
+from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.journals import delete_stopped_journals
 from coord.workers.pipelines.keys import PipelinePlaces, group_of, stage_of
@@ -41,7 +41,7 @@ from coord.workers.pipelines.run import (
     decode_run,
     encode_run,
 )
-from coord.workers.pipelines.run_steps import check_not_replaced
+from coord.workers.pipelines.run_steps import check_may_continue
 from coord.workers.pipelines.stage_jobs import build_remove_failed_txn, build_revive_txn
 from coord.workers.pipelines.stops import read_stops, stop_reads
 
@@ -75,8 +75,7 @@ async def retry_job(
     run_kv, run = await _read_run(job_space, pipeline)
     if run_kv is None or run is None or stage not in run.stages:
         return None
-    with if_permitted():
-        await check_not_replaced(job_space, pipeline, run)
+    run_guards = await check_may_continue(job_space, pipeline, run)
     stage_run = run.stages[stage]
     if await _can_join_repair(job_space, pipeline, run, stage):
         log_new_warnings(await read_schedule_warnings(job_space, run), set())
@@ -84,7 +83,11 @@ async def retry_job(
             job_space, status.id, status.kv, status.job, stage_run.changes
         )
         # If the stage ended after the read, it would never notice the revived job.
-        guards = [ops.modified(run_kv.key, "==", run_kv.mod_revision), *revive_txn.compare]
+        guards = [
+            ops.modified(run_kv.key, "==", run_kv.mod_revision),
+            *run_guards,
+            *revive_txn.compare,
+        ]
         return (
             await send(job_space.client, job_space.places, guards, [*revive_txn.ops, *extra_ops])
         ).succeeded
@@ -103,7 +106,7 @@ async def retry_job(
         log.warning("job %s runs again, but its pipeline does not continue: %s", status.id, error)
         return None
     stage_run = retry.after.stages[stage]
-    extra_txn = PendingTxn((), extra_ops)
+    extra_txn = PendingTxn(run_guards, extra_ops)
     # If the stage is not open, the steward revives the job once the stage's input is ready.
     if stage_run.state is StageState.OPEN:
         was_reviving = retry.run.stages[stage].reviving or retry.run.fail_fast
@@ -111,7 +114,7 @@ async def retry_job(
         revive_txn = await build_revive_txn(
             job_space, status.id, status.kv, status.job, stage_run.changes
         )
-        extra_txn = PendingTxn(revive_txn.compare, (*revive_txn.ops, *extra_ops))
+        extra_txn = PendingTxn((*run_guards, *revive_txn.compare), (*revive_txn.ops, *extra_ops))
     return await try_commit_retry(job_space, retry, overlap=True, beside=extra_txn)
 
 
@@ -128,8 +131,7 @@ async def plan_job_retry(job_space: JobSpace, job_id: JobId) -> PreparedRetry | 
             and stage in run.stages
             and not await _can_join_repair(job_space, pipeline, run, stage)
         ):
-            with if_permitted():
-                await check_not_replaced(job_space, pipeline, run)
+            await check_may_continue(job_space, pipeline, run)
             return await _prepare_job_repair(
                 job_space, pipeline, run, RetryRequest(stage, scope="job"), status.id
             )
@@ -242,8 +244,7 @@ async def plan_give_up(job_space: JobSpace, job_id: JobId, reason: str) -> GiveU
     run_kv, run = await _read_run(job_space, pipeline)
     if run_kv is None or run is None:
         raise Refused(f"the pipeline of job {job_id} was deleted; nothing was done")
-    with if_permitted():
-        await check_not_replaced(job_space, pipeline, run)
+    run_guards = await check_may_continue(job_space, pipeline, run)
     now_unix_ms = job_space.timer.now_unix_ms()
     skipped_outcome = JobOutcome(
         State.DONE, outcome.name, ended_unix_ms=now_unix_ms, skipped=reason
@@ -270,7 +271,10 @@ async def plan_give_up(job_space: JobSpace, job_id: JobId, reason: str) -> GiveU
     else:
         txn_ops.append(ops.put(run_kv.key, encode_run(new_run)))
     return GiveUpPlan(
-        PendingTxn(tuple(guards), tuple(txn_ops)), retry, remarks, kept_kv.key if kept_kv else b""
+        PendingTxn((*guards, *run_guards), tuple(txn_ops)),
+        retry,
+        remarks,
+        kept_kv.key if kept_kv else b"",
     )
 
 

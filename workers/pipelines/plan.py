@@ -79,6 +79,9 @@ CAUSES_NAMED = 3
 _ACTIVE_STATES = frozenset({StageState.OPEN, StageState.RUNNING})
 _NOT_ENDED = frozenset(StageState) - STAGE_ENDED
 
+_Ending: TypeAlias = tuple[StageState, str, str]
+"""The final state of a stage that does not open, with its cause and the code of that cause."""
+
 
 @frozen
 class Facts:
@@ -418,9 +421,8 @@ def _mark_stopping(run: Run, code: str, cause: str, *, failed: bool) -> Run:
 
 
 def _mark_ended(
-    stage_run: StageRun, state: StageState, cause: str, skip_code: str = cause_codes.NOT_NEEDED
+    stage_run: StageRun, state: StageState, cause: str, code: str = cause_codes.NOT_NEEDED
 ) -> StageRun:
-    code = skip_code if state is StageState.SKIPPED else ""
     return msgspec.structs.replace(stage_run, state=state, cause=cause, cause_code=code)
 
 
@@ -494,6 +496,9 @@ def _end_if_finished(spec: Pipeline, run: Run, facts: Facts) -> Run:
         state = RunState.DONE
         cause = ""
         run = record_versions(spec, msgspec.structs.replace(run, cause_code=""), facts.tally)
+    elif run.state is RunState.RUNNING and not run.causes and (cause := _describe_rejections(run)):
+        state = RunState.CANCELLED
+        run = msgspec.structs.replace(run, cause_code=cause_codes.REJECTED)
     elif run.state is RunState.RUNNING or (run.causes and not run.failed):
         return run  # a stage has failed, so the run must stop first
     else:
@@ -501,6 +506,12 @@ def _end_if_finished(spec: Pipeline, run: Run, facts: Facts) -> Run:
         cause = run.cause
     now_unix_ms = facts.now_unix_ms
     return msgspec.structs.replace(run, state=state, cause=cause, ended_unix_ms=now_unix_ms)
+
+
+def _describe_rejections(run: Run) -> str:
+    """Return who has rejected stages of a run, and why; "" if nobody has."""
+    rejected = (stage for stage in run.stages.values() if stage.cause_code == cause_codes.REJECTED)
+    return "; ".join(dict.fromkeys(stage.cause for stage in rejected))
 
 
 def _stop_stage(stage_run: StageRun, tally: Tally) -> StageRun:
@@ -533,7 +544,10 @@ def _complete_stage(stage_run: StageRun, tally: Tally) -> StageRun:
 def _advance_waiting_stage(stage: Stage, stage_run: StageRun, run: Run, facts: Facts) -> StageRun:
     """Return the next state of a waiting stage once all stages before it have ended."""
     awaited_states = {name: run.stages[name].state for name in stage.awaits}
-    if stage.when == "failure" and STAGE_ENDED_WELL.issuperset(awaited_states.values()):
+    if stage.when == "failure" and all(
+        state in STAGE_ENDED_WELL or run.stages[name].is_stopped_by_rejection
+        for name, state in awaited_states.items()
+    ):
         return _mark_ended(stage_run, StageState.SKIPPED, "")
     if any(
         facts.tally(name).open
@@ -554,11 +568,7 @@ def _advance_waiting_stage(stage: Stage, stage_run: StageRun, run: Run, facts: F
             if stage_run.opened_unix_ms
             else _decide_gate_timeout(stage, run, facts, evaluation)
         )
-        return (
-            stage_run
-            if outcome is None
-            else _mark_ended(stage_run, *outcome, cause_codes.GATE_TIMEOUT)
-        )
+        return stage_run if outcome is None else _mark_ended(stage_run, *outcome)
     if stage_run.opened_unix_ms:
         return msgspec.structs.replace(stage_run, state=StageState.OPEN, needs_approval=False)
     evidence = evaluation.evidence() if evaluation.parts else ()
@@ -603,37 +613,43 @@ def _find_skip_cause(stage: Stage, run: Run) -> str:
     return skipped_names[0] if is_enough else ""
 
 
-def _decide_unsatisfiable_gate(
-    stage: Stage, run: Run, facts: Facts
-) -> tuple[StageState, str] | None:
-    """Return the final state and cause of a stage that can never open; None if it can."""
+def _decide_unsatisfiable_gate(stage: Stage, run: Run, facts: Facts) -> _Ending | None:
+    """Return the ending of a stage that can never open; None if it can."""
     stage = _with_remaining_gate(stage, run.stages[stage.name])
     observed = facts.observed.get(stage.name)
-    impossible_leaves: dict[Leaf, tuple[StageState, str]] = {}
+    impossible_leaves: dict[Leaf, _Ending] = {}
     for leaf in leaves(gate_of(stage)):
         if observed is not None and leaf in observed.impossible:
-            impossible_leaves[leaf] = StageState.FAILED, observed.states[leaf].by
+            impossible_leaves[leaf] = (
+                StageState.FAILED,
+                observed.states[leaf].by,
+                cause_codes.IMPOSSIBLE_GATE,
+            )
         elif isinstance(leaf, Ended | Size) and not _evaluate_leaf(leaf, stage, run, facts).holds:
             state = run.stages[leaf.stage].state
             if state is StageState.DONE and isinstance(leaf, Size):
                 impossible_leaves[leaf] = (
                     StageState.FAILED,
                     f"that stage has ended with {facts.size(leaf)}",
+                    "",
                 )
             elif state is StageState.SKIPPED:
-                impossible_leaves[leaf] = state, "that stage was skipped"
+                impossible_leaves[leaf] = state, "that stage was skipped", cause_codes.NOT_NEEDED
+            elif run.stages[leaf.stage].is_stopped_by_rejection:
+                reason = "a reviewer has rejected the run"
+                impossible_leaves[leaf] = state, reason, cause_codes.AFTER_REJECTION
             elif state in STAGE_ENDED and not run.fail_fast:
-                impossible_leaves[leaf] = StageState.CANCELLED, f"that stage is {state.value}"
+                impossible_leaves[leaf] = StageState.CANCELLED, f"that stage is {state.value}", ""
     if holds_if(gate_of(stage), lambda leaf: leaf not in impossible_leaves):
         return None
-    leaf, (state, reason) = next(iter(impossible_leaves.items()))
-    return state, f"it waits until {condition_text(leaf)}, but {reason}"
+    leaf, (state, reason, code) = next(iter(impossible_leaves.items()))
+    return state, f"it waits until {condition_text(leaf)}, but {reason}", code
 
 
 def _decide_gate_timeout(
     stage: Stage, run: Run, facts: Facts, evaluation: Evaluation
-) -> tuple[StageState, str] | None:
-    """Return the final state and cause of a stage whose gate has timed out, or None."""
+) -> _Ending | None:
+    """Return the ending of a stage whose gate has timed out, or None."""
     if _compute_turn_unix_ms(stage, facts) is None:
         return None
     is_read = stage.name in facts.observed or not needs_reading(stage, run)
@@ -646,7 +662,8 @@ def _decide_gate_timeout(
     # The names come before the conditions, because the history of a schedule shortens errors.
     names = f" ({missing_sources})" if missing_sources else ""
     unmet_text = evaluation.missing_text()
-    return state, f"its gate timed out after {limit}{names}, waiting until {unmet_text}"
+    code = cause_codes.GATE_TIMEOUT if state is StageState.SKIPPED else ""
+    return state, f"its gate timed out after {limit}{names}, waiting until {unmet_text}", code
 
 
 def _advance_active_stage(stage: Stage, stage_run: StageRun, run: Run, facts: Facts) -> StageRun:

@@ -2,7 +2,8 @@
 
 Reasons for which a repair is rejected, and their remedies:
 
-- The scheduled time has a newer run, or was marked as done: use `coord schedule run --due`.
+- The scheduled time has a newer run, or was marked as done: use `coord schedule run --due`, or pass
+  `--allow-outdated`.
 - A later stage needs the missing result, and its function does not accept `None`: deploy a function
   that accepts `None`, or first mark the later stage as done.
 - `mark-done` would give a later stage an empty list: open the stage's gate or retry it, or first
@@ -40,7 +41,7 @@ from msgspec.structs import replace
 from coord.client import ops
 from coord.errors import Refused
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import TxnOp
+from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import read_keys
@@ -64,6 +65,7 @@ from coord.workers.pipelines.corrections import (
     with_new_jobs,
     with_stage_of,
 )
+from coord.workers.pipelines.data_versions import carry_baseline
 from coord.workers.pipelines.explanation import count_stage
 from coord.workers.pipelines.gating.approvals import build_revoke_ops
 from coord.workers.pipelines.gating.run_gates import build_repair_ops, build_skip_wait_ops
@@ -122,6 +124,7 @@ class PreparedRetry:
         notes: additional operations for the retry's transaction.
         remarks: additional warnings.
         old_children: the children of durable functions that the transaction must stop.
+        guards: additional conditions for the retry's transaction.
     """
 
     pipeline: str
@@ -135,6 +138,7 @@ class PreparedRetry:
     notes: Sequence[TxnOp] = ()
     remarks: Sequence[str] = ()
     old_children: Sequence[OldChild] = ()
+    guards: Sequence[Compare] = ()
 
     @property
     def lines(self) -> list[str]:
@@ -180,7 +184,7 @@ class PreparedRetry:
         ]
         # The plan is valid only for the run that was read. This guard fails if the steward has
         # advanced the run, or if a concurrent retry was committed first.
-        guards = [ops.modified(self.kv.key, "==", self.kv.mod_revision)]
+        guards = [ops.modified(self.kv.key, "==", self.kv.mod_revision), *self.guards]
         if self.is_live:
             # A cancel request does not change the run's key, so it needs guards of its own.
             guards += map(ops.missing, (places.cancel(pipeline), places.soft_cancel(pipeline)))
@@ -299,6 +303,7 @@ async def prepare_retry(
     now_unix_ms = job_space.timer.now_unix_ms()
     new_run = apply_retry_plan(spec, correction.run, plan, now_unix_ms, revision)
     new_run = _with_decision(new_run, request, now_unix_ms)
+    new_run = _with_baseline(new_run, run, request)
     remarks: list[str] = []
     extra_ops = build_revoke_ops(
         PipelinePlaces(job_space.places), pipeline, spec, new_run, restarted_stages
@@ -366,12 +371,20 @@ async def _with_late_partitions(
     return evolve(request, outdated=(*request.outdated, *late_stages))
 
 
+def _with_baseline(new_run: Run, run: Run, request: RetryRequest) -> Run:
+    """Let data versions end an automatic recomputation. A manual repair runs everything."""
+    baseline = carry_baseline(run, new_run.retries) if request.is_automatic else None
+    return replace(new_run, _baseline=baseline) if baseline else new_run
+
+
 def _with_decision(run: Run, request: RetryRequest, now_unix_ms: int) -> Run:
     """Return a run that records an operator's decision to skip a stage or to open its gate."""
     if request.scope == "open":
         stage_run = replace(run.stages[request.stage], gate_override=request.reason)
     elif request.scope == "done":
-        stage_run = replace(run.stages[request.stage], state=StageState.DONE, cause=request.reason)
+        stage_run = replace(
+            run.stages[request.stage], state=StageState.DONE, cause=request.reason, cause_code=""
+        )
     else:
         return run
     return run.with_stage(request.stage, replace(stage_run, since_unix_ms=now_unix_ms))

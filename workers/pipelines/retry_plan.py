@@ -80,6 +80,7 @@ class RetryRequest:
             stages after them.
         reason: for "done" and "open", who has decided that and why.
         given_up: the stage and id of a failed job that is given up together with the retry.
+        is_automatic: whether it is a recomputation by the steward, which data versions can end.
     """
 
     stage: str = ""
@@ -91,6 +92,7 @@ class RetryRequest:
     is_redefined: bool = False
     given_up: tuple[str, str] | None = None
     outdated: Collection[str] = ()
+    is_automatic: bool = False
 
 
 @frozen
@@ -150,6 +152,7 @@ def plan_retry(
         request = evolve(request, again=False)
     _check_request(spec, run, request)
     continued_stages = _select_stages_to_continue(spec, run, stages, request, job_counts)
+    continued_stages -= _find_standing_rejections(spec, run, request)
     requested_stages = _get_requested_restarts(spec, request)
     initial_restarts = dict.fromkeys(sorted(requested_stages), ASKED)
     if request.scope != "alone":
@@ -178,6 +181,7 @@ def plan_retry(
         while request.scope != "alone" and (
             _add_consumers(spec, stages, changes, unchanged_stages)
             or _add_lapsed_approval(spec, stages, changes)
+            or _add_lapsed_rejection(spec, stages, changes)
             or _add_removed(spec, stages, request, job_counts, changes)
         ):
             pass
@@ -254,6 +258,17 @@ def _select_stages_to_continue(
     if request.scope == "done":
         return selected_stages - {request.stage}
     return selected_stages | ({request.stage} if job_counts.failures.get(request.stage) else set())
+
+
+def _find_standing_rejections(spec: Pipeline, run: Run, request: RetryRequest) -> set[str]:
+    """Return the stages that a rejection has stopped, unless the request is about that rejection.
+
+    The repair of another branch must not overrule the reviewer.
+    """
+    if run.is_rejected and request.scope == "all" and not request.stage:
+        return set()
+    stopped = {name for name, stage_run in run.stages.items() if stage_run.is_stopped_by_rejection}
+    return stopped - spec.later_than(request.stage) if request.stage in stopped else stopped
 
 
 def _find_stages_short_of_successes(
@@ -334,12 +349,15 @@ def apply_retry_plan(
                 stage_run, opened_unix_ms=0, opened_by=(), given_up=(), is_stale=False
             )
             override = "" if is_cleared else stage_run.gate_override
-            stage_run = replace(
-                stage_run, needs_approval=False, gate_override=override, cause_code=""
-            )
+            stage_run = replace(stage_run, needs_approval=False, gate_override=override)
         if step.action != "keep":
             stage_run = replace(
-                stage_run, since_unix_ms=now_unix_ms, rounds=0, cause="", is_announced=False
+                stage_run,
+                since_unix_ms=now_unix_ms,
+                rounds=0,
+                cause="",
+                cause_code="",
+                is_announced=False,
             )
         stages[step.stage] = replace(
             stage_run, when=fresh_stage.when, last_round=fresh_stage.last_round
@@ -503,6 +521,18 @@ def _add_lapsed_approval(spec: Pipeline, stages: Mapping[str, StageRun], changes
         has_lapsed = any(earlier in changes for earlier in approved_stages(spec, name))
         if has_lapsed and stages[name].opened_unix_ms and name not in changes:
             changes.restarted[name] = "the results that were approved are recomputed"
+            return True
+    return False
+
+
+def _add_lapsed_rejection(
+    spec: Pipeline, stages: Mapping[str, StageRun], changes: _Changes
+) -> bool:
+    """Add a rejected stage whose input is recomputed; return whether there was one."""
+    for name, stage_run in stages.items():
+        is_stopped = stage_run.is_stopped_by_rejection and name not in changes
+        if is_stopped and any(earlier in changes for earlier in spec.earlier_than(name)):
+            changes.continued.add(name)
             return True
     return False
 

@@ -45,7 +45,7 @@ class StageState(Enum):
     RUNNING = "running"  #: all jobs are enqueued, and not all have ended
     DONE = "done"  #: succeeded, or its failures are ignored
     FAILED = "failed"  #: ended because a job failed
-    CANCELLED = "cancelled"  #: the pipeline was stopped, or a failure has held it back
+    CANCELLED = "cancelled"  #: the pipeline was stopped, or a failure or rejection held it back
     SKIPPED = "skipped"  #: it was not needed: see `Skip`, `Stage.skip_if` and `Stage.when`
     CLEARING = "clearing"  #: it is restarting, and its earlier results are being deleted
 
@@ -59,7 +59,7 @@ class RunState(Enum):
     STOPPING = "stopping"  #: it has failed or was cancelled, and its jobs are being stopped
     DONE = "done"  #: all stages have succeeded
     FAILED = "failed"  #: a stage has failed
-    CANCELLED = "cancelled"  #: it was cancelled
+    CANCELLED = "cancelled"  #: it was cancelled, or a reviewer has rejected it
 
 
 STAGE_ENDED_WELL = frozenset({StageState.DONE, StageState.SKIPPED})
@@ -112,7 +112,7 @@ class StageRun(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         is_outworn: whether it has kept jobs that the definition of a repair no longer had.
         has_run_before: whether a repair has deleted results of it.
         is_stale: whether a stage whose data it has taken has run again without it.
-        cause_code: why it was skipped, for programs; see `cause_codes`.
+        cause_code: why it did not run, for programs; see `cause_codes`.
         gate_override: who opened its gate by hand, and why; "" if nobody has.
         needs_approval: whether a repair has changed its input since it opened with an approval.
 
@@ -153,6 +153,11 @@ class StageRun(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         return self.state is StageState.SKIPPED and code == cause_codes.GATE_TIMEOUT
 
     @property
+    def is_stopped_by_rejection(self) -> bool:
+        """Whether a reviewer has rejected the stage's approval, or that of an earlier stage."""
+        return self.cause_code in (cause_codes.REJECTED, cause_codes.AFTER_REJECTION)
+
+    @property
     def lacks(self) -> tuple[str, ...]:
         """The work that the stage has skipped or left outdated without failing."""
         is_skipped = self.state is StageState.SKIPPED
@@ -177,13 +182,20 @@ class StageRun(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         return self.last_round is not None and self.rounds >= self.last_round and not self.reviving
 
 
-class Baseline(Rewritten, msgspec.Struct, frozen=True):
-    """The ID and the data versions of the successful run that a recomputation repeats."""
+class Baseline(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
+    """The ID and the data versions of the successful run that a recomputation repeats.
+
+    Attributes:
+        overwritten: the stages that have started since that run, so that its output may be gone.
+        retries: the value of `Run.retries` for which it is valid. A manual repair thus ends it.
+    """
 
     since: ClassVar[int] = 6
 
     pipeline: str
     versions: DataVersions
+    overwritten: Annotated[tuple[str, ...], Since(7, is_optional=True)] = ()
+    retries: Annotated[int, Since(7, is_optional=True)] = 0
 
 
 class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
@@ -254,8 +266,18 @@ class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, dict=True)
         text = "; ".join(self.lacks) if self.state is RunState.DONE else self.cause
         versions = self._versions if self.state is RunState.DONE else NO_VERSIONS
         return RunOutcome(
-            self.state.value, self.ended_unix_ms, text[:ERROR_CHARS_MAX], stale_stage, versions
+            self.state.value,
+            self.ended_unix_ms,
+            text[:ERROR_CHARS_MAX],
+            stale_stage,
+            versions,
+            self.is_rejected,
         )
+
+    @property
+    def is_rejected(self) -> bool:
+        """Whether the run has ended because a reviewer rejected it. Its state is `CANCELLED`."""
+        return self.cause_code == cause_codes.REJECTED
 
     @property
     def lacks(self) -> tuple[str, ...]:

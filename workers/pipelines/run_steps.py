@@ -10,7 +10,7 @@ from collections.abc import Sequence
 import msgspec
 
 from coord.errors import Refused
-from coord.protocol.requests import TxnOp
+from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import read_keys
 from coord.workers.gates.run_reads import build_save_stages_op
@@ -18,9 +18,11 @@ from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.durable import WITH_NEW_KEYS
 from coord.workers.jobs.queries.lookup import find
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import RunInfo, note_steps
 from coord.workers.pipelines.journals import find_kept_journals, has_journals
 from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.pipelines.replacement import read_replacement
 from coord.workers.pipelines.run import Run, RunState, decode_run
 from coord.workers.timetable.intervals import KEPT_MS, NO_PIPELINE, Fired, last_runs, read_fired
 from coord.workers.timetable.times import iso
@@ -71,13 +73,45 @@ async def build_history_ops(job_space: JobSpace, pipeline: str, run: Run) -> lis
     return [*note_ops, build_save_stages_op(job_space.places, run.info, msgspec.json.encode(run))]
 
 
-async def check_not_replaced(job_space: JobSpace, pipeline: str, run: Run) -> None:
-    """Raise Refused if another run for the same scheduled time has superseded this one.
+async def check_may_continue(
+    job_space: JobSpace,
+    pipeline: str,
+    run: Run,
+    *,
+    again: bool = False,
+    allow_outdated: bool = False,
+) -> tuple[Compare, ...]:
+    """Refuse a repair because of another run of the same time, or return guards against one.
 
-    A retry would then not count, or might repeat the other run's recorded steps.
+    Args:
+        job_space, pipeline, run: the pipeline, with its ID and its progress.
+        again: the repair may repeat the steps that the other run has recorded.
+        allow_outdated: the repair may overwrite the output of the run that has replaced this one.
     """
     if run.info is None or not run.schedule:
-        return
+        return ()
+    replacement = await read_replacement(job_space, pipeline, run)
+    is_refused = bool(replacement.run_id) and not allow_outdated
+    if not again:
+        with if_permitted():
+            await _check_no_other_steps(job_space, pipeline, run, is_replaced=is_refused)
+    if is_refused:
+        latest_id = replacement.run_id
+        action = "marked as done" if latest_id == NO_PIPELINE else f"run again as {latest_id}"
+        raise Refused(
+            f"{run.info} was {action}, so this run no longer counts. Repair that day with "
+            f"`coord schedule run {run.schedule} --due {iso(run.info.due_unix_ms, run.info.zone)}`"
+            ". To let this run overwrite the newer results, use `coord pipeline retry` with "
+            "--allow-outdated (allow_outdated=True)"
+        )
+    return () if allow_outdated else replacement.guards
+
+
+async def _check_no_other_steps(
+    job_space: JobSpace, pipeline: str, run: Run, *, is_replaced: bool
+) -> None:
+    """Raise Refused if a repair might repeat the steps of another run of the same time."""
+    assert run.info is not None
     other_runs = [
         peer
         for peer in await read_fired(job_space.client, job_space.places, run.schedule)
@@ -90,20 +124,14 @@ async def check_not_replaced(job_space: JobSpace, pipeline: str, run: Run) -> No
         if has_steps_by_number.get(peer.number) or await detect_recorded_steps(
             job_space, peer.job_id
         ):
+            options = "--again (again=True)"
+            if is_replaced:
+                options += " and --allow-outdated (allow_outdated=True)"
             raise Refused(
                 f"{run.info} has had another run since, {peer.job_id}, and this one might repeat "
                 f"the steps that durable functions have recorded there, {WITH_NEW_KEYS}. If that "
-                f"is safe, ask for it with --stage {next(iter(run.causes or run.stages))} --again "
-                "(again=True)"
+                f"is safe, ask for it with --stage {next(iter(run.causes or run.stages))} {options}"
             )
-    decisive_runs = [peer for peer in later_runs if peer.firing.is_decisive]
-    if decisive_runs:
-        latest_id = decisive_runs[-1].job_id
-        action = "marked as done" if latest_id == NO_PIPELINE else f"run again as {latest_id}"
-        raise Refused(
-            f"{run.info} was {action}, so this run no longer counts. Repair that day with "
-            f"`coord schedule run {run.schedule} --due {iso(run.info.due_unix_ms, run.info.zone)}`"
-        )
 
 
 async def is_awaiting_repair(job_space: JobSpace, pipeline: str, run: Run) -> bool:

@@ -590,4 +590,6 @@ def _build_failure_index_ops(places: PipelinePlaces, pipeline: str, run: Run) ->
     resolves_failures = (
         run.state is RunState.DONE and prefix != places.failed and not run.is_partial
     )
-    return [ops.delete(prefix, prefix=True)] if resolves_failures else []
+    # IDs are ordered by their start. The success of a replaced run does not repair a later run.
+    end = ops.key_after(prefix + pipeline.encode())
+    return [ops.delete(prefix, range_end=end)] if resolves_failures else []

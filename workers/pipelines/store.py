@@ -9,6 +9,8 @@ has a key, and for `retry` with `again`, which restarts its stages a second time
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from datetime import date, timedelta
 
+from attrs import evolve
+
 from coord.aliases import Duration, to_seconds
 from coord.client import ops
 from coord.client.reserve import using_reserve
@@ -42,7 +44,7 @@ from coord.workers.pipelines import explanation, start
 from coord.workers.pipelines import results as reading
 from coord.workers.pipelines.cleanup import build_tombstone_ops, clear, removal
 from coord.workers.pipelines.explanation import PipelineExplanation
-from coord.workers.pipelines.gating.approve import approve
+from coord.workers.pipelines.gating.approve import approve, reject
 from coord.workers.pipelines.job_repair import give_up
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.repair import (
@@ -66,7 +68,7 @@ from coord.workers.pipelines.run import (
     decode_run,
     label_of,
 )
-from coord.workers.pipelines.run_steps import build_history_ops, check_not_replaced
+from coord.workers.pipelines.run_steps import build_history_ops, check_may_continue
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.pipelines.stops import cancel_steps
 from coord.workers.pipelines.unchanged_runs import find_pipeline_with_results
@@ -300,15 +302,16 @@ class PipelineStore:
             allow_unknown: store it even if no gate waits for it.
             if_retries: the value of `Run.retries` from before you read the results. If a repair
                 has changed that number since, the signal is rejected. None skips this check.
-            allow_outdated: approve the results even if the run's input has changed since.
+            allow_outdated: approve the results even if the run's input has changed since, or
+                another run for the same scheduled time has replaced it.
 
         Raises:
             PipelineEnded: it has already ended.
             UnknownPipeline: there is no such pipeline, or it was deleted.
             Misuse: the name is invalid, or no gate of the pipeline has it.
-            Refused: it is an approval and the earlier stages have not ended, or `if_retries` does
-                not match. An approval, or a signal with `if_retries`, is also rejected if the run
-                is outdated. Nothing was stored.
+            Refused: it is an approval that was rejected or whose earlier stages have not ended, or
+                `if_retries` does not match. An approval, or a signal with `if_retries`, is also
+                refused if the run is outdated or was replaced. Nothing was stored.
         """
         check_name("signal", name)
         spec = await self.spec(pipeline)
@@ -327,6 +330,39 @@ class PipelineStore:
         key = self.places.signal(pipeline, name)
         await self._write_if_running(pipeline, ops.put(key, encode_given(record)))
 
+    @recorded("pipeline", is_rare=True)
+    async def reject(
+        self, pipeline: str, name: str, reason: str, *, by: str = "", if_retries: int | None = None
+    ) -> None:
+        """Reject the results that are waiting for an `Approval`.
+
+        The gated stage and the stages that need it do not run. Cleanup stages and independent
+        branches do. The run then ends as `cancelled`, and `Run.is_rejected` is true. With
+        `recompute`, the next change of its input starts a new run, which asks again.
+
+        Args:
+            pipeline: the id of the pipeline.
+            name: the name of the approval.
+            reason: an explanation, which the run's history and the activity log show.
+            by: who decides it; by default, the user of the cluster.
+            if_retries: as for `signal`.
+
+        Raises:
+            PipelineEnded: it has already ended.
+            UnknownPipeline: there is no such pipeline, or it was deleted.
+            Misuse: the pipeline has no such approval, or there is no reason.
+            Refused: the earlier stages have not ended, somebody has already approved or rejected
+                the results, `if_retries` does not match, or a worker is below format level 7.
+                Nothing was changed.
+        """
+        approvals = (await self.spec(pipeline)).approvals
+        if name not in approvals:
+            names = ", ".join(approvals) or "none"
+            detail = f"no stage waits for the approval {name!r}; there are: {names}"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        decision_text = await format_decision(self.job_space, "rejected", reason, by)
+        await reject(self.job_space, pipeline, name, decision_text, if_retries)
+
     async def plan_retry(
         self,
         pipeline: str,
@@ -336,10 +372,13 @@ class PipelineStore:
         overlap: bool = False,
         removed: Collection[str] | None = None,
         definition: Pipeline | None = None,
+        allow_outdated: bool = False,
     ) -> tuple[StageRetry, ...]:
         """Return what `retry` would do with each stage, or refuse as it would; nothing changes."""
         request = RetryRequest(stage, again, stage_names(removed))
-        retry = await self._prepare_retry(pipeline, request, definition)
+        retry = await self._prepare_retry(
+            pipeline, request, definition, allow_outdated=allow_outdated
+        )
         if not overlap:
             await check_no_overlap(self.job_space, retry)
         plan = [*retry.plan]
@@ -361,6 +400,7 @@ class PipelineStore:
         overlap: bool = False,
         removed: Collection[str] | None = None,
         definition: Pipeline | None = None,
+        allow_outdated: bool = False,
     ) -> None:
         """Retry a pipeline's failed jobs, and rerun the stages that used their data.
 
@@ -383,17 +423,21 @@ class PipelineStore:
                 and no `removes` has run.
             definition: replaces the stored definition. Stages whose functions or arguments differ
                 restart, and so do all later stages.
+            allow_outdated: retry even if another run for the same scheduled time has replaced this
+                one. It may then overwrite the newer results.
 
         Raises:
             PipelineRuns: it is stopping, or is running without a failure or a new definition.
             NotEnded: another run of its schedule, which forbids overlap, has not ended.
             NothingToRetry: all jobs in question have succeeded.
-            Refused: the result could be wrong; the message names the stage and what to do.
+            Refused: it was replaced, or the result could be wrong; the message says what to do.
             UnknownPipeline: there is no such pipeline, or it was deleted.
             Misuse: there is no such stage, or the definition is invalid.
         """
         request = RetryRequest(stage, again, stage_names(removed))
-        await self._repair(pipeline, request, definition, overlap=overlap)
+        await self._repair(
+            pipeline, request, definition, overlap=overlap, allow_outdated=allow_outdated
+        )
 
     @recorded("pipeline", "mark done", is_rare=True)
     async def mark_done(
@@ -481,20 +525,33 @@ class PipelineStore:
         await give_up(self.job_space, await resolved(self.job_space, job), decision_text)
 
     async def _repair(
-        self, pipeline: str, request: RetryRequest, definition: Pipeline | None, *, overlap: bool
+        self,
+        pipeline: str,
+        request: RetryRequest,
+        definition: Pipeline | None,
+        *,
+        overlap: bool,
+        allow_outdated: bool = False,
     ) -> None:
         """Plan and commit a retry, planning again if the run changes concurrently."""
         logged_warnings: set[str] = set()
         for _ in range(TRIES_MAX):
-            retry = await self._prepare_retry(pipeline, request, definition)
+            retry = await self._prepare_retry(
+                pipeline, request, definition, allow_outdated=allow_outdated
+            )
             if await try_commit_retry(self.job_space, retry, overlap=overlap, said=logged_warnings):
                 return
         raise Contended
 
     async def _prepare_retry(
-        self, pipeline: str, request: RetryRequest, definition: Pipeline | None
+        self,
+        pipeline: str,
+        request: RetryRequest,
+        definition: Pipeline | None,
+        *,
+        allow_outdated: bool = False,
     ) -> PreparedRetry:
-        """Apply the start hook and plan a retry; refuse a superseded run unless `again` is set."""
+        """Apply the start hook and plan a retry; refuse a replaced run unless `allow_outdated`."""
         hook = self._before_start
         if definition is not None and hook is not None:
             definition = hook(definition)
@@ -506,10 +563,10 @@ class PipelineStore:
             self._codecs,
             hooked=bool(hook),
         )
-        if not request.again:
-            with if_permitted():
-                await check_not_replaced(self.job_space, pipeline, retry.run)
-        return retry
+        guards = await check_may_continue(
+            self.job_space, pipeline, retry.run, again=request.again, allow_outdated=allow_outdated
+        )
+        return evolve(retry, guards=guards)
 
     @recorded("pipeline")
     async def remove(self, pipeline: str) -> None:

@@ -1,5 +1,6 @@
 """Counts the jobs of a stage and their outcomes, from the keys of its group. No I/O."""
 
+import hashlib
 from collections.abc import Iterable
 
 from attrs import define, field
@@ -7,7 +8,7 @@ from attrs import define, field
 from coord.protocol.model import Event, EventKind, KeyValue
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.tracebacks import short_headline
-from coord.workers.jobs.job import decode_outcome
+from coord.workers.jobs.job import JobOutcome, decode_outcome
 from coord.workers.jobs.run_info import ERROR_CHARS_MAX
 from coord.workers.jobs.states import State
 
@@ -30,6 +31,8 @@ class Tally:
     """The failed jobs that were only cancelled because the pipeline stops."""
     versions: dict[str, str] = field(factory=dict)
     """The data versions that successful jobs have stated."""
+    checksums: dict[str, int] = field(factory=dict)
+    """The hashes of the results of successful jobs; see `data_versions`."""
     repeated: set[str] = field(factory=set)
     """The successful jobs that may have run more than once."""
 
@@ -54,11 +57,17 @@ class Tally:
         self.failed.discard(job)
         self.stopped.discard(job)
         self.repeated.discard(job)
-        for details in (self.failed_at, self.errors, self.skipped, self.versions):
+        for details in (self.failed_at, self.errors, self.skipped, self.versions, self.checksums):
             details.pop(job, None)
 
 
 EMPTY = Tally()
+
+
+def _hash_result(job: str, outcome: JobOutcome) -> int:
+    # A result that is stored in pages is not at hand, so it never equals that of another job.
+    content = job.encode() if outcome.pages else bytes(outcome.result) + outcome.result_msgpack
+    return int.from_bytes(hashlib.blake2b(content, digest_size=16).digest())
 
 
 class Tallies:
@@ -97,6 +106,8 @@ class Tallies:
                 texts[job] = short_headline(outcome.skipped or outcome.cause, ERROR_CHARS_MAX)
             if outcome is not None and outcome._data_version:
                 tally.versions[job] = outcome._data_version
+            if outcome is not None and state is State.DONE:
+                tally.checksums[job] = _hash_result(job, outcome)
             if outcome is not None and outcome._may_have_run_twice:
                 tally.repeated.add(job)
             if state is not State.DONE:

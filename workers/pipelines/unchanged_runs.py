@@ -11,6 +11,7 @@ from coord.workers.gates.run_reads import read_schedule_as
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.run_info import NO_VERSIONS, RunOutcome
+from coord.workers.pipelines.data_versions import carry_baseline
 from coord.workers.pipelines.keys import start_revision
 from coord.workers.pipelines.lookup import read_pipeline
 from coord.workers.pipelines.run import (
@@ -29,15 +30,18 @@ class _Schedule(msgspec.Struct, frozen=True):
 async def read_baseline(
     job_space: JobSpace, schedule: str, runs: Sequence[Fired]
 ) -> Baseline | None:
-    """Return the versions of the last of one scheduled time's runs, if its output still stands."""
+    """Return the versions of a scheduled time's last successful run, if its output stands."""
     last = runs[-1]
     kv = only(await job_space.client.get(job_space.places.run_outcome(schedule, last.number)))
     outcome = decode_as(kv.value, RunOutcome) if kv else None
-    if last.firing.stage or outcome is None or not outcome._versions.by_stage:
+    if last.firing.stage or outcome is None:
         return None
-    if not await _has_run_alone(job_space, schedule, last.job_id, runs):
+    baseline = Baseline(last.job_id, outcome._versions) if outcome._versions.by_stage else None
+    if outcome._is_rejected and (rejected_run := await read_pipeline(job_space, last.job_id)):
+        baseline = carry_baseline(rejected_run)
+    if baseline is None or not await _has_run_alone(job_space, schedule, last.job_id, runs):
         return None
-    return Baseline(last.job_id, outcome._versions)
+    return baseline
 
 
 async def is_baseline_valid(job_space: JobSpace, pipeline: str, run: Run) -> bool:
@@ -94,6 +98,7 @@ async def has_current_results(job_space: JobSpace, pipeline: str, run: Run) -> b
     source = str(last.job_id)
     while source and source != pipeline and (later_run := await read_pipeline(job_space, source)):
         source = later_run._versions.results_in
-        if not source and later_run._baseline and later_run.state not in RUN_ENDED:
+        may_be_unchanged = later_run.state not in RUN_ENDED or later_run.is_rejected
+        if not source and later_run._baseline and may_be_unchanged:
             source = later_run._baseline.pipeline
     return source == pipeline

@@ -133,12 +133,13 @@ def decode_fired(prefix: bytes, kv: KeyValue) -> Fired | None:
 
 
 async def read_fired_for(
-    client: KeyStore, places: Places, schedule: str, due_unix_ms: int
+    client: KeyStore, places: Places, schedule: str, due_unix_ms: int, after: int = 0
 ) -> list[Fired]:
-    """Read a schedule's recorded runs for one scheduled time. The store filters them."""
+    """Like `read_fired`, but only for one scheduled time. The store filters the runs."""
     prefix = places.firings(schedule)
+    start = places.firing(schedule, after + 1)
     value_prefix = b'{"due_unix_ms":%d,' % due_unix_ms
-    pages = Pages(client, prefix, limit=PAGE_RUNS, value_prefix=value_prefix)
+    pages = Pages(client, start, ops.prefix_end(prefix), limit=PAGE_RUNS, value_prefix=value_prefix)
     return [fired async for page in pages for kv in page.kvs if (fired := decode_fired(prefix, kv))]
 
 

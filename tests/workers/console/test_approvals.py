@@ -68,6 +68,22 @@ def test_a_stale_page_does_not_approve_recomputed_results(page, shop, path):
     page.wait_for("#message", "Approve payout: done")
 
 
+def test_results_are_rejected_with_a_reason(page, shop):
+    def pipelines(action):
+        return shop.do(lambda jobs: action(PipelineStore(jobs.client, jobs.places)))
+
+    calls = (JobTemplate("push", OFFER, queue=QUEUE),)
+    stages = (Stage("pay", calls, gate=Approval("payout")),)
+    run_id = pipelines(lambda store: store.start(Pipeline("tips", stages)))
+    page.open(f"{shop.address}/pipelines/{run_id}")
+    page.click("button", "Reject payout")
+    page.type("dialog input[name=reason]", "<b>too high</b>")
+    page.click("dialog button", "Reject payout")
+    page.wait_for("p", "<b>too high</b>")
+    page.wait_for("button", "Ask for approval again")
+    assert pipelines(lambda store: store.status(run_id)).is_rejected
+
+
 def test_outdated_results_are_recomputed_or_approved_explicitly(page, shop, endpoints):
     def schedules(action):
         return shop.do(lambda jobs: action(ScheduleStore(jobs.client, jobs.places)))

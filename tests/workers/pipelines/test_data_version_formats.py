@@ -1,4 +1,4 @@
-"""What data versions and added periods store at format level 6 stays readable."""
+"""What data versions, added periods and rejections store stays readable."""
 
 from pathlib import Path
 
@@ -11,7 +11,7 @@ from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.partition_records import PartitionKeys
 from coord.workers.jobs.queries.partition_versions import PartitionVersion
 from coord.workers.jobs.run_info import DataVersions, RunOutcome, with_added_period
-from coord.workers.pipelines.run import Baseline, Run, StageRun
+from coord.workers.pipelines.run import Baseline, Run, StageRun, StageState
 from tests.workers.pipelines.versioned_sales import VersionedSales
 
 pytestmark = pytest.mark.quick
@@ -38,6 +38,23 @@ def test_the_formats_are_written_and_read_as_before():
         assert msgspec.json.encode(value) == line
         assert msgspec.json.decode(line, type=type(value)) == value
     assert keys.split() == KEYS
+
+
+def test_rejections_and_carried_baselines_are_written_and_read_as_before():
+    versions = DataVersions({"draft": "d1"}, "draft", "p1", unversioned=("scan",))
+    stages = {
+        "mail": StageRun(StageState.CANCELLED, cause_code="rejected"),
+        "archive": StageRun(StageState.CANCELLED, cause_code="after_rejection"),
+    }
+    baseline = Baseline("p2", versions, overwritten=("scan",), retries=1)
+    values = (
+        RunOutcome("cancelled", _is_rejected=True),
+        Run("nightly", stages, 9, cause_code="rejected", _baseline=baseline),
+    )
+    lines = GOLDEN.with_name("rejections-level-7.jsonl").read_bytes().splitlines()
+    for value, line in zip(values, lines, strict=True):
+        assert msgspec.json.encode(value) == line
+        assert msgspec.json.decode(line, type=type(value)) == value
 
 
 def test_json_hides_versions_but_not_the_underscored_fields_of_an_application():

@@ -98,6 +98,30 @@ def test_a_changed_earlier_version_outdates_downstream_runs_but_sends_no_mail(sh
 # --- changes ---
 
 
+@pytest.mark.parametrize("is_versioned", [False, True])
+def test_a_later_stage_that_takes_an_earlier_result_runs_if_that_has_changed(is_versioned):
+    def add_list(shop, night):
+        @shop.app.job
+        def list_shops(names: list[str]) -> None:
+            shop.ran.append(names)
+
+        night.stage(list_shops, after=shop.drafted)(shop.scanned.result())
+
+    shop = VersionedSales(extend=add_list)
+    shop.versioned.add("scan" if is_versioned else "draft")
+    with shop:
+        shop.send(east=0)  # the total stays the same
+        assert ["east", "north", "south"] in shop.ran
+        shop.swap()  # and now the names too
+        assert shop.last_run.unchanged_at == ("" if is_versioned else "draft")
+
+
+def test_a_run_that_waits_for_an_earlier_stage_sees_its_change():
+    with VersionedSales(awaited_stage="scan") as shop:
+        shop.swap()
+        assert (shop.sent, shop.reports) == ([3], [3, 3])
+
+
 def test_a_reverted_correction_is_two_changes():
     with VersionedSales(approval=True) as shop:
         for north in (5, 1):  # `scan` returns the same file names each time
@@ -283,7 +307,7 @@ def test_a_manual_rerun_invalidates_the_version(shop, way):
     if way == "stage alone":
         shop.rerun(stage="mail")
     else:
-        shop.app.pipelines.retry(first_id, "mail", again=True)
+        shop.app.pipelines.retry(first_id, "mail", again=True, allow_outdated=True)
         shop.kit.run()
     shop.factor = 1
     shop.swap()
@@ -293,7 +317,7 @@ def test_a_manual_rerun_invalidates_the_version(shop, way):
 @pytest.mark.parametrize("way", ["new run", "older run"])
 def test_a_manual_rerun_during_a_recomputation_invalidates_the_version(shop, way):
     def approve(pipeline):
-        shop.app.pipelines.signal(pipeline, "start")
+        shop.app.pipelines.signal(pipeline, "start", allow_outdated=True)
         shop.kit.advance(minutes=10)
 
     job = shop.app.job_type
@@ -312,7 +336,7 @@ def test_a_manual_rerun_during_a_recomputation_invalidates_the_version(shop, way
         shop.rerun(overlap=True)
         approve(shop.last_run.id)
     else:
-        shop.app.pipelines.retry(first_id, "scan", again=True, overlap=True)
+        shop.app.pipelines.retry(first_id, "scan", again=True, overlap=True, allow_outdated=True)
         shop.kit.run()
     shop.send(minutes=0, north=1)
     approve(recomputation_id)

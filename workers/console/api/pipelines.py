@@ -1,4 +1,4 @@
-"""Start, list, follow, approve, cancel and retry pipelines."""
+"""Start, list, follow, approve, reject, cancel and retry pipelines."""
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -92,13 +92,22 @@ class PipelineSignal(Body, frozen=True):
 
     `if_retries` is the `retries` of the pipeline's details from before you read its results. If a
     repair has changed that number since, the signal is rejected. An approval, or a signal with
-    `if_retries`, is also rejected if the run is outdated, unless `allow_outdated` is true.
+    `if_retries`, is also rejected if the run is outdated or was replaced, unless `allow_outdated`
+    is true.
     """
 
     name: str
     message: str = ""
     if_retries: int | None = None
     allow_outdated: bool = False
+
+
+class RejectPipeline(Body, frozen=True):
+    """The name of an approval, and why it is rejected. `if_retries` works as for a signal."""
+
+    name: str
+    reason: str
+    if_retries: int | None = None
 
 
 class CancelPipeline(Body, frozen=True):
@@ -111,7 +120,7 @@ class CancelPipeline(Body, frozen=True):
 class RetryPipeline(Body, frozen=True):
     """The first stage to retry. `again` repeats successful jobs; `overlap` ignores other runs.
 
-    `dry_run` returns the plan and changes nothing.
+    `dry_run` returns the plan and changes nothing. `allow_outdated` retries a replaced run.
     """
 
     stage: str = ""
@@ -119,6 +128,7 @@ class RetryPipeline(Body, frozen=True):
     overlap: bool = False
     removed: tuple[str, ...] | None = None
     dry_run: bool = False
+    allow_outdated: bool = False
 
 
 class Decision(Body, frozen=True):
@@ -152,11 +162,12 @@ RetryBody = RetryPipeline
 PIPELINE_ROW = {
     **{"id": str, "name": str, "title": str, "state": str, "cause": str, "schedule": str},
     **{"user": str, "started_unix_ms": int, "ended_unix_ms": int, "info": JsonObject | None},
-    **{"unchanged_at?": str, "results_in?": str},
+    **{"unchanged_at?": str, "results_in?": str, "is_rejected?": bool},
 }
 _STAGE = {
     **{"name": str, "state": str, "needs": list[str], "when": str, "signals": list[str]},
     "partitions": list[JsonObject],
+    "approvals?": list[str],
 }
 
 
@@ -203,7 +214,8 @@ async def list_approvals(request: Request, id: tuple[str, ...] = ()) -> dict[str
 @operation(
     "GET /pipelines/{id}/details",
     released="/pipelines/{id}",
-    answer=PIPELINE_ROW | {"retries": int, "outdated_by?": str, "stages": [_STAGE]},
+    answer=PIPELINE_ROW
+    | {"retries": int, "outdated_by?": str, "replaced_by?": str, "stages": [_STAGE]},
 )
 async def show_pipeline(
     request: Request, id: Id, brief: bool = False, outdated: bool = False
@@ -222,6 +234,7 @@ async def show_pipeline(
         stage["needs"] = needs[stage["name"]]
         conditions = leaves(spec.stage(stage["name"]).gate)
         has_input = any(not isinstance(leaf, Approval) for leaf in conditions)
+        stage["approvals"] = [name for name in stage["signals"] if name in spec.approvals]
         stage["can_open_gate"] = has_input and not stage["opened_unix_ms"]
     return redacted_pipeline(details)
 
@@ -321,6 +334,20 @@ async def signal(request: Request, id: Id, body: SignalBody, idempotency_key: st
     """Send a signal to the gates of a pipeline."""
     signal_body = PipelineSignal(body.signal, body.message)
     return await signal_pipeline.handler(request, id, signal_body, idempotency_key)
+
+
+@operation("POST /pipelines/{id}/reject")
+async def reject_pipeline(
+    request: Request, id: Id, body: RejectPipeline, idempotency_key: IdempotencyKey = ""
+) -> ChangedPipeline:
+    """Reject the results that wait for an approval. The gated stages do not run; cleanup does."""
+    console = console_of(request)
+
+    async def reject(store: PipelineStore) -> None:
+        await store.reject(id, body.name, body.reason, by=console.user, if_retries=body.if_retries)
+
+    await _apply_once(request, body, idempotency_key, console.pipelines.places.live, reject)
+    return ChangedPipeline(id)
 
 
 @operation("POST /pipelines/{id}/retry", released=True, name="retry_pipeline")

@@ -89,6 +89,7 @@ RUN = {
     **{"id": str, "due": datetime, "due_text": str, "state": RunStatus, "error": str},
     **{"number": int, "cause": str, "fired_unix_ms": int, "ended_unix_ms": int},
     "unchanged_at": str,
+    "is_rejected?": bool,
 }
 _ROW = {
     **{"name": str, "revision": int, "runs": str, "queue": str, "paused": bool},

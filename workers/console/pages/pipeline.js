@@ -83,9 +83,10 @@ export function view(data, _route, { refresh, draw }) {
           ),
         ),
       ),
+      data.stages.flatMap((stage) => (stage.approvals ?? []).map((name) => rejectButton(data, stage, name, refresh))),
       ["failed", "cancelled"].includes(data.state) || (data.state === "running" && failedStages(data).length > 0)
         ? actionButton(
-            "Retry",
+            data.is_rejected ? "Ask for approval again" : "Retry",
             `${at}/retry`,
             {},
             {
@@ -146,6 +147,7 @@ export function view(data, _route, { refresh, draw }) {
       ["ID", h("code", null, data.id)],
     ),
     failure(data) ?? (data.cause ? h("p", { class: "bad" }, data.cause) : null),
+    data.replaced_by && replacementNote(data.replaced_by),
     data.unchanged_at &&
       h(
         "p",
@@ -367,6 +369,34 @@ const partitionReport = (report) =>
     ),
     report.has_expired && h("p", { class: "bad" }, "Old records have expired, so these lists may be incomplete."),
   ]);
+
+/** A scheduled time that was marked as done has a run whose ID is all zeros. */
+const replacementNote = (id) =>
+  /^0+$/.test(id)
+    ? h("p", null, "The scheduled time of this run was marked as done.")
+    : h(
+        "p",
+        null,
+        "This run was replaced by ",
+        link(id.includes(":") ? `/jobs/${id}` : `/pipelines/${id}`, "a later run"),
+        ".",
+      );
+
+function rejectButton(data, stage, name, refresh) {
+  const details = () => [
+    beforeAndAfter(
+      [[name, "missing", "rejected"]],
+      `Stage ${stage.name} and the stages that need it do not run. Cleanup stages still run.`,
+    ),
+    reasonField(),
+  ];
+  return actionButton(
+    `Reject ${name}`,
+    `/api/v1/pipelines/${data.id}/reject`,
+    { name, if_retries: data.retries },
+    { question: `Reject ${name} for ${data.title}?`, details, subject: data.title, onDone: refresh },
+  );
+}
 
 function openGateButton(data, stage, refresh) {
   const path = `/api/v1/pipelines/${data.id}/stages/${encodeURIComponent(stage.name)}/open-gate`;

@@ -6,7 +6,9 @@ stage_partitions     reports a stage's partitions, and finds those that arrived 
 missing_sources      finds and records the sources that a run lacks
 incomplete_upstream  describes the data that upstream runs lack
 approvals            ties an approval to the results that were approved
-approve              checks and stores an approval
+approve              checks and stores an approval or a rejection
 outdated             finds the runs whose input has changed since they used it
+gate_history         tells when a gate was added, for the runs from before it
+earlier_runs         compares the latest run of a time with those that it has replaced
 legacy_counts        frozen: guesses the run of a job that has no partition
 """

@@ -1,23 +1,63 @@
-"""Checks and stores an approval. Every way of approving comes here; see also `approvals`.
+"""Checks and stores a reviewer's decision. Every way of deciding comes here; see `approvals`.
 
-An outdated run rejects an approval, and a `Signal` that is sent from the console or with
-`if_retries`. With `allow_outdated`, the run continues, and is still reported as outdated. Input
-that arrives after an approval also makes the run outdated, but does not withdraw the approval.
+An outdated or replaced run refuses an approval, and a `Signal` that is sent from the console or
+with `if_retries`. With `allow_outdated`, the run continues, and its day is still reported as
+outdated. Input that arrives after an approval does not withdraw the approval.
 """
+
+from collections.abc import Sequence
+
+from attrs import frozen
+from msgspec.structs import replace
 
 from coord.client import ops
 from coord.client.reserve import using_reserve
 from coord.errors import Refused
+from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import only
 from coord.workers.errors import PipelineEnded
-from coord.workers.gates.conditions import SignalRecord, encode_given
+from coord.workers.gates.conditions import SignalRecord, decode_given, encode_given
+from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
+from coord.workers.pipelines import cause_codes
 from coord.workers.pipelines.gating.approvals import unfinished_stages
 from coord.workers.pipelines.gating.outdated import OutdatedSearch
 from coord.workers.pipelines.keys import PipelinePlaces
-from coord.workers.pipelines.run import Run, decode_pipeline, decode_run
+from coord.workers.pipelines.lookup import read_pipeline
+from coord.workers.pipelines.replacement import describe_replacement, is_replaced, read_replacement
+from coord.workers.pipelines.run import (
+    RUN_ENDED,
+    Run,
+    StageState,
+    decode_pipeline,
+    decode_run,
+    encode_run,
+)
+
+_REJECTION_LEVEL = 7
+_OVERRIDE_ADVICE = (
+    "To approve the old results anyway, use the pipeline's console page, or pass "
+    "--allow-outdated (allow_outdated=True)"
+)
+
+
+@frozen
+class _Review:
+    """A run whose results are ready for a decision, read at one revision.
+
+    Attributes:
+        stage: the stage that waits for the approval; "" for a signal.
+        given: the stored approval, if there is one.
+        guard: fails after a repair, a rejection or a step of the steward, which rewrite the run.
+    """
+
+    run: Run
+    stage: str
+    given: KeyValue | None
+    revision: int
+    guard: Compare
 
 
 async def approve(
@@ -32,53 +72,133 @@ async def approve(
     """Store an approval, or a signal that serves as one, for the current results of a pipeline.
 
     Raises:
-        Refused: the results are not ready or are outdated, or `if_retries` does not match.
-            Nothing was stored.
+        Refused: the results are not ready, are outdated, or were replaced or rejected, or
+            `if_retries` does not match. Nothing was stored.
         PipelineEnded: the pipeline is not running; nothing was stored.
     """
-    places = PipelinePlaces(job_space.places)
-    reads = [ops.get(places.run(pipeline)), ops.get(places.spec(pipeline))]
+    put = ops.put(PipelinePlaces(job_space.places).signal(pipeline, name), encode_given(given))
+    refusal = f"{name} was not approved"
     for _ in range(TRIES_MAX):
-        reply = await job_space.client.txn(success=reads)
-        run_kv, spec_kv = map(only, reply.replies)
-        run = decode_run(run_kv.value) if run_kv else None
-        if run_kv is None or spec_kv is None or run is None:
-            raise PipelineEnded
-        if if_retries not in (None, run.retries):
-            raise Refused(
-                f"{name} was not approved, because {run.title} has been retried since you looked "
-                "at it. Check its current results, and approve again"
-            )
-        spec = decode_pipeline(spec_kv.value)
-        stage = spec.approvals.get(name)
-        unfinished = unfinished_stages(spec, run, stage) if stage else []
-        if unfinished:
-            raise Refused(
-                f"{name} was not approved, because the results of {run.title} are not ready. Try "
-                f"again when these stages have finished: {', '.join(unfinished)}"
-            )
-        # A repair after the read could recompute the results. It rewrites the run, so this guard
-        # keeps the approval from applying to results that nobody has seen.
-        guards = [ops.modified(run_kv.key, "==", run_kv.mod_revision)]
+        review = await _read_review(job_space, pipeline, name, if_retries, refusal)
+        guards = [review.guard]
         if not allow_outdated:
-            guards += await _check_current(job_space, run, name, reply.revision)
-        put = ops.put(places.signal(pipeline, name), encode_given(given))
+            guards += await _check_current(job_space, pipeline, review, refusal)
         with using_reserve():
             if (await job_space.client.txn(guards, [put])).succeeded:
                 return
     raise Contended
 
 
-async def _check_current(job_space: JobSpace, run: Run, name: str, revision: int) -> list[Compare]:
-    """Reject an outdated run, or return the conditions that it has not become outdated since."""
+async def reject(
+    job_space: JobSpace, pipeline: str, name: str, decision: str, if_retries: int | None
+) -> None:
+    """End the stage that waits for an approval, with `decision` as its cause.
+
+    The steward then ends the stages that depend on it. See `PipelineStore.reject` for the errors.
+    """
+    await FormatLevel(job_space.client, job_space.places).require(_REJECTION_LEVEL, "a rejection")
+    places = PipelinePlaces(job_space.places)
+    refusal = f"{name} was not rejected"
+    for _ in range(TRIES_MAX):
+        review = await _read_review(job_space, pipeline, name, if_retries, refusal)
+        run = review.run
+        if review.given:
+            approval = f"it was already approved {decode_given(review.given.value)}".rstrip()
+            raise Refused(
+                f"{refusal}, because {approval}. To stop the run, use `coord pipeline cancel "
+                f"{pipeline}`"
+            )
+        stage_run = run.stages.get(review.stage)
+        if stage_run is None or stage_run.state is not StageState.WAITING:
+            raise Refused(f"{refusal}, because {run.title} is no longer waiting for it")
+        rejected = replace(
+            stage_run,
+            state=StageState.CANCELLED,
+            since_unix_ms=job_space.timer.now_unix_ms(),
+            cause=decision,
+            cause_code=cause_codes.REJECTED,
+        )
+        # An approval requires the run to be unchanged, and this requires that there is no approval.
+        # Of two concurrent decisions, exactly one is therefore stored.
+        guards = [review.guard, ops.missing(places.signal(pipeline, name))]
+        put = ops.put(places.run(pipeline), encode_run(run.with_stage(review.stage, rejected)))
+        with using_reserve():
+            if (await job_space.client.txn(guards, [put])).succeeded:
+                return
+    raise Contended
+
+
+async def without_replaced(job_space: JobSpace, pipelines: Sequence[str]) -> list[str]:
+    """Return the pipelines that no other run has replaced, or all of them if there is none."""
+    current_ids = [
+        pipeline
+        for pipeline in pipelines
+        if (run := await read_pipeline(job_space, pipeline))
+        if not await is_replaced(job_space, pipeline, run)
+    ]
+    return current_ids or list(pipelines)
+
+
+async def _read_review(
+    job_space: JobSpace, pipeline: str, name: str, if_retries: int | None, refusal: str
+) -> _Review:
+    """Read a run, and check that a person can decide about its results now."""
+    places = PipelinePlaces(job_space.places)
+    keys = (
+        places.run(pipeline),
+        places.end(pipeline),
+        places.spec(pipeline),
+        places.signal(pipeline, name),
+    )
+    reply = await job_space.client.txn(success=list(map(ops.get, keys)))
+    live_kv, ended_kv, spec_kv, given_kv = map(only, reply.replies)
+    run_kv = live_kv or ended_kv
+    run = decode_run(run_kv.value) if run_kv else None
+    if run_kv is None or spec_kv is None or run is None:
+        raise PipelineEnded
+    spec = decode_pipeline(spec_kv.value)
+    stage = spec.approvals.get(name, "")
+    has_ended = run.state in RUN_ENDED
+    if stage and run.stages[stage].cause_code == cause_codes.REJECTED:
+        error = PipelineEnded if has_ended else Refused
+        raise error(
+            f"{refusal}, because {run.title} was already {run.stages[stage].cause}. To ask for "
+            f"the approval again, use `coord pipeline retry {pipeline} --stage {stage}`"
+        )
+    if has_ended:
+        raise PipelineEnded
+    if if_retries not in (None, run.retries):
+        raise Refused(
+            f"{refusal}, because {run.title} has been retried since you looked at it. Check its "
+            "current results, and decide again"
+        )
+    if unfinished := unfinished_stages(spec, run, stage) if stage else []:
+        raise Refused(
+            f"{refusal}, because the results of {run.title} are not ready. Try again when these "
+            f"stages have finished: {', '.join(unfinished)}"
+        )
+    guard = ops.modified(run_kv.key, "==", run_kv.mod_revision)
+    return _Review(run, stage, given_kv, reply.revision, guard)
+
+
+async def _check_current(
+    job_space: JobSpace, pipeline: str, review: _Review, refusal: str
+) -> list[Compare]:
+    """Refuse a replaced or outdated run, or return the conditions that it is still neither."""
+    run = review.run
+    replacement = await read_replacement(job_space, pipeline, run)
+    if replacement.run_id:
+        raise Refused(
+            f"{refusal} for {run.title}, because {describe_replacement(replacement.run_id)}. "
+            f"Discard this run with `coord pipeline cancel {pipeline}`. {_OVERRIDE_ADVICE}"
+        )
     search = OutdatedSearch(job_space)
     stale_stages = await search.of_unfinished(run)
     if stale_stages:
         staleness = next(iter(stale_stages.values()))
         raise Refused(
-            f"{name} was not approved, because {run.title} is outdated: {staleness.reason}. "
+            f"{refusal}, because {run.title} is outdated: {staleness.reason}. "
             f"Recompute it with `coord schedule backfill {staleness.origin.schedule} --from "
-            f"{staleness.origin.day} --outdated --downstream`. To approve the old results anyway, "
-            "use the pipeline's console page, or pass --allow-outdated (allow_outdated=True)"
+            f"{staleness.origin.day} --outdated --downstream`. {_OVERRIDE_ADVICE}"
         )
-    return search.unchanged_since(revision)
+    return [*replacement.guards, *search.unchanged_since(review.revision)]

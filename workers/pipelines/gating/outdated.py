@@ -37,9 +37,13 @@ from coord.workers.jobs.lifecycle.transitions import unchanged_since
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import RunInfo, RunOutcome
 from coord.workers.pipelines.data_flow import find_consumers
+from coord.workers.pipelines.gating.earlier_runs import describe_overwrite, find_last_success
+from coord.workers.pipelines.gating.gate_history import GateHistory
 from coord.workers.pipelines.gating.legacy_counts import has_further_success
 from coord.workers.pipelines.gating.run_gates import gate_digest, signal_prefixes
 from coord.workers.pipelines.keys import PipelinePlaces, start_revision
+from coord.workers.pipelines.lookup import read_pipeline
+from coord.workers.pipelines.replacement import describe_replacement, read_replacement
 from coord.workers.pipelines.run import STAGE_ENDED_WELL, STALE, Run, decode_run
 from coord.workers.pipelines.spec import Pipeline, Stage
 from coord.workers.timetable.coverage import parse_covers
@@ -89,6 +93,17 @@ class _Dependency:
         return self.leaf.schedule, self.awaited.due_unix_ms
 
 
+@frozen
+class _Records:
+    """What is stored about a run, and about the gates and signals of its scheduled time."""
+
+    info: RunInfo
+    outcome_kv: KeyValue | None
+    openings: Mapping[str, Opening]
+    first_opened_revisions: Mapping[str, int]
+    signals: Sequence[KeyValue]
+
+
 @define
 class _CheckedRun:
     """A run's openings and outdated stages. Checking `unchecked` may outdate more stages."""
@@ -124,7 +139,7 @@ class _CheckedRun:
             stage in used_stages and opening.opened_revision > dependency.opened_revision
             for stage, opening in upstream.openings.items()
         )
-        if has_reopened and not dependency.awaited.is_done:
+        if has_reopened and not (dependency.awaited.is_done or dependency.awaited.is_rejected):
             self.note(dependency.stage, f"{name} is being recomputed with newer input")
 
 
@@ -146,6 +161,8 @@ async def read_outdated_reason(job_space: JobSpace, pipeline: str) -> str:
     with if_permitted():
         kv = only(await job_space.client.get(PipelinePlaces(job_space.places).run(pipeline)))
         run = decode_run(kv.value) if kv else None
+        if run and (replaced_by := (await read_replacement(job_space, pipeline, run)).run_id):
+            return describe_replacement(replaced_by)
         if run:
             return first_reason(await OutdatedSearch(job_space).of_unfinished(run))
     return ""
@@ -187,9 +204,16 @@ class OutdatedSearch:
     async def stale_stages(
         self, schedule: str, due_unix_ms: int, state: str, pipeline: str | None
     ) -> dict[str, Staleness]:
-        """Return the outdated stages of a run. A failed run has none: it needs a repair anyway."""
-        if pipeline is None or state not in ("done", "waiting", "running"):
+        """Return the outdated stages of a run.
+
+        A failed run has none, as it needs a repair anyway. For a cancelled run that was not
+        rejected, see `unprocessed_correction`.
+        """
+        if pipeline is None or state not in ("done", "waiting", "running", "cancelled"):
             return {}
+        if state == "cancelled":
+            run = await read_pipeline(self._job_space, pipeline)
+            return await self.of_unfinished(run) if run and run.is_rejected else {}
         checked_run = await self._check_with_upstream((schedule, due_unix_ms))
         stale = checked_run.stale if checked_run else {}
         if state == "done" or not stale:
@@ -237,6 +261,11 @@ class OutdatedSearch:
             if (stage := run.stages.get(name))
             if stage.opened_unix_ms or stage.is_skipped_at_timeout
         }
+
+    async def unprocessed_correction(self, schedule: str, due_unix_ms: int) -> str:
+        """Describe input of a cancelled run that no successful run has used; "" for none."""
+        inputs = await self._load_inputs(schedule)
+        return await inputs.describe_unprocessed_correction(due_unix_ms) if inputs else ""
 
     async def add_removed(self, name: str, rule: Rule, pipeline: Pipeline, covers: str) -> None:
         """Let the search check the runs of a removed schedule, given its last settings."""
@@ -323,7 +352,12 @@ class _ScheduleInputs:
         self._decisive_runs = last_runs(runs)
         self._last_runs_by_stage: dict[int, dict[str, Fired]] = {}
         """By scheduled time, the last single-stage run of each stage; "" has the last full run."""
+        self._runs_by_due: dict[int, list[Fired]] = {}
+        """By scheduled time, all of its decisive runs."""
+        self._gate_history = GateHistory(job_space, schedule.name)
         for run in runs:
+            if run.firing.is_decisive:
+                self._runs_by_due.setdefault(run.firing.due_unix_ms, []).append(run)
             if not run.firing.is_for_now:
                 self._last_runs_by_stage.setdefault(run.firing.due_unix_ms, {})[
                     run.firing.stage
@@ -341,23 +375,10 @@ class _ScheduleInputs:
         fired = self._decisive_runs.get(due_unix_ms)
         if fired is None:
             return None
-        info = describe_run(self._schedule, self._rule, self._covers, fired)
-        places = self._job_space.places
-        outcome_key = places.run_outcome(self._schedule, fired.number)
-        prefixes = (
-            opening_key(places, self._schedule, due_unix_ms),
-            *signal_prefixes(places, info),
-        )
-        reads = [ops.get(outcome_key), *(ops.get(prefix, prefix=True) for prefix in prefixes)]
-        outcome_reply, openings_reply, day_signals, time_signals = await read_each(
-            self._job_space.client, reads
-        )
-        openings = {
-            _parse_name(kv): opening for kv in openings_reply.kvs if (opening := decode_opening(kv))
-        }
-        signals = (*day_signals.kvs, *time_signals.kvs)
-        run = _CheckedRun(info, self._pipeline, openings)
-        outcome_kv = only(outcome_reply)
+        records = await self._read_records(fired)
+        openings = records.openings
+        outcome_kv = records.outcome_kv
+        run = _CheckedRun(records.info, self._pipeline, openings)
         outcome = decode_as(outcome_kv.value, RunOutcome) if outcome_kv else None
         if outcome and outcome.stale_stage:
             run.note(outcome.stale_stage, f"stage {outcome.stale_stage}: {STALE}")
@@ -365,15 +386,93 @@ class _ScheduleInputs:
         for stage in self._gated_stages.values():
             run.opened_as[stage.name] = self._find_opening_names(stage, openings, fired)
             for name in run.opened_as[stage.name]:
-                if change := await self._describe_change_since_opening(run, stage, name, signals):
+                if change := await self._describe_change(run, records, stage, name, openings[name]):
                     run.note(stage.name, f"{change} after stage {stage.name} began")
                     if openings[name].opened_revision >= _start_revision(fired):
                         run.changed[stage.name, name] = change
+            if not run.opened_as[stage.name] and fired.job_id != NO_PIPELINE:
+                change = await self._describe_change_before_gate(run, records, stage, fired)
+                run.note(stage.name, change and f"{change}, and the run predates that gate")
         if outcome_kv and fired.job_id == NO_PIPELINE:
-            change = await self._describe_change_since_mark(info, signals, outcome_kv.mod_revision)
+            change = await self._describe_input_after(records, outcome_kv.mod_revision)
             run.note(WHOLE_RUN, change and f"{change} after it was marked as done")
+        elif outcome_kv and len(runs := self._runs_by_due[due_unix_ms]) > 1:
+            overwrite = await describe_overwrite(self._job_space, self._schedule, runs, outcome_kv)
+            run.note(WHOLE_RUN, overwrite)
         run.unchecked.reverse()  # the earliest one is checked first, and becomes the origin
         return run
+
+    async def describe_unprocessed_correction(self, due_unix_ms: int) -> str:
+        """Describe input of a cancelled run that no successful run has used; "" if there is none.
+
+        The cancelled run may have replaced the openings while it was processing a correction. So
+        this goes back to the start of the last successful run, but not beyond the first opening.
+        """
+        if not (runs := self._runs_by_due.get(due_unix_ms)):
+            return ""
+        records = await self._read_records(runs[-1])
+        run = _CheckedRun(records.info, self._pipeline, records.openings)
+        last_success = await find_last_success(self._job_space, self._schedule, runs)
+        success_revision = _start_revision(last_success) if last_success else 0
+        for stage in self._gated_stages.values():
+            names = self._find_opening_names(stage, records.openings, runs[-1])
+            for name in names:
+                opening = records.openings[name]
+                revision = max(records.first_opened_revisions[name], success_revision)
+                if revision < opening.opened_revision:
+                    unix_ms = (last_success or runs[0]).firing.fired_unix_ms
+                    opening = Opening(unix_ms, opened_revision=revision)
+                if change := await self._describe_change(run, records, stage, name, opening):
+                    return change
+            if last_success and not names:
+                records_then = await self._read_records(last_success)
+                if change := await self._describe_change_before_gate(
+                    run, records_then, stage, last_success
+                ):
+                    return change
+        if records.outcome_kv is None:
+            return ""
+        return await self._describe_input_after(records, records.outcome_kv.mod_revision)
+
+    async def _read_records(self, fired: Fired) -> _Records:
+        info = describe_run(self._schedule, self._rule, self._covers, fired)
+        places = self._job_space.places
+        outcome_key = places.run_outcome(self._schedule, fired.number)
+        prefixes = (
+            opening_key(places, self._schedule, info.due_unix_ms),
+            *signal_prefixes(places, info),
+        )
+        reads = [ops.get(outcome_key), *(ops.get(prefix, prefix=True) for prefix in prefixes)]
+        outcome_reply, openings_reply, day_signals, time_signals = await read_each(
+            self._job_space.client, reads
+        )
+        opening_kvs = {_parse_name(kv): kv for kv in openings_reply.kvs}
+        return _Records(
+            info,
+            only(outcome_reply),
+            {name: opening for name, kv in opening_kvs.items() if (opening := decode_opening(kv))},
+            {name: kv.create_revision for name, kv in opening_kvs.items()},
+            (*day_signals.kvs, *time_signals.kvs),
+        )
+
+    async def _describe_change_before_gate(
+        self, run: _CheckedRun, records: _Records, stage: Stage, fired: Fired
+    ) -> str:
+        """Describe a change of the input of a gate that was added after a run had started.
+
+        Such a run has no opening. Input counts as changed from the end of the run, or from the
+        addition of the gate if the run is unfinished or lacked that stage.
+        """
+        outcome_kv = records.outcome_kv
+        started_revision = _start_revision(fired) or (outcome_kv.mod_revision if outcome_kv else 0)
+        added = await self._gate_history.find_added_gate(stage, started_revision)
+        if added is None:
+            return ""
+        opening = Opening(added.unix_ms, opened_revision=added.revision)
+        outcome = decode_as(outcome_kv.value, RunOutcome) if outcome_kv else None
+        if outcome_kv and outcome and (added.had_stage or outcome_kv.mod_revision > added.revision):
+            opening = Opening(outcome.ended_unix_ms, opened_revision=outcome_kv.mod_revision)
+        return await self._describe_change(run, records, stage, stage.name, opening)
 
     def _find_opening_names(
         self, stage: Stage, openings: Mapping[str, Opening], fired: Fired
@@ -399,18 +498,17 @@ class _ScheduleInputs:
             return [stage.name]
         return [name for name in names if openings[name].gate_digest == digest] or names
 
-    async def _describe_change_since_opening(
-        self, run: _CheckedRun, stage: Stage, opened_as: str, signals: Sequence[KeyValue]
+    async def _describe_change(
+        self, run: _CheckedRun, records: _Records, stage: Stage, opened_as: str, opening: Opening
     ) -> str:
         """Describe the first input that changed after a stage opened; "" if none did.
 
         Unchanged upstream runs are added to `run.unchecked`, because they may be outdated
         themselves.
         """
-        opening = run.openings[opened_as]
         revision = opening.opened_revision
         gate: tuple[Leaf, ...] = leaves(stage.gate)
-        for kv in signals:
+        for kv in records.signals:
             if Signal(_parse_name(kv)) in gate and opening.has_missed(
                 _parse_name(kv), kv, revision
             ):
@@ -456,15 +554,13 @@ class _ScheduleInputs:
         known_low, known_high = self.read_ranges.get(prefix, (low, high))
         self.read_ranges[prefix] = min(low, known_low), max(high, known_high)
 
-    async def _describe_change_since_mark(
-        self, run: RunInfo, signals: Sequence[KeyValue], revision: int
-    ) -> str:
-        """Describe input that arrived after a run was marked as done; "" if none did."""
-        for kv in signals:
+    async def _describe_input_after(self, records: _Records, revision: int) -> str:
+        """Describe a signal or partition that arrived after a revision; "" if none did."""
+        for kv in records.signals:
             if kv.mod_revision > revision:
                 return f"the signal {_parse_name(kv)} was given"
         for stage in self._gated_stages.values():
-            if change := await self._describe_late_partition(run, stage, revision):
+            if change := await self._describe_late_partition(records.info, stage, revision):
                 return change
         return ""
 
@@ -506,6 +602,10 @@ def _parse_name(kv: KeyValue) -> str:
     return kv.key.rpartition(b"/")[2].decode(errors="replace")
 
 
+def _has_started_after(run: AwaitedRun, revision: int) -> bool:
+    return run.run is not None and _start_revision(run.run) > revision
+
+
 async def _has_succeeded_since(
     history: RunHistory, leaf: RunDone, run: AwaitedRun, unix_ms: int, revision: int
 ) -> bool:
@@ -514,7 +614,11 @@ async def _has_succeeded_since(
     # The waiting stage may then have read half-written data, or have been skipped at its timeout.
     while run.has_same_output and run.run and _start_revision(run.run) > revision:
         previous = await history.read_run_before(run.run, leaf.stage)
-        if previous is None or not previous.is_done:
+        # Nor does a rejected run between the two, on the same condition.
+        while previous and previous.is_rejected and _has_started_after(previous, revision):
+            assert previous.run is not None
+            previous = await history.read_run_before(previous.run, leaf.stage)
+        if previous is None or previous.is_rejected or not previous.is_done:
             break
         run = previous
     if run.run is None:

@@ -222,7 +222,9 @@ async def _select_intervals(
         records = await with_outdated(job_space, snapshot.schedule, records)
 
     def is_selected(record: IntervalRecord) -> bool:
-        facts = Facts(record.state, is_outdated=bool(record.outdated_by))
+        facts = Facts(
+            record.state, is_outdated=bool(record.outdated_by), is_rejected=record.is_rejected
+        )
         return decide(rerun, facts) is not RerunDecision.NOT_SELECTED
 
     return list(filter(is_selected, records))

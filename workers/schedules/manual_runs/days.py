@@ -13,7 +13,7 @@ from coord.workers.gates.conditions import SignalRecord, encode_given
 from coord.workers.jobs.interfaces import user_of
 from coord.workers.jobs.job_space import TRIES_MAX
 from coord.workers.jobs.run_info import RunInfo, RunOutcome, local_time
-from coord.workers.pipelines.gating.approve import approve
+from coord.workers.pipelines.gating.approve import approve, without_replaced
 from coord.workers.pipelines.gating.run_gates import signal_prefixes
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.repair import format_decision
@@ -104,6 +104,7 @@ async def _find_run_to_approve(
     unfinished_ids = [pipeline for pipeline, kv in zip(run_ids, kvs, strict=True) if kv]
     if not unfinished_ids:
         raise Refused(f"nothing was approved, because {name} has no unfinished run for {due}")
+    unfinished_ids = await without_replaced(job_space_of(context), unfinished_ids)
     if len(unfinished_ids) > 1:
         raise Refused(
             f"nothing was approved, because {name} has {len(unfinished_ids)} unfinished runs for "

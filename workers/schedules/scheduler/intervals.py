@@ -37,6 +37,7 @@ class IntervalRecord:
         error: why that run did not succeed, or what it skipped.
         outdated_by: the input that arrived or changed after the run had waited for it; "" if there
             is none, or if this was not checked.
+        is_rejected: whether that run is "cancelled" because a reviewer rejected it.
     """
 
     start_unix_ms: int
@@ -47,6 +48,7 @@ class IntervalRecord:
     id: StartedId | None = None
     error: str = ""
     outdated_by: str = ""
+    is_rejected: bool = False
 
     @property
     def start(self) -> datetime:
@@ -112,6 +114,7 @@ async def read_intervals(
                 params=params,
                 id=run.id,
                 error=run.error,
+                is_rejected=run.is_rejected,
             )
         will_start = is_owed(state, due) or (will_decide and due > state.settled_unix_ms)
         if will_start and not is_in_pause(schedule.rule, due):

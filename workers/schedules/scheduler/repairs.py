@@ -181,6 +181,7 @@ class Repairs:
             last.state,
             is_pipeline=own_run is not None and not isinstance(last.id, JobId),
             is_outdated=bool(last.outdated_by) and last.state not in UNFINISHED,
+            is_rejected=last.is_rejected,
             is_queued=is_single and self._is_backfilled(record),
         )
         decision = decide(request, facts)

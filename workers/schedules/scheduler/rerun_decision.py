@@ -91,6 +91,7 @@ class Facts:
         is_pipeline: whether that run is a pipeline.
         is_outdated: whether its input has changed since it was used, or has arrived too late.
         is_marked: whether a person has marked it as done.
+        is_rejected: whether a reviewer has rejected that run. This is not a failure to repair.
         needs_repair: whether its unfinished pipeline has a failed job or an older definition.
         is_queued: whether a backfill will start a run for it.
         has_newer_run: for the retry of a dead job, whether another run has taken its place.
@@ -105,6 +106,7 @@ class Facts:
     is_pipeline: bool = False
     is_outdated: bool = False
     is_marked: bool = False
+    is_rejected: bool = False
     needs_repair: bool = False
     is_queued: bool = False
     has_newer_run: bool = False
@@ -131,7 +133,9 @@ def decide(request: Rerun, facts: Facts) -> RerunDecision:
         return RerunDecision.START
     if facts.state == "owed" or facts.is_queued:
         return RerunDecision.UNDER_WAY
-    can_continue = facts.is_pipeline and facts.state in FAILED
+    # New input for a rejected run starts a new run, because its cleanup has already run.
+    is_corrected = facts.is_rejected and facts.is_outdated
+    can_continue = facts.is_pipeline and facts.state in FAILED and not is_corrected
     if facts.steps != "none" and not (facts.steps == "own" and can_continue):
         return RerunDecision.REPEATS_STEPS
     if facts.elsewhere:
@@ -145,15 +149,16 @@ def decide(request: Rerun, facts: Facts) -> RerunDecision:
 
 def _matches(selection: Selection, facts: Facts) -> bool:
     """Tell whether a selection such as "failed" includes a scheduled time."""
+    state = "done" if facts.is_rejected else facts.state  # only new input selects either
     match selection:
         case "failed":
-            return facts.state in FAILED or facts.needs_repair
+            return state in FAILED or facts.needs_repair
         case "missing":
-            return facts.state == "missing"
+            return state == "missing"
         case "outdated":
-            return facts.is_outdated and facts.state not in FAILED
+            return facts.is_outdated and state not in FAILED
         case "new input":  # for automatic recomputation, which never overrules a person
-            return facts.is_outdated and facts.state != "cancelled" and not facts.is_marked
+            return facts.is_outdated and state != "cancelled" and not facts.is_marked
 
 
 def _decide_covered_hole(request: Rerun, facts: Facts) -> RerunDecision:

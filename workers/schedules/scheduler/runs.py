@@ -55,6 +55,7 @@ class RunRecord:
         ended_unix_ms: 0 if it has not ended.
         error: why it did not succeed, or what it skipped, in one line.
         unchanged_at: the stage at which a recomputation found its data unchanged; otherwise "".
+        is_rejected: whether it is "cancelled" because a reviewer rejected it; see `error`.
     """
 
     number: int
@@ -67,6 +68,7 @@ class RunRecord:
     ended_unix_ms: int = 0
     error: str = ""
     unchanged_at: str = ""
+    is_rejected: bool = False
 
     @property
     def due(self) -> datetime:
@@ -158,6 +160,7 @@ async def _read_run_record(
         ended_unix_ms=outcome.ended_unix_ms,
         error=outcome.error,
         unchanged_at=outcome._versions.unchanged_at,
+        is_rejected=outcome._is_rejected,
     )
 
 

@@ -205,8 +205,8 @@ async def signal(
     """Send a signal or an approval to a pipeline.
 
     A signal remains set until the pipeline ends. An approval is accepted only when the earlier
-    stages have ended and the run is not outdated (see --allow-outdated). The approval must be given
-    again if a repair recomputes their results.
+    stages have ended, and the run is not outdated or replaced (see --allow-outdated). The approval
+    must be given again if a repair recomputes their results. See also `coord pipeline reject`.
 
     \b
     Example:
@@ -222,6 +222,34 @@ async def signal(
         allow_outdated=allow_outdated,
     )
     click.echo(f"signal {name} is set")
+
+
+@pipeline.command(name="reject")
+@click.argument("id_", metavar="ID")
+@click.argument("name")
+@REASON
+@click.option("--by", default="", help="Name to record. Default: the current user.")
+@IF_RETRIES
+@write_out()
+@with_job_store
+async def reject(
+    store: JobStore, form: Format, id_: str, name: str, reason: str, by: str, if_retries: int | None
+) -> None:
+    """Reject the results that wait for an approval.
+
+    NAME is the name of the approval. Its stage and the stages that need it do not run, but cleanup
+    stages do. If the schedule has `recompute`, the next correction starts a new run, which asks
+    again. To undo the rejection, use `coord pipeline retry ID`.
+
+    \b
+    Example:
+        coord pipeline reject ID release --reason "north has sent last week's file"
+    """
+    await _pipelines(store).reject(id_, name, reason, by=by or this_person(), if_retries=if_retries)
+    if form is Format.JSON:
+        print_json({"id": id_, "name": name})
+    else:
+        click.echo(f"{name} is rejected")
 
 
 @pipeline.command(name="cancel")
@@ -257,6 +285,7 @@ async def cancel(store: JobStore, id_: str, reason: str, hard: bool, yes: bool) 
 @click.option(
     "--overlap", is_flag=True, help="Retry even if the schedule has another unfinished run."
 )
+@click.option("--allow-outdated", is_flag=True, help="Retry even if a later run has replaced it.")
 @removed_options
 @click.option(
     "--definition",
@@ -288,6 +317,7 @@ async def retry(
         coord pipeline retry ID --stage load --again
     """
     asked = {"again": again, "overlap": options["overlap"], "removed": removed_stages(options)}
+    asked["allow_outdated"] = options["allow_outdated"]
     if options["definition"]:
         async with using_catalog(store.client, store.places, checks=True) as catalog:
             asked["definition"] = find_pipeline(options["definition"], catalog)

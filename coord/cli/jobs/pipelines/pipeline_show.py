@@ -17,6 +17,7 @@ from coord.process.terminal import clear_screen
 from coord.workers.errors import PipelineFailed
 from coord.workers.formatting.pipeline_text import explanation_json, run_json
 from coord.workers.jobs.store import JobStore
+from coord.workers.pipelines.explanation import PipelineExplanation
 from coord.workers.pipelines.gating.outdated import warn_if_outdated
 from coord.workers.pipelines.progress import PipelineProgress
 from coord.workers.pipelines.run import RUN_ENDED, Run, RunState
@@ -44,25 +45,26 @@ async def show(store: JobStore, form: Format, id_: str, watch: bool) -> None:
     """
     pipelines = PipelineStore(store.client, store.places, store.job_space.timer)
 
-    async def show_now() -> Run:
+    async def show_now() -> PipelineExplanation:
         explanation = await pipelines.explain(id_, brief=form is not Format.JSON)
         if form is Format.JSON:
             print_json(explanation_json(explanation))
         else:
             click.echo("\n".join(explanation.lines()))
         sys.stdout.flush()
-        return explanation.run
+        return explanation
 
-    run = await show_now()
-    await warn_if_outdated(store.job_space, id_)
+    shown = await show_now()
+    if not shown.replaced_by:
+        await warn_if_outdated(store.job_space, id_)
     if not watch:
         return
     async with PipelineProgress(store.client, store.places, id_) as progress:
-        while run.state not in RUN_ENDED:
+        while shown.run.state not in RUN_ENDED:
             await progress.change()
             if sys.stdout.isatty():
                 clear_screen()
-            run = await show_now()
+            shown = await show_now()
             await asyncio.sleep(APART_S)
 
 

@@ -401,7 +401,7 @@ def test_a_failed_run_is_not_retried_after_another_has_charged_its_day(kit: Kit)
     failed, good = (each.id for each in app.schedules.runs("s"))
     with pytest.raises(Refused, match=rf"another run since, {good}.*--stage load --again"):
         app.pipelines.retry(failed)
-    app.pipelines.retry(failed, "load", again=True)
+    app.pipelines.retry(failed, "load", again=True, allow_outdated=True)
     kit.run()
     assert effects == ["load 1", "charge 1"] * 2
 
@@ -533,7 +533,7 @@ def test_only_the_last_of_two_failed_runs_is_retried(kit: Kit) -> None:
 
 def test_the_last_run_is_not_retried_after_an_earlier_one_has_charged(kit: Kit) -> None:
     older, newer = fail_twice_before_the_charge(kit)
-    app.pipelines.retry(older, "load", again=True)
+    app.pipelines.retry(older, "load", again=True, allow_outdated=True)
     kit.run()
     with pytest.raises(Refused, match=rf"another run since, {older}.*--again"):
         app.pipelines.retry(newer)
@@ -559,7 +559,7 @@ def test_the_steps_of_an_earlier_run_count_if_the_last_has_none(
     kit: Kit, repair: Repair, is_old: bool
 ) -> None:
     older, _ = fail_twice_before_the_charge(kit)
-    app.pipelines.retry(older, "load", again=True)
+    app.pipelines.retry(older, "load", again=True, allow_outdated=True)
     kit.run()
     if is_old:
         forget_notes(kit)

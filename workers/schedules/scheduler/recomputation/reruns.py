@@ -144,6 +144,7 @@ class RecentRuns:
             is_pipeline=True,
             is_outdated=bool(changed_input or timed_out),
             is_marked=last_run.id == NO_PIPELINE,
+            is_rejected=last_run.is_rejected,
             is_queued=any(interval.due_unix_ms == due for interval in backfill_intervals),
         )
         decision = decide(_AUTOMATIC, facts)
@@ -167,6 +168,7 @@ class RecentRuns:
             params=fired.firing.params or {},
             id=last_run.id,
             outdated_by=next(iter(changed_input.values()), "the input of its gate has arrived"),
+            is_rejected=last_run.is_rejected,
         )
         return NeededRerun(
             record,
@@ -188,7 +190,7 @@ class RecentRuns:
         snapshot = self._snapshot
         places = SchedulePlaces(job_space.places)
         pipeline = str(need.record.id)
-        request = RetryRequest(outdated=need.outdated_stages)
+        request = RetryRequest(outdated=need.outdated_stages, is_automatic=True)
         if need.decision is RerunDecision.REPAIR:
             repair = await prepare_retry(job_space, pipeline, request, None)
             fence = PendingTxn((tenure.guard(), need.guard, *unchanged(places, snapshot)), ())

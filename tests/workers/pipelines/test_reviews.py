@@ -1,0 +1,352 @@
+"""A reviewer rejects a run, a replaced run stays unpublished, and no correction goes unnoticed."""
+
+import asyncio
+
+import pytest
+from msgspec.structs import replace
+
+from coord.errors import Misuse, Refused
+from coord.workers import (
+    AnyOf,
+    Approval,
+    NoRetry,
+    PipelineBuilder,
+    PipelineStore,
+    ProblemStore,
+    Retry,
+    RunDone,
+    RunTime,
+    State,
+    all_done,
+)
+from coord.workers.errors import PipelineEnded
+from coord.workers.formatting.run_text import record_row
+from coord.workers.jobs.fleet.format_level import announcing
+from tests.workers.pipelines.sales import doctor
+from tests.workers.pipelines.versioned_sales import DAY, VersionedSales
+
+pytestmark = pytest.mark.long
+
+
+def add_reactions(shop, night):
+    night.stage(shop.other, name="tidy", after=shop.mailed, when="always")("tidy")
+    night.stage(shop.app.job_type("report"), name="alert", after=shop.mailed, when="failure")()
+
+
+@pytest.fixture
+def shop():
+    with VersionedSales(approval=True, extend=add_reactions) as application:
+        yield application
+
+
+def reject(shop):
+    shop.app.pipelines.reject(shop.last_run.id, "release", "north is a typo", by="ann")
+    shop.kit.advance(minutes=5)
+
+
+def problem_store(shop):
+    return ProblemStore(shop.app.wait(shop.app.store()))
+
+
+async def newest_activity(shop):
+    return await anext((await shop.app.store()).activity.newest())
+
+
+def problems(shop):
+    return shop.app.wait(problem_store(shop).list(with_approvals=True))
+
+
+def warnings(shop, about=""):
+    return [
+        finding.text
+        for finding in problems(shop)
+        if finding.about.startswith(about) and not finding.acknowledged_by
+    ]
+
+
+# --- rejection ---
+
+
+def test_a_rejected_run_only_cleans_up_and_asks_again_after_a_correction(shop):
+    shop.send(north=500)
+    reject(shop)
+    rejected = shop.last_run
+    assert shop.ran == ["scan", "draft", "other"]
+    assert (rejected.is_rejected, rejected.error) == (True, "rejected by ann: north is a typo")
+    assert record_row(rejected)[1] == "cancelled (rejected)"
+    assert "because it was rejected by ann" in shop.explain()
+    _, entry = shop.app.wait(newest_activity(shop))
+    assert (entry.action, entry.by, entry.detail) == ("reject", "ann", "release; north is a typo")
+    assert warnings(shop) == []
+    assert "was rejected by ann" in doctor(shop.kit, "schedule nightly")[0].text
+    assert shop.app.schedules.plan_backfill("nightly", DAY, DAY, failed=True) == ()
+    shop.send(north=5)
+    assert shop.approve()
+    assert shop.sent == shop.reports == [3, 7]
+    assert rejected in shop.app.schedules.runs("nightly")
+
+
+@pytest.mark.parametrize("rejections", [0, 2])
+def test_a_correction_that_is_reverted_before_its_approval_sends_nothing(shop, rejections):
+    for north in (500, 600):
+        shop.send(north=north)
+        if rejections:
+            reject(shop)
+    shop.send(north=1)
+    assert shop.last_run.unchanged_at == "draft"
+    assert shop.sent == shop.reports == [3]
+    assert list(shop.app.pipelines.results(shop.last_run.id, "mail")) == [3]
+    assert warnings(shop) == []
+
+
+@pytest.mark.parametrize("is_rejected", [False, True])
+def test_a_run_that_used_the_unapproved_figures_sees_the_revert(is_rejected):
+    with VersionedSales(approval=True, awaited_stage="draft") as shop:
+        shop.send(north=500)
+        if is_rejected:
+            reject(shop)
+        shop.send(north=1)
+        assert (shop.sent, shop.reports) == ([3], [3, 502, 3])
+
+
+def test_a_manual_repair_before_the_revert_runs_everything(shop):
+    shop.send(north=500)
+    shop.app.pipelines.retry(shop.last_run.id, "draft", again=True)
+    shop.send(north=1)
+    assert shop.approve()
+    assert shop.sent == [3, 3]
+
+
+def test_a_downstream_run_says_that_it_waits_for_a_rejected_day(shop):
+    shop.send(north=500)
+    reject(shop)
+    shop.rerun("report")
+    waiting = shop.app.pipelines.explain(shop.app.schedules.runs("report")[-1].id)
+    assert "a new approval, as it was rejected by ann" in "".join(waiting.lines())
+    shop.kit.advance(days=2)
+    assert "nightly of 2026-03-01 23:30 UTC was rejected" in warnings(shop, "pipeline")[0]
+
+
+def test_a_rejection_can_be_undone(shop):
+    shop.send(north=5)
+    reject(shop)
+    with pytest.raises(PipelineEnded, match="already rejected by ann"):
+        shop.app.pipelines.signal(shop.last_run.id, "release")
+    shop.app.pipelines.retry(shop.last_run.id, removed=[])
+    shop.kit.run()
+    assert shop.approve()
+    assert (shop.sent, shop.last_run.state) == ([3, 7], "done")
+
+
+@pytest.mark.parametrize("fail_fast", [False, True])
+def test_other_branches_continue_and_their_repair_does_not_overrule_the_reviewer(shop, fail_fast):
+    job = shop.app.job_type
+    builder = PipelineBuilder("regions")
+    deadline = AnyOf((Approval("north"), RunTime("1h")))
+    mailed = builder.stage(job("mail"), gate=deadline)("north")
+    builder.stage(job("report"), after=mailed)()
+    builder.stage(shop.other, gate=Approval("south"))()
+    pipelines = shop.app.pipelines
+    pipeline = pipelines.start(replace(builder.build(), fail_fast=fail_fast), params={"a": 1})
+    pipelines.reject(pipeline, "north", "wrong")
+    shop.errors["other"] = [NoRetry()]
+    pipelines.signal(pipeline, "south")
+    shop.kit.advance(hours=2)
+    pipelines.retry(pipeline)
+    shop.kit.advance(hours=2)
+    assert shop.ran == ["other", "other"]
+    assert shop.sent == shop.reports == [3]
+    assert pipelines.status(pipeline).is_rejected
+
+
+@pytest.mark.parametrize("first", ["signal", "reject"])
+def test_of_an_approval_and_a_rejection_exactly_one_wins(shop, first, monkeypatch):
+    shop.send(north=5)
+    pipeline = shop.last_run.id
+    client = shop.app.wait(shop.app.store()).client
+    store = PipelineStore(client, shop.app.places)
+    decisions = {
+        "signal": lambda: store.signal(pipeline, "release"),
+        "reject": lambda: store.reject(pipeline, "release", "wrong"),
+    }
+    interruptions = [decisions.pop(first)]
+    (second,) = decisions.values()
+    send = client.txn
+
+    async def txn(compare=(), success=(), failure=()):
+        if compare and interruptions and asyncio.current_task().get_name() == "second":
+            await interruptions.pop()()  # after the second has read, and before it writes
+        return await send(compare, success, failure)
+
+    async def decide():
+        await asyncio.create_task(second(), name="second")
+
+    monkeypatch.setattr(client, "txn", txn)
+    with pytest.raises(Refused):
+        shop.app.wait(decide())
+    shop.kit.advance(minutes=5)
+    assert not interruptions
+    assert shop.sent == ([3, 7] if first == "signal" else [3])
+    assert shop.last_run.is_rejected == (first == "reject")
+
+
+def test_invalid_rejections_change_nothing(shop):
+    shop.errors["draft"] = [Retry(after="15m")]
+    shop.send(north=5)
+    pipelines = shop.app.pipelines
+    pipeline = shop.last_run.id
+    with pytest.raises(Refused, match="not ready"):
+        pipelines.reject(pipeline, "release", "wrong")
+    shop.kit.advance(minutes=15)
+    with pytest.raises(Misuse, match="there are: release"):
+        pipelines.reject(pipeline, "relaese", "wrong")
+    with pytest.raises(Misuse, match="give a reason"):
+        pipelines.reject(pipeline, "release", " ")
+    with pytest.raises(Refused, match="retried since"):
+        pipelines.reject(pipeline, "release", "wrong", if_retries=4)
+    places = shop.app.places
+    shop.kit.client.put(places.workers + b"old", "")
+    shop.kit.client.txn(success=announcing(places, "old", 0, level=6))
+    with pytest.raises(Refused, match="needs format level 7"):
+        pipelines.reject(pipeline, "release", "wrong")
+    assert pipelines.explain(pipeline).stage("mail").signals == ("release",)
+
+
+# --- replaced runs ---
+
+
+def replace_waiting_run(shop):
+    shop.send(north=5)
+    old_id = shop.last_run.id
+    shop.rerun(overlap=True)
+    return old_id
+
+
+def test_a_replaced_run_is_neither_approved_nor_restarted_nor_reported(shop):
+    old_id = replace_waiting_run(shop)
+    new_id = shop.last_run.id
+    assert [text for text in warnings(shop, "pipeline") if new_id not in text] == []
+    assert shop.approve()  # by its day, which has two unfinished runs
+    with pytest.raises(Refused, match=f"replaced by run {new_id}"):
+        shop.app.pipelines.signal(old_id, "release")
+    with pytest.raises(Refused, match=f"run again as {new_id}"):
+        shop.app.pipelines.retry(old_id, "draft", again=True)
+    shop.kit.advance(days=2)
+    assert shop.sent == [3, 7]
+    assert warnings(shop) == []
+    assert shop.app.pipelines.explain(old_id).replaced_by == new_id
+
+
+def test_a_run_that_is_replaced_during_its_approval_is_not_approved(shop, monkeypatch):
+    shop.send(north=5)
+    client = shop.app.wait(shop.app.store()).client
+    history = shop.app.places.firings("nightly")
+    send = client.txn
+    last_kv = shop.kit.client.get(history, prefix=True).kvs[-1]
+
+    async def txn(compare=(), success=(), failure=()):
+        if any(condition.key == history for condition in compare):
+            await client.put(shop.app.places.firing("nightly", 99) + b"1" * 20, last_kv.value)
+        return await send(compare, success, failure)
+
+    pipeline = shop.last_run.id
+    monkeypatch.setattr(client, "txn", txn)
+    with pytest.raises(Refused, match="replaced by run 1111"):
+        shop.app.wait(PipelineStore(client, shop.app.places).signal(pipeline, "release"))
+
+
+@pytest.mark.parametrize("way", ["forced", "slow"])
+def test_a_replaced_run_that_publishes_last_makes_its_day_outdated(shop, way):
+    shop.send(north=5)
+    old_id = shop.last_run.id
+    if way == "slow":
+        shop.errors["mail"] = [Retry(after="1h")]
+        shop.app.pipelines.signal(old_id, "release")
+    shop.rerun(overlap=True)
+    shop.approve()
+    if way == "forced":
+        shop.app.pipelines.signal(old_id, "release", allow_outdated=True)
+    shop.kit.advance(hours=1)
+    assert f"the replaced run {old_id} has run jobs" in warnings(shop, "schedule nightly")[0]
+    shop.app.schedules.backfill_outdated("nightly", DAY)
+    shop.kit.advance(minutes=5)
+    shop.approve()
+    assert warnings(shop) == []
+
+
+def test_a_run_whose_results_still_apply_can_be_restarted():
+    with VersionedSales() as shop:
+        first_id = shop.last_run.id
+        shop.swap()
+        shop.app.pipelines.retry(first_id, "mail", again=True)
+        shop.kit.advance(minutes=5)
+        assert shop.sent == [3, 3]
+        assert warnings(shop) == []
+
+
+# --- corrections that are not recomputed ---
+
+
+def test_a_cancelled_recomputation_is_reported_until_it_is_acknowledged(shop):
+    shop.send(north=5)
+    shop.app.pipelines.cancel(shop.last_run.id)
+    shop.send(north=6)
+    (finding,) = [found for found in problems(shop) if found.about == "schedule nightly"]
+    assert "was cancelled, so a correction has not been processed" in finding.text
+    assert shop.ran == ["scan", "draft", "other"]
+    shop.app.wait(problem_store(shop).acknowledge([finding]))
+    assert warnings(shop, "schedule nightly") == []
+
+
+def test_a_cancelled_rerun_is_reported_only_after_a_correction(shop):
+    shop.rerun()
+    shop.app.pipelines.cancel(shop.last_run.id)
+    shop.kit.advance(minutes=5)
+    assert warnings(shop, "schedule nightly") == []
+    shop.send(north=5)
+    assert "coord schedule run nightly --due" in warnings(shop, "schedule nightly")[0]
+    shop.app.schedules.run("nightly", due=DAY, overlap=True, removed=[])
+    shop.kit.advance(minutes=5)
+    shop.approve()
+    assert (shop.sent, warnings(shop)) == ([3, 7], [])
+
+
+@pytest.mark.parametrize("gate", [all_done("uploads", 2), RunDone("nightly")])
+@pytest.mark.parametrize("is_unfinished", [False, True])
+def test_a_correction_for_a_run_from_before_its_gate_is_reported(gate, is_unfinished):
+    def release(gate):
+        builder = PipelineBuilder("late")
+        copied = builder.stage(shop.other, gate=gate)()
+        if is_unfinished:
+            builder.stage(shop.other, name="last", after=copied, gate=Approval("go"))()
+        shop.app.schedule("late", "30 23 1 3 *", builder.build(), covers="same day")
+
+    with VersionedSales() as shop:
+        release(None)
+        shop.rerun("late")
+        release(gate)
+        assert warnings(shop, "schedule") == []
+        shop.send(north=5)
+        assert "the run predates that gate" in warnings(shop, "schedule late")[0]
+        shop.app.schedules.backfill_outdated("late", DAY)
+        shop.kit.advance(minutes=5)
+        assert shop.ran.count("other") == 2
+        assert warnings(shop, "schedule") == []
+
+
+def test_a_chain_that_starts_between_its_times_names_the_missing_run():
+    with VersionedSales() as shop:
+        shop.kit.advance(minutes=5)
+        for name, line, gate in (("up", "0 0 * * *", None), ("down", "0 1 * * *", RunDone("up"))):
+            builder = PipelineBuilder(name)
+            builder.stage(shop.other, gate=gate)()
+            shop.app.schedule(
+                name, line, builder.build(), covers="previous day", recompute="35d" if gate else 0
+            )
+        shop.kit.advance(hours=2)
+        (text,) = warnings(shop, "pipeline")
+        assert "`coord schedule run up --due 2026-03-02T00:00:00+00:00 --overlap`" in text
+        shop.app.schedules.run("up", due="2026-03-02T00:00:00+00:00", overlap=True)
+        shop.kit.advance(minutes=10)
+        assert warnings(shop) == []
+        assert not shop.kit.jobs(state=State.DEAD)
