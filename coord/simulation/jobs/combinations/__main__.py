@@ -21,6 +21,7 @@ from coord.simulation.jobs.combinations.operated_nights import run_operated
 from coord.simulation.jobs.combinations.partitioned_nights import run_partitioned
 from coord.simulation.jobs.combinations.plan import draw_plan
 from coord.simulation.jobs.combinations.repairs import run_gated, run_repairs
+from coord.simulation.jobs.combinations.reviewed_nights import run_reviewed
 from coord.simulation.jobs.combinations.run import run_seed
 from coord.simulation.jobs.combinations.unattended_nights import run_unattended
 from coord.simulation.jobs.combinations.versioned_nights import run_versioned
@@ -33,6 +34,7 @@ _STORIES = {
     "operated": run_operated,
     "partitioned": run_partitioned,
     "unattended": run_unattended,
+    "reviewed": run_reviewed,
 }
 
 
@@ -48,6 +50,7 @@ _STORIES = {
 @click.option("--operated", is_flag=True, help="Repair nights across releases and pauses instead.")
 @click.option("--partitioned", is_flag=True, help="Run nights with irregular partitions instead.")
 @click.option("--unattended", is_flag=True, help="Run nights that recompute themselves instead.")
+@click.option("--reviewed", is_flag=True, help="Approve, reject and repair nights instead.")
 @click.option("--versioned", is_flag=True, help="Run a night with data versions instead.")
 @click.option(
     "--previous",
