@@ -94,9 +94,11 @@ def test_a_step_that_is_marked_one_release_late_runs_once(releases, is_old):
     assert (releases.state, releases.effects) == (State.DONE, ["fee", "bill", "mail"])
 
 
-def test_a_deployed_mark_is_replaced_as_the_upgrade_notes_say(releases):
-    page = (Path(__file__).parents[3] / "docs/operations/earlier-upgrades.md").read_text()
-    marked, unmarked, patched = re.findall(r"def subscription\(.*?\n(.*?)```", page, re.DOTALL)
+def test_a_deployed_mark_is_replaced_as_the_manual_says(releases):
+    page = (Path(__file__).parents[3] / "docs/reference/older-forms.md").read_text()
+    marked, unmarked, patched = re.findall(
+        r"def subscription\(flow: Flow\).*?\n(.*?)```", page, re.DOTALL
+    )
     without_fee = re.sub(r".*(flow.added|charge_fee).*\n", "", marked)
     steps = "def charge_fee(month, fee): did((month, fee))\ndef send_invoice(month): did(month)"
     for body in (without_fee, marked, unmarked, patched):

@@ -18,7 +18,7 @@ from tests.workers.pipelines.sales import Sales, march
 
 pytestmark = pytest.mark.quick
 
-UPGRADING = Path(__file__).parents[3] / "docs/operations/earlier-upgrades.md"
+UPGRADING = Path(__file__).parents[3] / "docs/reference/older-forms.md"
 
 
 def test_a_declaration_marks_its_queue_permanently():

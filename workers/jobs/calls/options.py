@@ -2,7 +2,7 @@
 
 Checks, commands, Django's `@task`, pipelines, schedules and the HTTP API take their lists from it,
 and `make api` writes `option_types.py` and the table in the docs. An option that workers need is
-also a field of the two stored forms, `Job` and a pipeline's `Call`, and is copied there by name.
+also a field of the two stored forms, `Job` and `JobTemplate`, and is copied there by name.
 """
 
 from collections.abc import Callable, Mapping
@@ -439,7 +439,7 @@ def stored_job(source: object) -> Job:
 
 
 def options_like(job: object, **overrides: Any) -> JobOptions:
-    """Build `JobOptions` from the same-named fields of a `Job` or a pipeline's `Call`."""
+    """Build `JobOptions` from the same-named fields of a `Job` or a pipeline's `JobTemplate`."""
     names = (name for name in OPTIONS if hasattr(job, name))
     stored_options = {name: getattr(job, name) for name in names}
     if isinstance(job, Job):
