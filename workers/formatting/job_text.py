@@ -7,6 +7,7 @@ from typing import Any
 from coord.workers.gates.conditions import time_text
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX
 from coord.workers.jobs.fields.encoded import describe_encoded_args, describe_encoded_values
+from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
 from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import Job, JobOutcome, own_args, plain_result, plain_value
 from coord.workers.jobs.queries.status import JobStatus
@@ -25,7 +26,7 @@ def result_line(ending: JobOutcome) -> str:
     """Return the outcome of a job in one line: its result or the cause of failure."""
     if ending.state is State.DONE:
         return describe_encoded_values(json.dumps(plain_result(ending), ensure_ascii=False))
-    line = headline(ending.cause)
+    line = hide_url_secrets(headline(ending.cause))
     return f"{ending.state.value}: {line}" if line else ending.state.value
 
 
@@ -71,7 +72,7 @@ def job_lines(found: JobStatus) -> Iterator[str]:
     latest = found.ending or found.job
     history = latest.history if latest else ()
     for attempt in history:
-        cause = headline(attempt.cause) or "it asked to be run later"
+        cause = hide_url_secrets(headline(attempt.cause)) or "it asked to be run later"
         yield f"attempt {attempt.number} on {attempt.worker or '?'}: {cause}"
 
 
@@ -117,7 +118,7 @@ def _format_outcome(outcome: JobOutcome) -> Iterator[str]:
     if outcome.state is State.DONE:
         yield f"result    {result_line(outcome)}"
     if outcome.cause:
-        yield f"cause     {describe_encoded_values(outcome.cause)}"
+        yield f"cause     {hide_url_secrets(describe_encoded_values(outcome.cause))}"
 
 
 def _describe_state(status: JobStatus) -> str:
@@ -138,7 +139,7 @@ def _describe_state(status: JobStatus) -> str:
     if status.state is State.PARKED:
         return f"behind {' '.join(status.job.limits)}"
     if status.job.history:
-        return _truncate(headline(status.job.history[-1].cause))
+        return _truncate(hide_url_secrets(headline(status.job.history[-1].cause)))
     return ""
 
 

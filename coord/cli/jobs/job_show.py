@@ -18,6 +18,7 @@ from coord.workers.formatting.job_text import (
 )
 from coord.workers.functions.handle import AsyncJobHandle
 from coord.workers.functions.job_progress import read_shown_progress
+from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.operations.cancellation import WAITING
 from coord.workers.jobs.queries.lookup import find_moved
@@ -42,6 +43,8 @@ async def show(store: JobStore, form: Format, job_id: JobId, app: str | None) ->
     For a durable function, also prints its journal and what it is waiting for. Pass -A to decode
     encrypted or compressed arguments, results and errors.
 
+    Passwords of URLs are hidden in errors. Use -w json to read an error as it is stored.
+
     \b
     Example:
         coord job show mail:5000000000000012a0000
@@ -61,10 +64,10 @@ async def show(store: JobStore, form: Format, job_id: JobId, app: str | None) ->
     if form is Format.TABLE:
         print_table(JOB_COLUMNS, [job_row(status)])
         return
-    for line in (*job_lines(status), *journal_lines(view)):
+    for line in (*job_lines(status), *map(hide_url_secrets, journal_lines(view))):
         click.echo(line)
     async for line in reasons(store, status):
-        click.echo(line)
+        click.echo(hide_url_secrets(line))
     if progressed_unix_ms:
         age_ms = store.job_space.timer.now_unix_ms() - progressed_unix_ms
         click.echo(f"reported  {span_text(age_ms)} ago")

@@ -353,3 +353,16 @@ def test_move_prints_the_new_id_and_the_old_one_still_shows_the_job(coord_comman
     assert (new.queue, new.priority) == ("bulk", 9)
     assert json.loads(coord_command("job", "show", old, "-w", "json").stdout)["id"] == new
     assert "give --queue" in coord_command("job", "move", new).stderr
+
+
+def test_the_password_of_a_url_is_hidden_in_a_shown_error_except_in_json(
+    coord_command: Any,
+) -> None:
+    job_id = str(submitted(coord_command, "send", "--queue", "mail"))
+    url = f"postgres://ann:hunter2{'x' * 60}@db/shop"
+    asyncio.run(buried(coord_command, f"Traceback\nOSError: {url}"))
+    for form in ("simple", "table"):
+        shown = coord_command("job", "show", job_id, "-w", form).stdout
+        assert "ann:(hidden)@db" in shown
+        assert "hunter2" not in shown
+    assert url in coord_command("job", "show", job_id, "-w", "json").stdout
