@@ -33,6 +33,7 @@ Jobs:
   dead_functions   the dead jobs of each function, for alerts
   failed_pushes    dead jobs that are resent from the calendar instead of being retried
   flow_findings    durable functions that need attention
+  signal_waits     durable functions that wait for a signal
   disk_usage       the job functions whose data fills a disk
   relays           what the relays of outboxes report, and the findings about that
 

@@ -242,7 +242,7 @@ def _check_queue(facts: Facts, queue: QueueFacts, reported_subjects: set[str]) -
             Severity.NOTE, about, f"{state_text}; {counts}", view.shut.get(PAUSE.decode(), "")
         )
     # `facts.flows` reports suspended jobs by cause, but `quick_facts` does not read it.
-    if view.suspended and not facts.flows:
+    if view.suspended and not any(finding.problem == "suspended" for finding in facts.flows):
         text = (
             f"{_format_jobs_are(view.suspended)} suspended until a "
             "fix or a decision; see coord errors"

@@ -7,6 +7,7 @@ from attrs import evolve
 
 from coord.doctor.finding import Finding, note, warning
 from coord.recipes.parts.paging import Pages, read_keys
+from coord.workers.doctor.signal_waits import describe_signal_waits, may_await_signal
 from coord.workers.errors import UnknownJob
 from coord.workers.flows.records import (
     JOURNAL_BYTES_MAX,
@@ -49,7 +50,8 @@ async def find_flow_findings(
                 "suspended", count
             )
         )
-    may_warn = await _find_candidates(store)
+    may_warn, waits = await _scan_journals(store)
+    findings += await describe_signal_waits(store, waits)
     ids = sorted(may_warn, key=lambda job_id: not may_warn[job_id])
     for job_id in ids[:JOBS_LOOKED_AT]:
         with suppress(UnknownJob):  # it has just ended
@@ -70,11 +72,15 @@ async def find_flow_findings(
     return tuple(findings)
 
 
-async def _find_candidates(store: JobStore) -> dict[JobId, bool]:
-    """Return the unfinished jobs that may have a finding, and whether that may be a warning."""
+async def _scan_journals(store: JobStore) -> tuple[dict[JobId, bool], dict[JobId, Record]]:
+    """Return the unfinished jobs that may have a finding, and those that may wait for a signal.
+
+    The first come with whether the finding may be a warning, and the others with their wait.
+    """
     prefix = store.places.flows
     now_unix_ms = store.job_space.timer.now_unix_ms()
     may_warn: dict[JobId, bool] = {}
+    waits: dict[JobId, Record] = {}
     previous_job = None
     record_count = 0
     size_bytes = 0
@@ -94,15 +100,20 @@ async def _find_candidates(store: JobStore) -> dict[JobId, bool]:
             record = decode_record(kv.value) if is_record else None
             record_count = record_count + is_record
             size_bytes = size_bytes + len(kv.value)
+            if record and not was_dead and may_await_signal(record):
+                waits[job] = record
             is_large = record_count > REPLAYS_MANY or _is_large(record_count, size_bytes)
             if is_large or (record and _may_need_operator(record, was_dead)):
                 may_warn[job] = True
             elif record and _is_unbounded_wait(record, now_unix_ms):
                 may_warn.setdefault(job, False)
-    histories = await read_keys(
-        store.client, [FlowKeys(store.places, job).history for job in may_warn]
-    )
-    return {job: may_warn[job] for job, kv in zip(may_warn, histories, strict=True) if kv is None}
+    jobs = list(may_warn | waits)
+    histories = await read_keys(store.client, [FlowKeys(store.places, job).history for job in jobs])
+    for job, history in zip(jobs, histories, strict=True):
+        if history:
+            may_warn.pop(job, None)
+            waits.pop(job, None)
+    return may_warn, waits
 
 
 def _may_need_operator(record: Record, was_dead: bool) -> bool:
