@@ -60,6 +60,7 @@ CLOCK_MS = 2_000.0
 _DISK_WARNING_BYTES = 256 * 2**20  # before the alarm; twice what a snapshot of a full log needs
 _DISK_WARNING_SHARE = 0.7
 FULL_SOON_S = 4 * 3_600
+DISK_SPACE = "disk_space"  # the scope of findings about a filling or full disk
 MEMBERSHIP = "membership"  # the scope of findings about members that have not fully joined
 
 
@@ -95,8 +96,8 @@ def cluster_checks(
     yield "snapshots", with_scope("lag", _transfers(ours, facts.listed))
     yield "new_members", with_scope(MEMBERSHIP, _newcomers(ours, facts.listed))
     yield "data", with_scope("data", _contents(ours, facts))
-    yield "disks", with_scope("disk_space", _disks(ours))
-    yield "room_for_copies", with_scope("disk_space", _room_for_copies(ours))
+    yield "disks", with_scope(DISK_SPACE, _disks(ours))
+    yield "room_for_copies", with_scope(DISK_SPACE, _room_for_copies(ours))
     yield "backups", backup_findings(ours)
     yield "certificates", certificate_findings(ours)
     yield "exposed_certificates", _exposed_certificates(ours)

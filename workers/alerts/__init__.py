@@ -1,13 +1,14 @@
 """Sends the findings of `coord doctor` to people. This package implements `coord alerts`.
 
-check        turns the findings and the waiting approvals into alerts
-blind_spots  finds the problems that a check cannot observe
-debounce     ignores alerts that appear or disappear only briefly
-changes      decides what a receiver has not been told yet
-message      formats those changes
-sender       sends them in a form that the receiver accepts
-receivers/   webhooks, pagers, and the other services of Apprise
-state_file   keeps what was sent in a local file while the cluster is down
-ledger       stores what a receiver has been told, and elects the process that sends
-monitor      repeats these steps
+alert, records       an alert, and what a receiver knows about it
+check, errors        turn the findings into alerts, with their kinds of errors
+series               combines failed runs
+blind_spots          what a check cannot observe
+debounce             ignores brief changes
+tracking, changes    decide what a receiver has not been told yet
+message, sender      format and send that
+receivers/           webhooks, pagers and Apprise
+ledger, state_file   store the records
+election             elects the sender
+monitor              repeats these steps
 """

@@ -3,13 +3,14 @@
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 
-import msgspec
-from attrs import frozen
+from attrs import field, frozen
 from msgspec.structs import replace
 
 from coord.doctor.finding import Finding, Severity
 from coord.errors import CoordError
+from coord.workers.alerts.alert import EXAMPLES, Alert
 from coord.workers.alerts.blind_spots import BlindSpots
+from coord.workers.alerts.errors import Error, find_errors, hash_of, with_errors
 from coord.workers.doctor.acknowledgements import problem_name
 from coord.workers.doctor.approvals import APPROVAL, find_approval_findings
 from coord.workers.doctor.backlog import SEE
@@ -20,40 +21,7 @@ from coord.workers.doctor.isolation import CHECK_FAILED, Isolation
 from coord.workers.formatting.redaction import redacted
 from coord.workers.jobs.store import JobStore
 
-SEVERITIES = ("error", "warning", APPROVAL)
-EXAMPLES = 3  # how many similar things a message names
 TEXT_CHARS_MAX = 1_000
-
-
-class Alert(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One problem or waiting approval.
-
-    Attributes:
-        severity: one of SEVERITIES. A cause is as severe as its worst effect.
-        about, problem, cause: as in `Finding`.
-        extent: the numbers of its findings and of their effects, then the first finding's extent.
-            An approval has only the extent of its finding.
-        text: what is wrong and what to do next, without user data.
-        is_acknowledged: whether somebody has marked the problem as known.
-    """
-
-    severity: str
-    about: str
-    problem: str
-    text: str
-    extent: tuple[int, ...] = ()
-    cause: str = ""
-    is_acknowledged: bool = False
-
-    @property
-    def has_effects(self) -> bool:
-        """Whether other problems are reported as part of this one."""
-        return any(self.extent[1:2])
-
-    @property
-    def own_extent(self) -> tuple[int, ...]:
-        """The extent without the number of effects."""
-        return self.extent[:1] + self.extent[2:]
 
 
 @frozen
@@ -66,12 +34,14 @@ class Check:
         intervals: the number of regular intervals since the previous check; more than 1 if checks
             are slow.
         blind_spots: what could not be observed although the store answered.
+        errors: the errors behind some of the alerts, by the same names.
     """
 
     alerts: Mapping[str, Alert]
     is_complete: bool = True
     intervals: int = 1
     blind_spots: BlindSpots | None = None
+    errors: Mapping[str, list[Error]] = field(factory=dict)
 
     @property
     def failed_checks(self) -> frozenset[str]:
@@ -103,17 +73,30 @@ async def run_check(store: JobStore, *, with_approvals: bool = True) -> Check:
     if facts.trouble:
         # The acknowledgements are unknown, so only problems that cannot have one are reported.
         all_findings = [finding for finding in all_findings if not finding.problem]
+    errors = find_errors(facts)
+    series = {
+        problem_name(f"pipeline {pipeline}", "failed"): hash_of(
+            run.name, run.schedule, *sorted(run.causes)
+        )
+        for pipeline, run in facts.runs.failed
+    }
     return Check(
-        build_alerts(all_findings, approvals),
+        with_errors(build_alerts(all_findings, approvals, series), errors),
         is_complete=not facts.trouble,
         blind_spots=BlindSpots(facts, all_findings),
+        errors=errors,
     )
 
 
 def build_alerts(
-    all_findings: Iterable[Finding], approvals: Sequence[Finding] = ()
+    all_findings: Iterable[Finding],
+    approvals: Sequence[Finding] = (),
+    series: Mapping[str, str] | None = None,
 ) -> dict[str, Alert]:
-    """Return alerts under names that stay the same for as long as a problem lasts."""
+    """Return alerts under names that stay the same for as long as a problem lasts.
+
+    `series` has the series of each failed run by name. `combine_series` adds the effects of those.
+    """
     by_name = defaultdict[str, list[Finding]](list)
     effects = defaultdict[str, list[Finding]](list)
     for finding in all_findings:
@@ -122,10 +105,17 @@ def build_alerts(
             if finding.cause:
                 effects[finding.cause].append(finding)
     # A finding names only the subject of its cause. One alert of that subject gets the effects.
-    alerts = {
-        name: _merge(group, effects.pop(group[0].about, []))
-        for name, group in sorted(by_name.items(), key=lambda item: _rank_as_cause(item[1][0]))
-    }
+    alerts = {}
+    for name, group in sorted(by_name.items(), key=lambda item: _rank_as_cause(item[1][0])):
+        alert = _merge(group)
+        if series and name in series:
+            alerts[name] = replace(alert, series=series[name])
+            continue
+        own_effects = effects.pop(alert.about, [])
+        alerts[name] = alert.with_effects(
+            [effect.about for effect in own_effects],
+            has_error=any(effect.severity is Severity.ERROR for effect in own_effects),
+        )
     # After a day the doctor reports the same wait as stalled. Acknowledging either silences both.
     stalled = {alert.about: name for name, alert in alerts.items() if alert.problem == "stalled"}
     for approval in approvals:
@@ -154,23 +144,20 @@ def _rank_as_cause(finding: Finding) -> tuple[bool, ...]:
     )
 
 
-def _merge(group: list[Finding], effects: list[Finding]) -> Alert:
+def _merge(group: list[Finding]) -> Alert:
     """Return one alert for the findings that have the same name."""
     first = group[0]
     text = ". ".join(finding.safe_text or finding.text for finding in group[:EXAMPLES])
     text = redacted(text, full=True)[:TEXT_CHARS_MAX]
     if "coord " not in text:
         text += f"{SEE}doctor"
-    if affected := sorted({effect.about for effect in effects}):
-        text += f" (also affects {', '.join(affected[:EXAMPLES])}"
-        text += f" and {len(affected) - EXAMPLES} more)" if len(affected) > EXAMPLES else ")"
-    is_error = any(finding.severity is Severity.ERROR for finding in (*group, *effects))
+    is_error = any(finding.severity is Severity.ERROR for finding in group)
     return Alert(
         "error" if is_error else "warning",
         first.about,
         first.problem,
         text,
-        extent=(len(group), len(effects), *first.extent),
+        extent=(len(group), 0, *first.extent),
         cause=first.cause if all(finding.cause for finding in group) else "",
         is_acknowledged=all(finding.acknowledged_by for finding in group),
     )

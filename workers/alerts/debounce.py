@@ -5,9 +5,10 @@ checks are several intervals apart and agree, each of those intervals counts as 
 """
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Set
 
-from coord.workers.alerts.check import Alert, Check
+from coord.workers.alerts.alert import Alert
+from coord.workers.alerts.check import Check
 
 
 class Debouncer:
@@ -17,8 +18,14 @@ class Debouncer:
         self._checks = checks
         self._present = Counter[str]()
         self._absent = Counter[str]()
+        self._unexplained = Counter[str]()
         # An alert does not depend on the checks that were failing when it was last found.
         self._found_without: dict[str, frozenset[str]] = {}
+
+    @property
+    def absent(self) -> set[str]:
+        """The alerts that the latest check could have found, but did not."""
+        return set(+self._absent)
 
     def observe(self, check: Check, active: Mapping[str, Alert]) -> tuple[set[str], set[str]]:
         """Return the names of the alerts that have begun, and of the `active` ones that have ended.
@@ -48,6 +55,14 @@ class Debouncer:
                 del self._present[name]
                 self._found_without.pop(name, None)
         return begun, ended
+
+    def observe_unexplained(self, check: Check, names: Set[str]) -> set[str]:
+        """Return those effects without a cause that enough checks in a row have shown."""
+        counts = self._unexplained
+        self._unexplained = Counter(
+            {name: counts[name] + (check.intervals if counts[name] else 1) for name in names}
+        )
+        return self._confirm(self._unexplained)
 
     def _confirm(self, counts: Mapping[str, int]) -> set[str]:
         """Return the names whose count is at most one short, once any count is sufficient."""

@@ -6,9 +6,10 @@ from collections.abc import Iterator, Sequence
 from urllib.parse import quote
 
 from attrs import evolve, frozen
+from msgspec.structs import replace
 
+from coord.workers.alerts.alert import EXAMPLES, SEVERITIES, Alert
 from coord.workers.alerts.changes import Change, Status
-from coord.workers.alerts.check import EXAMPLES, SEVERITIES, Alert
 from coord.workers.doctor.backlog import FIX, SEE
 
 ITEMS_MAX = 100  # in the JSON of a message
@@ -25,6 +26,7 @@ _HEADINGS = {
     Status.MISSED: "resolved before it could be sent",
     Status.ACKNOWLEDGED: "acknowledged",
 }
+_TROUBLES = {"new_error": "with a new kind of error", "after_repair": "again after a repair"}
 _PAGES = {
     "queue": "/queues/{}",
     "schedule": "/schedules/{}",
@@ -97,7 +99,7 @@ class Origin:
 
 def compose(changes: Sequence[Change], open_alerts: Sequence[Alert], origin: Origin) -> Message:
     """Return the message for some changes."""
-    changes = by_urgency(changes)
+    changes = by_urgency([_explain_trouble(change) for change in changes])
     counts = Counter(change.status for change in changes)
     summary = ", ".join(f"{count} {_HEADINGS[status]}" for status, count in counts.items())
     subject = changes[0].alert.about + (", ..." if len(changes) > 1 else "")
@@ -110,6 +112,14 @@ def compose(changes: Sequence[Change], open_alerts: Sequence[Alert], origin: Ori
         items=[_build_item(change, origin) for change in changes[:ITEMS_MAX]],
         source=origin.name,
     )
+
+
+def _explain_trouble(change: Change) -> Change:
+    """Return a change whose text says why the open alert counts as a new problem, if it does."""
+    if not change.trouble:
+        return change
+    text = f"{change.alert.text} ({_TROUBLES[change.trouble]})"
+    return evolve(change, alert=replace(change.alert, text=text))
 
 
 def fit(message: Message, chars_max: int) -> Message:

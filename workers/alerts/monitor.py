@@ -11,13 +11,17 @@ import structlog
 from attrs import evolve, field, frozen
 
 from coord.errors import CoordError
-from coord.workers.alerts.changes import Updates, find_changes, find_open_alerts, mark_sent, track
+from coord.workers.alerts.changes import Change, find_changes, find_open_alerts, mark_sent
 from coord.workers.alerts.check import Check, run_check
 from coord.workers.alerts.debounce import Debouncer
+from coord.workers.alerts.election import SenderElection
 from coord.workers.alerts.ledger import Ledger
 from coord.workers.alerts.message import Origin
 from coord.workers.alerts.receivers.base import Receiver
+from coord.workers.alerts.records import Updates
 from coord.workers.alerts.sender import Sender
+from coord.workers.alerts.series import combine_series
+from coord.workers.alerts.tracking import find_unexplained, follow, track
 from coord.workers.events.webhook import Webhook
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
@@ -72,7 +76,7 @@ class Monitor:
 
     async def resign(self) -> None:
         """Let other processes take over all receivers."""
-        await asyncio.gather(*(channel.ledger.resign() for channel in self._channels))
+        await asyncio.gather(*(channel.election.resign() for channel in self._channels))
 
     async def _run_until_outage(self, store: JobStore) -> float:
         """Check until the store does not answer, and return the loop's time for the next check."""
@@ -99,58 +103,75 @@ class _Channel:
     """One receiver. Each has its own records, so that its outage does not affect the others."""
 
     def __init__(self, places: Places, receiver: Receiver, settings: MonitorSettings) -> None:
-        self.ledger = Ledger(places, receiver.id, settings.state_dir)
+        self.election = SenderElection(places, receiver.id)
+        self._ledger = Ledger(places, receiver.id, settings.state_dir)
         self._sender = Sender(receiver, settings.origin)
         self._debouncer = Debouncer(1 + math.ceil(settings.delay_ms / settings.interval_ms))
+        self._has_failed = False
 
     async def notify(self, store: JobStore, check: Check) -> bool:
-        """Process one check. Return False if a message could not be delivered."""
+        """Process one check. Return False while a message is due that this process failed to send.
+
+        That lasts while another process has its turn, so heartbeats stop if all of them fail.
+        """
         may_send = await self._synchronize(store) if check.is_complete else True
-        records = self.ledger.records
+        now_unix_ms = store.job_space.timer.now_unix_ms()
+        records = self._ledger.records
         active = {name: record.alert for name, record in records.items() if not record.has_ended}
+        acknowledged = {alert.about for alert in check.alerts.values() if alert.is_acknowledged}
+        check = evolve(check, alerts=combine_series(check, active))
         begun, ended = self._debouncer.observe(check, active)
-        if not may_send:
-            return True
-        await self._record(store, check, track(records, check.alerts, begun, ended))
-        if named := self._sender.name_incidents(self.ledger.records):
-            await self._record(store, check, named)
-        return await self._deliver(store, check)
+        unexplained = self._debouncer.observe_unexplained(
+            check, find_unexplained(records, check.alerts, acknowledged, now_unix_ms)
+        )
+        if may_send:
+            self._ledger.update(track(records, check.alerts, begun, ended))
+            absent = self._debouncer.absent
+            self._ledger.update(follow(self._ledger.records, check.alerts, absent, unexplained))
+        changes = find_changes(self._ledger.records, check.alerts, now_unix_ms)
+        if may_send:
+            await self._record(
+                store, check, self._sender.name_incidents(self._ledger.records, changes)
+            )
+        if not changes:
+            self._has_failed = False
+        elif may_send:
+            self._has_failed = not await self._deliver(store, check, changes, now_unix_ms)
+        return not self._has_failed
 
     async def _synchronize(self, store: JobStore) -> bool:
         """Exchange records with the store, and tell whether this process may send."""
         is_sender = True  # if no sender can be elected, duplicates are better than silence
         with _logging_store_errors():
-            is_sender = await self.ledger.elect(store.client)
+            is_sender = await self.election.elect(store.client)
         with _logging_store_errors():
-            await self.ledger.load(store.client)
-            await self.ledger.save(store.client)
-        await self.ledger.save_locally()
+            await self._ledger.load(store.client)
+            await self._ledger.save(store.client)
+        await self._ledger.save_locally()
         return is_sender
 
-    async def _deliver(self, store: JobStore, check: Check) -> bool:
-        """Send and record the changes that are due. Return False if sending fails."""
-        records = self.ledger.records
-        now_unix_ms = store.job_space.timer.now_unix_ms()
-        changes = find_changes(records, check.alerts, now_unix_ms)
-        if not changes:
-            return True
+    async def _deliver(
+        self, store: JobStore, check: Check, changes: Sequence[Change], now_unix_ms: int
+    ) -> bool:
+        """Send and record changes. Return False if sending fails."""
+        records = self._ledger.records
         open_alerts = find_open_alerts(records, check.alerts)
         try:
             async for sent in self._sender.send(changes, open_alerts, records):
-                await self._record(store, check, mark_sent(self.ledger.records, sent, now_unix_ms))
+                await self._record(store, check, mark_sent(self._ledger.records, sent, now_unix_ms))
         except ConnectionError as error:
             log.warning("cannot send a message; will try again", error=str(error))
-            await self.ledger.resign()  # another machine may be able to reach the receiver
+            await self.election.resign()  # another machine may be able to reach the receiver
             return False
         return True
 
     async def _record(self, store: JobStore, check: Check, updates: Updates) -> None:
-        """Apply updates to the ledger, and save them in the cluster or else locally."""
-        self.ledger.update(updates)
-        if updates and check.is_complete:
+        """Apply updates to the ledger, and save all that are unsaved in the cluster or locally."""
+        self._ledger.update(updates)
+        if check.is_complete:
             with _logging_store_errors():
-                await self.ledger.save(store.client)
-        await self.ledger.save_locally()
+                await self._ledger.save(store.client)
+        await self._ledger.save_locally()
 
 
 @contextmanager

@@ -8,11 +8,12 @@ import structlog
 from attrs import evolve
 from msgspec.structs import replace
 
-from coord.workers.alerts.changes import Change, Record, Status, Updates
-from coord.workers.alerts.check import Alert
+from coord.workers.alerts.alert import Alert
+from coord.workers.alerts.changes import Change, Status
 from coord.workers.alerts.message import Message, Origin, by_urgency, compose, shorter_forms
 from coord.workers.alerts.receivers.base import Receiver, Rejected
 from coord.workers.alerts.receivers.pagers import Pager
+from coord.workers.alerts.records import Record, Updates
 
 INCIDENTS_PER_CHECK = 20  # pagers limit the rate of requests; the rest follows after later checks
 FAILURES_LIKE_REJECTION = 4  # not every service says that an error is permanent
@@ -30,15 +31,25 @@ class Sender:
         self._is_pager = isinstance(receiver, Pager)
         self._failures = 0
 
-    def name_incidents(self, records: Mapping[str, Record]) -> Updates:
-        """Return the updates that give each alert a random incident name, if it needs one."""
-        if not isinstance(self._receiver, Pager) or self._receiver.key_of_url:
+    def name_incidents(self, records: Mapping[str, Record], changes: Sequence[Change]) -> Updates:
+        """Return the updates that name the incidents of a pager, before they are opened.
+
+        Trouble in an open alert gets another incident, because an open one pages nobody again.
+        """
+        if not isinstance(self._receiver, Pager):
             return {}
-        return {
-            name: replace(record, incidents=(secrets.token_hex(8),))
-            for name, record in records.items()
-            if not record.incidents
-        }
+        prefix = self._receiver.prefix_of_url
+        troubled = {change.name for change in changes if change.trouble}
+        updates: Updates = {}
+        for name, record in records.items():
+            earlier = record.incidents or ((prefix,) if prefix else ())
+            suffix = f"-{record.sent_unix_ms:x}"  # the same for each attempt to send
+            if not earlier:
+                updates[name] = replace(record, incidents=(secrets.token_hex(8),))
+            elif name in troubled and not earlier[0].endswith(suffix):
+                incident = (prefix or secrets.token_hex(8)) + suffix
+                updates[name] = replace(record, incidents=(incident, *earlier))
+        return updates
 
     async def send(
         self, changes: Sequence[Change], open_alerts: Sequence[Alert], records: Mapping[str, Record]

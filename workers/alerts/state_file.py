@@ -11,7 +11,7 @@ import structlog
 
 from coord.recipes.blobs import replacing
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.alerts.changes import Updates
+from coord.workers.alerts.records import Updates
 
 log = structlog.get_logger("alerts")
 

@@ -5,12 +5,13 @@ from collections.abc import Iterator, Sequence
 
 from attrs import evolve
 
-from coord.doctor.cluster_findings import MEMBERSHIP
+from coord.doctor.cluster_findings import MEMBERSHIP, own_statuses
 from coord.doctor.finding import Finding, Severity
 from coord.doctor.network_findings import CONTACT
 from coord.workers.doctor.facts import Facts
 from coord.workers.jobs.queries.queue_patterns import is_served
 from coord.workers.pipelines.keys import stage_of
+from coord.workers.pipelines.run import RUN_ENDED, Run
 
 _RANKS = {severity: rank for rank, severity in enumerate(Severity)}
 _HELD_UP = ("late", "skipping", "overdue", "expired", "failing")  # a schedule's run can cause these
@@ -22,7 +23,7 @@ _Suspects = dict[tuple[str, str, str], tuple[str, ...]]
 def with_causes(findings: Sequence[Finding], facts: Facts) -> list[Finding]:
     """Return the findings, the most severe first, each cause followed by its effects."""
     problems = [finding for finding in findings if finding.severity is not Severity.NOTE]
-    suspects = _CauseIndex(facts, problems)
+    suspects = _CauseIndex(facts, findings)
     direct_causes = {finding: next(suspects.of(finding), "") for finding in problems}
     # A subject is a root cause if it has a problem that no other subject explains.
     roots = {finding.about for finding, cause in direct_causes.items() if not cause}
@@ -66,7 +67,19 @@ def _find_cluster_causes(facts: Facts, problems: Sequence[Finding]) -> _Suspects
     if facts.trouble and ("cluster", "quorum") in errors:
         effects = [("store", "", "unreachable"), *((member, "", CONTACT) for member in members)]
         return dict.fromkeys(effects, ("cluster",))
-    return {("cluster", "", "tolerance"): members}
+    return {("cluster", "", "tolerance"): members, **_find_backup_causes(facts, members)}
+
+
+def _find_backup_causes(facts: Facts, down: Sequence[str]) -> _Suspects:
+    """Return the causes of lagging backups whose followers run on the servers of `down` members."""
+    suspects: _Suspects = {}
+    for status in own_statuses(facts.members):
+        addresses = {member.name: member.client for member in status.members}
+        for backup in status.backups:
+            subjects = (f"member {backup.host}", f"member {addresses.get(backup.host)}")
+            key = "backup", "lagging", f"{backup.host}:{backup.place}"
+            suspects[key] = tuple(subject for subject in subjects if subject in down)
+    return suspects
 
 
 def _find_held_slot_causes(facts: Facts, problems: Sequence[Finding]) -> _Suspects:
@@ -107,7 +120,9 @@ def _find_missing_worker_causes(facts: Facts) -> _Suspects:
 class _CauseIndex:
     """Finds the subjects, such as a queue or the steward, that may have caused a problem."""
 
-    def __init__(self, facts: Facts, problems: Sequence[Finding]) -> None:
+    def __init__(self, facts: Facts, findings: Sequence[Finding]) -> None:
+        problems = [finding for finding in findings if finding.severity is not Severity.NOTE]
+        self._acknowledged = {finding.about for finding in findings if finding.acknowledged_by}
         self._problem_subjects = {
             finding.about for finding in problems if finding.problem != "dead"
         }
@@ -124,9 +139,14 @@ class _CauseIndex:
         self._awaits |= _find_cluster_causes(facts, problems) | _find_missing_worker_causes(facts)
         self._awaits |= _find_held_slot_causes(facts, problems)
         self._dead = {f"queue {queue.view.name}": queue for queue in facts.queues if queue.dead}
-        self._runs = defaultdict[str, list[str]](list)
+        self._deadlines = {
+            f"schedule {health.schedule.name}": health.missed_deadline.deadline
+            for health in facts.runs.schedules
+            if health.missed_deadline
+        }
+        self._runs = defaultdict[str, list[tuple[str, Run]]](list)
         for pipeline, run in (*facts.runs.stalled, *facts.runs.failed):
-            self._runs[f"schedule {run.schedule}"].append(f"pipeline {pipeline}")
+            self._runs[f"schedule {run.schedule}"].append((f"pipeline {pipeline}", run))
         listed = facts.overview.schedules if facts.overview and self._stalled else ()
         names = {subject.removeprefix("schedule ") for subject in self._problem_subjects}
         affected_schedules = (
@@ -143,17 +163,28 @@ class _CauseIndex:
         suspects = [*self._awaits.get((about, problem, effect.scope), ())]
         if problem == "dead" and (queue := self._dead.get(about)):
             queue = queue.by_function.get(effect.scope, queue)
-            stages = [stage_of(status.job.group) if status.job else None for status in queue.dead]
-            if all(stages):
-                pipelines = sorted(
-                    (f"pipeline {stage[0]}" for stage in stages if stage), reverse=True
-                )
-                suspects += pipelines if self._problem_subjects.issuperset(pipelines) else ()
+            dead = (*queue.dead, *queue.latest_dead)
+            stages = [stage_of(status.job.group) if status.job else None for status in dead]
+            pipelines = sorted({f"pipeline {stage[0]}" for stage in stages if stage}, reverse=True)
+            if all(stages) and all(
+                pipeline in self._problem_subjects or pipeline in self._acknowledged
+                for pipeline in pipelines
+            ):
+                suspects += pipelines
         elif about.startswith("schedule ") and problem in _HELD_UP:
-            suspects += self._runs.get(about, ())
+            runs = self._runs.get(about, ())
+            suspects += (subject for subject, run in runs if self._explains(run, effect))
             if schedule := self._schedules.get(about):
                 for queue_name, job in schedule.kinds_of_jobs:
                     subject = f"queue {queue_name}"
                     if self._stalled & {(subject, ""), (subject, job.name)}:
                         suspects.append(subject)
         return (subject for subject in suspects if subject in self._problem_subjects)
+
+    def _explains(self, run: Run, effect: Finding) -> bool:
+        """Tell whether a run has missed its schedule's deadline itself, or blocks later runs."""
+        is_blocking = run.state not in RUN_ENDED and not run.may_overlap
+        if effect.problem == "overdue" and (deadline := self._deadlines.get(effect.about)):
+            is_that_run = run.info is not None and run.info.due_unix_ms == deadline.due_unix_ms
+            return is_that_run or (is_blocking and run.started_unix_ms <= deadline.at_unix_ms)
+        return is_blocking and effect.problem in ("late", "skipping")

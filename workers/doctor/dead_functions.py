@@ -19,6 +19,8 @@ from coord.workers.jobs.queries.listing import every_job
 from coord.workers.jobs.queries.lookup import find
 from coord.workers.jobs.states import State
 
+SAMPLES_MAX = 5  # per function
+
 
 async def split_dead_jobs(job_space: JobSpace, facts: Facts) -> Facts:
     """Return a copy of `facts` in which the queues with lost work have `by_function`."""
@@ -34,25 +36,27 @@ async def _split_queue(job_space: JobSpace, queue: QueueFacts) -> QueueFacts:
         groups[group.name].append(group)
     # The dead jobs of early releases are in no group.
     names = sorted({*groups, *(status.name for status in queue.dead)})
-    if len(names) == 1:
-        return evolve(queue, by_function={names[0]: queue})
-    parts = {name: await _read_function(job_space, queue, name, groups[name]) for name in names}
+    parts = {}
+    for name in names:
+        latest_first = sorted(groups[name], key=lambda group: -group.last_unix_ms)
+        samples = [JobId.parse(group.sample) for group in latest_first[:SAMPLES_MAX]]
+        found = await with_each(samples, partial(find, job_space))
+        part = evolve(
+            queue, dead_groups=tuple(latest_first), latest_dead=tuple(filter(None, found))
+        )
+        parts[name] = part if len(names) == 1 else await _read_function(job_space, part, name)
     return evolve(queue, by_function=parts)
 
 
-async def _read_function(
-    job_space: JobSpace, queue: QueueFacts, name: str, groups: list[ErrorGroup]
-) -> QueueFacts:
-    """Return the facts of a queue as if only one function had dead jobs."""
+async def _read_function(job_space: JobSpace, queue: QueueFacts, name: str) -> QueueFacts:
+    """Return the facts of a queue as if only the function of its `dead_groups` had dead jobs."""
+    groups = queue.dead_groups
     examples = {status.id: status for status in queue.dead if status.name == name}
-    last_dead_unix_ms = 0
+    last_dead_unix_ms = groups[0].last_unix_ms if groups else 0
     push_unix_ms = None
-    if latest := max(groups, key=lambda group: group.last_unix_ms, default=None):
-        last_dead_unix_ms = latest.last_unix_ms
-        job_id = JobId.parse(latest.sample)
-        if status := examples.get(job_id) or await find(job_space, job_id):
-            examples[job_id] = status
-            push_unix_ms = await read_push_time(job_space, status)
+    for status in queue.latest_dead[:1]:
+        examples[status.id] = status
+        push_unix_ms = await read_push_time(job_space, status)
     dead = tuple(examples.values())
     count = max(len(dead), sum(group.dead for group in groups))
     is_made_up = queue.view.counts[State.DEAD] <= MADE_UP_MAX and await are_made_up(job_space, dead)

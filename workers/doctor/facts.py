@@ -84,6 +84,8 @@ class QueueFacts:
         last_dead_unix_ms: when its latest dead job failed; 0 if unknown.
         failed_push_unix_ms: the scheduled time of that job if it is a push; otherwise None.
         by_function: the same facts for the dead jobs of each function; see `dead_functions`.
+        dead_groups: in `by_function`, the dead jobs by their kind of error.
+        latest_dead: in `by_function`, the latest dead job of each of the most recent groups.
     """
 
     view: QueueView
@@ -95,6 +97,8 @@ class QueueFacts:
     last_dead_unix_ms: int = 0
     failed_push_unix_ms: int | None = None
     by_function: Mapping[str, "QueueFacts"] = field(factory=dict)
+    dead_groups: tuple[ErrorGroup, ...] = ()
+    latest_dead: tuple[JobStatus, ...] = ()
 
     @property
     def causes(self) -> Counter[str]:

@@ -74,12 +74,14 @@ async def _read_failure_streak(job_space: JobSpace, listed: Listed) -> Backlog |
         job_space.client, [job_space.places.run_outcome(name, run.number) for run in runs]
     )
     streak = list[RunOutcome]()
+    subjects = list[str]()
     for run, kv in zip(runs, kvs, strict=True):
         outcome = decode(kv.value, RunOutcome) if kv else None
         if outcome and (outcome.state == "done" or outcome._is_rejected):
             break
         if outcome and not run.firing.is_for_the_past:  # a cancelled backfill is not an outage
             streak.append(outcome)
+            subjects += [f"pipeline {run.job_id}"] if listed.schedule.pipeline else []
     states = Counter(outcome.state for outcome in streak)
     if len(streak) < RUNS_IN_A_ROW or states.keys() == {"expired"}:  # `missed_runs` reports those
         return None
@@ -87,5 +89,5 @@ async def _read_failure_streak(job_space: JobSpace, listed: Listed) -> Backlog |
     return Backlog(
         f"schedule {name}", "failing", "no run has succeeded", streak[-1].ended_unix_ms,
         patience_ms=0, why=f"its last runs ended as {outcomes_text}",
-        advice=f"{SEE}schedule runs {name}", detail=streak[0].error,
+        advice=f"{SEE}schedule runs {name}", detail=streak[0].error, awaits=tuple(subjects),
     )  # fmt: skip

@@ -54,7 +54,9 @@ def smtp_inbox():
             inbox.messages.append(f"{mail['subject']}\n{mail.get_body('plain').get_content()}")
             return "250 OK"
 
-    server = controller.Controller(Handler(), "127.0.0.1", port, ready_timeout=60)
+    server = controller.Controller(
+        Handler(), "127.0.0.1", port, ready_timeout=60, auth_require_tls=False
+    )  # it rejects every login
     server.start()
     try:
         yield inbox

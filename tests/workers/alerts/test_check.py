@@ -302,3 +302,46 @@ async def test_each_signal_that_a_gate_needs_is_its_own_approval():
         await shop.kit.run()
         alerts = (await run_check(shop.store)).alerts
         assert sorted(alerts) == ["gate/release/approval/legal", "gate/release/approval/sales"]
+
+
+@in_loop
+async def test_a_wait_for_an_approval_in_a_durable_function_is_a_note():
+    app = App()
+
+    @app.job(queue="orders")
+    def fulfil(flow: Flow) -> None:
+        flow.wait("approved", bool, days=3, default=False)
+
+    async def read_notes():
+        found = findings(await find_facts(kit.store))
+        return [finding.text for finding in found if finding.about == "queue orders"]
+
+    async with AsyncKit(app) as kit:
+        jobs = []
+        for _ in range(4):
+            jobs.append(await fulfil.enqueue_async())
+            await kit.advance(hours=6)
+        await kit.store.cancel(jobs[0].id)
+        await jobs[1].signal("approved", True)
+        await kit.run()
+        (text,) = await read_notes()
+        assert text.startswith("2 fulfil jobs have waited, the oldest for 12 h")
+        assert "for the signal approved; its time limit ends in 2 d" in text
+        assert text.endswith(f"see coord job show {jobs[2].id}")
+        assert (await run_check(kit.store)).alerts == {}
+        await kit.advance(days=3)
+        assert await read_notes() == []
+
+
+@in_loop
+async def test_a_failed_run_does_not_hide_other_dead_jobs_of_its_function():
+    shop = Shop()
+    shop.is_down = True
+    calls = listed(*(shop.send.call(number) for number in range(51)))
+    async with shop.kit:
+        await shop.kit.pipelines.start(Pipeline("night", (Stage("send", calls),), fail_fast=False))
+        await shop.kit.advance(minutes=1)
+        assert (await run_check(shop.store)).alerts["queue/mail/dead/send"].cause
+        await shop.send.enqueue_async()
+        await shop.kit.run()
+        assert not (await run_check(shop.store)).alerts["queue/mail/dead/send"].cause

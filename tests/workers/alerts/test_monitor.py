@@ -7,9 +7,11 @@ from unittest import mock
 
 import pytest
 from attrs import evolve
+from msgspec.structs import replace
 
 from coord.doctor.finding import Severity, error, warning
 from coord.errors import ErrorCode, Unavailable
+from coord.recipes.parts.line import lease_name
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers.alerts.check import Check, build_alerts
 from coord.workers.alerts.message import Origin, neutralize
@@ -298,3 +300,34 @@ async def test_a_record_under_the_prefix_of_0_10_0_takes_precedence_until_it_is_
     await installation.monitors[0].resign()
     (kv,) = (await client.get(Places().alerts, prefix=True)).kvs
     assert kv.key == key.replace(b"record6", b"record")
+
+
+@in_loop
+async def test_the_stored_form_of_unsent_trouble_and_of_the_line_is_stable():
+    installation = Installation()
+    (monitor,) = installation.monitors
+
+    async def see(count, *errors):
+        alerts = build_alerts([DEAD.named("dead", count)])
+        alerts = {name: replace(it, errors=errors) for name, it in alerts.items()}
+        await monitor.notify(installation.store, Check(alerts))
+
+    await installation.see(DEAD)
+    await see(5, "a")
+    await see(6, "a", "b")
+    line = await installation.store.client.get(Places().alerts + b"inbox/line/", prefix=True)
+    assert [kv.key.rpartition(b"/")[2] for kv in line.kvs] == [lease_name(line.kvs[0].lease)]
+    installation.inbox.is_down = True
+    await see(7, "a", "b", "c")
+    await see(3, "c")
+    (kv,) = (await installation.store.client.get(Places().alerts, prefix=True)).kvs
+    golden = Path(__file__).parents[2] / "golden/alert-record-5.txt"
+    assert [kv.key, kv.value] == golden.read_bytes().splitlines()
+
+
+@in_loop
+async def test_a_single_copy_tries_again_after_each_check():
+    installation = Installation()
+    with mock.patch.object(installation.inbox, "send", side_effect=ConnectionError) as send:
+        await installation.see(DEAD, checks=7)
+    assert send.call_count == 3

@@ -34,6 +34,15 @@ def test_a_failure_names_its_cause(scheme):
         assert "503" in send_sample("--to", web.url.replace("http", scheme), code=1)
 
 
+def test_a_wrong_smtp_password_is_called_that():
+    with smtp_inbox() as mail:
+        url = mail.url.replace("://", "://ann:hunter2@")
+        assert "check the user name and the password" in send_sample("--to", url, code=1)
+    output = send_sample("--to", url, code=1)
+    assert "Connection error" in output
+    assert "Socket" not in output
+
+
 @pytest.mark.parametrize(
     "url", ["hunter2", "nosuch://hunter2", "http://[hunter2", "http:///hunter2"]
 )

@@ -53,7 +53,8 @@ async def test_many_long_problems_are_all_shown(services, url):
     if url in WEBHOOKS:
         (payload,) = services.requests
         assert payload.keys() >= {"title", "text", "severity", "counts"}
-        assert (payload["type"], len(payload["alerts"])) == ("alerts", len(LONG))
+        assert payload["type"] == ("message" if "powerplatform" in url else "alerts")
+        assert len(payload["alerts"]) == len(LONG)
 
 
 @pytest.mark.parametrize("url", PAGERS)
@@ -165,3 +166,28 @@ async def test_the_stored_name_of_an_incident_is_stable(services, monkeypatch):
     (kv,) = (await installation.store.client.get(Places().alerts, prefix=True)).kvs
     golden = Path(__file__).parents[2] / "golden/alert-record-3.txt"
     assert [kv.value.decode(), *services.incidents] == golden.read_text().splitlines()
+
+
+@pytest.mark.parametrize("url", PAGERS)
+@in_loop
+async def test_growth_after_a_repair_replaces_the_incident_once(services, url):
+    installation = sending_to(url)
+    await installation.see(DEAD)
+    await installation.see(DEAD.named("dead", 1))
+    services.override = lambda body: 503
+    await installation.see(DEAD.named("dead", 2))
+    services.override = lambda body: None
+    await installation.see(DEAD.named("dead", 2))
+    assert (len(services.shown), len(services.incidents)) == (2, 1)
+    assert "again after a repair" in services.shown[1]
+    await installation.see()
+    assert services.incidents == {}
+
+
+@pytest.mark.parametrize(("option", "priorities"), [("", "P1 P3"), ("&priority=p2", "P2 P2")])
+@in_loop
+async def test_the_priority_in_opsgenie_follows_the_severity_unless_it_is_set(
+    services, option, priorities
+):
+    await sending_to(f"opsgenie://key?alias=shop{option}").see(DEAD, DOWN)
+    assert [request["priority"] for request in services.requests] == priorities.split()

@@ -1,15 +1,13 @@
 """Opens and closes one incident for each alert, in PagerDuty and Opsgenie.
 
-These services page nobody for an event whose key is already open. The key therefore includes the
-severity, so that a warning that becomes an error pages again.
-
-A key begins with the URL's `dedup` or `alias`. Several clusters may share a URL that has neither,
-so a random name from the alert's record is used instead. In both cases, any process can close the
-incident, and repeating a request is harmless.
+These services page nobody for an event whose key is already open. A key therefore has the name of
+an incident from the alert's record, or else the URL's `dedup` or `alias`, and the severity. Any
+process can close the incident, and repeating a request is harmless.
 """
 
 import asyncio
 import hashlib
+import re
 import uuid
 from abc import ABC, abstractmethod
 from urllib.parse import quote
@@ -21,6 +19,7 @@ from coord.workers.alerts.receivers.webhooks import create_webhook
 from coord.workers.doctor.approvals import APPROVAL
 
 _PREFIX_CHARS_MAX = 200  # PagerDuty allows 255 characters in a key
+_OPSGENIE_PRIORITIES = {"error": 1, "warning": 3, APPROVAL: 4}
 
 
 class Pager(AppriseReceiver, ABC):
@@ -32,13 +31,14 @@ class Pager(AppriseReceiver, ABC):
         super().__init__(url, scheme)
         self._space = space
         self.key_of_url: str | None = getattr(self._service, self._key_option)
+        self.prefix_of_url = (self.key_of_url or "")[:_PREFIX_CHARS_MAX]
         self._service.action = "map"
 
     async def send(self, message: Message) -> None:
         """Leave only the incident for the alert's current severity open, or none if it is over."""
         (item,) = message.items
         # The key omits `--name`, which differs between the servers of one installation.
-        prefixes = message.incidents or ((self.key_of_url or self.id)[:_PREFIX_CHARS_MAX],)
+        prefixes = message.incidents or (self.prefix_of_url or self.id,)
         digest = hashlib.sha256(self._space + item.id.encode()).hexdigest()[:16]
         severities = (APPROVAL,) if item.severity == APPROVAL else ("warning", "error")
         keys = {
@@ -86,6 +86,8 @@ class Opsgenie(Pager):
     async def _open(self, key: str, message: Message) -> None:
         (item,) = message.items
         self._service.alias = key
+        if not re.search(r"[?&]priority=", self._url.lower()):
+            self._service.priority = _OPSGENIE_PRIORITIES[item.severity]
         # A second request with the same alias would not reach its responders.
         self._service.batch_size = self._service.default_batch_size
         headline = neutralize(f"{message.source}: {item.about}: {item.text}")

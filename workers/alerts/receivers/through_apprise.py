@@ -11,6 +11,7 @@ from coord.workers.alerts.message import Message
 from coord.workers.alerts.receivers.base import Rejected, fingerprint, is_permanent
 
 _APPRISE_TYPES = {"error": "failure", "warning": "warning", "approval": "info", "ok": "success"}
+_SMTP_LOGIN_ERROR = re.compile(r"Socket Exception: \((53[0458]), ")
 
 
 class AppriseReceiver:
@@ -30,6 +31,11 @@ class AppriseReceiver:
         self._apprise = apprise.Apprise()
         self.id = fingerprint(url)
         self.label = f"{scheme}://"
+        self._log_level = logging.WARNING
+        if scheme.startswith("mailto"):
+            # Apprise calls a wrong password a connection error, except in its debug log.
+            self._log_level = logging.DEBUG
+            apprise_log.setLevel(logging.DEBUG)
         # Apprise logs an invalid URL, which a handler on its own logger would still receive.
         was_disabled = apprise_log.disabled
         apprise_log.disabled = True
@@ -55,10 +61,18 @@ class AppriseReceiver:
             title=title,
             notify_type=_APPRISE_TYPES[severity],
             body_format="text",
-            log_level=logging.WARNING,
+            log_level=self._log_level,
         )
         if not result:
-            reasons = " ".join(entry.message for entry in result.logs())
+            entries = list(result.logs())
+            if login_error := _SMTP_LOGIN_ERROR.search(" ".join(each.message for each in entries)):
+                raise ConnectionError(
+                    f"{self.label} failed: the mail server has rejected the login (SMTP"
+                    f" {login_error[1]}); check the user name and the password in the URL"
+                )
+            reasons = " ".join(
+                entry.message for entry in entries if entry.level not in ("DEBUG", "INFO")
+            )
             # Apprise reports the HTTP status only in its log.
             statuses = map(int, re.findall(r"error=(\d{3})\b", reasons))
             error_class = Rejected if any(map(is_permanent, statuses)) else ConnectionError

@@ -64,6 +64,7 @@ class WebhookReceiver:
         if _DISCORD_PATH.search(self._path):
             payload["content"] = fit(message, _DISCORD_CHARS_MAX).text
         elif _TEAMS_PATH.search(self._path):
+            payload["type"] = "message"  # Teams requires it
             payload["attachments"] = [_build_card(fit(message, _TEAMS_CHARS_MAX))]
         await asyncio.to_thread(self._webhook.post_json, payload, uuid.uuid4().hex)
 

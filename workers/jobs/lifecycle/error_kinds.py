@@ -56,13 +56,17 @@ class ErrorKind(msgspec.Struct, frozen=True, array_like=True):
 
 def kind_of(job: Job) -> ErrorKind:
     """Return the kind of a job's last error."""
-    cause = last_failure(job).cause
+    return kind_of_error(job.name, last_failure(job).cause)
+
+
+def kind_of_error(name: str, cause: str) -> ErrorKind:
+    """Return the kind of an error of the function `name`; `cause` is a traceback or a line."""
     line = short_headline(cause, 5 * TEXT_CHARS_MAX)
     exception_name = _EXCEPTION.match(line)
     start = exception_name.end() if exception_name else 0
     message = _mask_variable_parts(line[start:], keeps_quotes=line.startswith(_ABOUT_CODE))
     text = line[:start] + message
-    return ErrorKind(job.name, text[:TEXT_CHARS_MAX], origin(cause)[:TEXT_CHARS_MAX])
+    return ErrorKind(name, text[:TEXT_CHARS_MAX], origin(cause)[:TEXT_CHARS_MAX])
 
 
 def _mask_variable_parts(message: str, *, keeps_quotes: bool) -> str:

@@ -1,0 +1,178 @@
+"""Generated and recorded histories of faults keep the rules in `histories`."""
+
+import asyncio
+import random
+from unittest import mock
+
+import pytest
+from attrs import evolve
+from msgspec.structs import replace
+
+from coord.testing.local import in_loop
+from coord.workers.alerts import monitor, tracking
+from coord.workers.alerts.check import build_alerts, run_check
+from coord.workers.alerts.election import SenderElection
+from tests.seeds import find_seed
+from tests.violations import Violation
+from tests.workers.alerts.faulty_site import DAY_MS, open_site
+from tests.workers.alerts.histories import ERRORS, History, play_history, topic_of
+
+DOWN, OVERLOADED, REVOKED = ERRORS
+CASES = {
+    "second_outage": [
+        ("fail_jobs", {"function": "send", "error": DOWN, "count": 5}),
+        ("repair_jobs", {"function": "send", "keep": 1}),
+        ("fail_jobs", {"function": "send", "error": REVOKED, "count": 30}),
+    ],
+    "old_failure_and_deadline": [
+        ("fail_runs", {"error": DOWN, "count": 1}),
+        ("hang_run", {}),
+    ],
+    "identical_runs": [("fail_runs", {"error": DOWN, "count": 11})],
+    "broken_sender": [
+        ("fail_jobs", {"function": "send"}),
+        ("change_sender", {"index": 0}),
+        ("fail_jobs", {"function": "charge"}),
+        ("change_sender", {"index": 1}),
+        ("change_disk", {}),
+    ],
+    "full_disk": [("change_disk", {"state": "filling"}), ("change_disk", {"state": "full"})],
+    "no_power": [("change_power", {}), ("let_time_pass", {})],
+}
+
+
+@pytest.mark.parametrize("is_pager", [False, True])
+@pytest.mark.parametrize("case", CASES)
+@in_loop
+async def test_a_recorded_history_keeps_the_rules(case, is_pager):
+    async with open_site(2, is_pager) as site:
+        history = History(site, random.Random(0))
+        for step, arguments in [*CASES[case], ("repair_everything", {})]:
+            await history.play(step, **arguments)
+
+
+@pytest.mark.parametrize(
+    "seeds",
+    [
+        range(6),
+        *(pytest.param(range(n, n + 50), marks=pytest.mark.campaign) for n in range(0, 1000, 50)),
+    ],
+    ids=str,
+)
+@pytest.mark.timeout(900)
+def test_generated_histories_keep_the_rules(seeds):
+    for seed in seeds:
+        asyncio.run(play_history(seed))
+
+
+def forget_repairs(*args, follow=tracking.follow):
+    return {name: replace(record, is_repaired=False) for name, record in follow(*args).items()}
+
+
+async def forget_failures(channel, *args, notify=monitor._Channel.notify):
+    channel._has_failed = False
+    return await notify(channel, *args)
+
+
+async def skip_the_line(election, client, stand_in_line=SenderElection._stand_in_line):
+    lease, _ = await stand_in_line(election, client)
+    return lease, True
+
+
+def ignore_series(found, *_):
+    return build_alerts(found)
+
+
+BUGS = {
+    "repairs are forgotten": ("prompt", "alerts.monitor.follow", forget_repairs),
+    "all errors are alike": ("prompt", "alerts.errors.hash_of", lambda *parts: "same"),
+    "each message is a kind": ("once", "alerts.errors.UNGROUPED_MAX", 1000),
+    "nothing is throttled": ("once", "alerts.changes.TROUBLES_AT_ONCE", 1000),
+    "each run is an alert": ("once", "alerts.check.build_alerts", ignore_series),
+    "any run is a cause": ("cause", "doctor.causes._CauseIndex._explains", lambda *args: True),
+    "no line": ("prompt", "alerts.election.SenderElection._stand_in_line", skip_the_line),
+    "failures are forgotten": ("heartbeat", "alerts.monitor._Channel.notify", forget_failures),
+}
+
+
+@pytest.mark.campaign
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("bug", BUGS)
+def test_the_model_finds_a_planted_bug(bug):
+    rule, target, replacement = BUGS[bug]
+
+    def shows(seed):
+        try:
+            asyncio.run(play_history(seed))
+        except Violation as violation:
+            return str(violation).startswith(rule)
+        return False
+
+    with mock.patch(f"coord.workers.{target}", replacement):
+        find_seed(range(300), shows)
+
+
+@pytest.mark.parametrize("is_pager", [False, True])
+@in_loop
+async def test_an_upgrade_neither_resolves_open_alerts_nor_repeats_them(is_pager):
+    """0.10.0 has an alert for each run, and stores nothing about errors."""
+
+    async def check_like_0_10_0(store):
+        with mock.patch("coord.workers.alerts.check.build_alerts", ignore_series):
+            check = await run_check(store)
+        return evolve(check, alerts={n: replace(it, errors=()) for n, it in check.alerts.items()})
+
+    async def listen():
+        messages = [message for _ in range(4) for message in await site.check()]
+        return [(item.status, item.about) for message in messages for item in message.items]
+
+    async with open_site(1, is_pager, "shop") as site:
+        with mock.patch("tests.workers.alerts.faulty_site.run_check", check_like_0_10_0):
+            runs = [await site.fail_run(error) for error in (DOWN, DOWN, REVOKED)]
+            await site.fail_jobs("send", DOWN, 3)
+            site.disk = "full"
+            assert len(await listen()) == 5
+        await site.stop_copy(site.copies[0])
+        site.start_copy()
+        assert await listen() == []
+        runs.append(await site.fail_run(REVOKED))
+        assert await listen() == []
+        await site.fail_jobs("send", REVOKED)
+        assert await listen() == [("worse", "queue mail")]
+        for run in runs:
+            await site.retry_run(run)
+        resolved = await listen()
+        if is_pager:
+            assert sorted(map(topic_of, site.incidents.values())) == ["disk", "send"]
+        else:
+            assert sorted(resolved) == [("resolved", f"pipeline {run}") for run in runs[:3]]
+
+
+@in_loop
+async def test_failed_runs_keep_the_id_of_the_first_until_the_last_is_repaired():
+    async with open_site() as site:
+        history = History(site, random.Random(0))
+        await history.play("fail_runs", error=DOWN, count=2)
+        first, second = site.streak
+        await site.retry_run(first)
+        await history.play("fail_runs", error=OVERLOADED, count=1)
+        item = site.messages[-1].items[0]
+        assert (item.id, item.status) == (f"pipeline/{first}/failed", "worse")
+        assert item.text.endswith("(with a new kind of error)")
+        assert "and so has 1 later run" in item.text
+        assert f"coord pipeline retry {second}" in item.text
+
+
+@pytest.mark.parametrize("days", [3, pytest.param(30, marks=pytest.mark.campaign)])
+@pytest.mark.parametrize("is_grouped", [True, False])
+@in_loop
+async def test_a_bad_address_every_day_sends_one_message_a_day(days, is_grouped):
+    async with open_site() as site:
+        words = History(site, None).words
+        for _ in range(days):
+            started = site.now
+            await site.fail_jobs("send", f"address {7 if is_grouped else next(words)} is bad")
+            for _ in range(4):
+                await site.check()
+            await site.kit.advance(ms=started + DAY_MS - site.now)
+        assert len(site.messages) == days

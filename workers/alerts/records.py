@@ -1,0 +1,46 @@
+"""The stored record of what one receiver knows about one alert."""
+
+from typing import Annotated, Literal
+
+import msgspec
+
+from coord.workers.alerts.alert import Alert
+from coord.workers.jobs.fields.stored_fields import Since
+
+Trouble = Literal["", "new_error", "after_repair"]
+
+
+class Record(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What one receiver knows about one alert.
+
+    A sender of 0.10.0 drops the fields of level 7 when it rewrites a record. Their defaults then
+    cause no message.
+
+    Attributes:
+        alert: the alert as it was last sent, or else as it began. For an effect that was never sent
+            alone, as it was when its cause last explained it.
+        sent_unix_ms: when it was last sent, alone or as an effect of its cause; 0 for never.
+        has_ended: whether the record is kept only until the receiver has been told so.
+        is_silenced: whether the alert was acknowledged after it was last sent.
+        incidents: the names of its incidents in a pager, the current one first; none if the URL's
+            key names the only one. The next message closes the others.
+        seen_extent, seen_errors: those of the latest check; empty if they are those of `alert`.
+        is_repaired: whether the problem has shrunk, and has not grown since.
+        trouble: why the open alert counts as a new problem, until that is sent; "" if it does not.
+        throttle_unix_ms: each message about `trouble` moves this time an hour into the future.
+    """
+
+    alert: Alert
+    sent_unix_ms: int = 0
+    has_ended: bool = False
+    is_silenced: Annotated[bool, Since(6)] = False
+    incidents: Annotated[tuple[str, ...], Since(6)] = ()
+    seen_extent: Annotated[tuple[int, ...], Since(7, is_optional=True)] = ()
+    seen_errors: Annotated[tuple[str, ...], Since(7, is_optional=True)] = ()
+    is_repaired: Annotated[bool, Since(7, is_optional=True)] = False
+    trouble: Annotated[Trouble, Since(7, is_optional=True)] = ""
+    throttle_unix_ms: Annotated[int, Since(7, is_optional=True)] = 0
+
+
+Updates = dict[str, Record | None]
+"""New records by the names of their alerts. None deletes a record."""
