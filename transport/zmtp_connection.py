@@ -9,6 +9,7 @@ import struct
 import sys
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from itertools import islice
 
 from coord.old_names.renamed import add_old_names
@@ -23,7 +24,9 @@ from coord.transport.zmtp_wire import (
     Event,
     Ping,
     Ready,
+    WrongSocketType,
     ZmtpError,
+    error_command,
     message_head,
     pong,
     ready,
@@ -52,9 +55,9 @@ class ConnectionEnded(Exception):
 class Connection:
     """A ZMTP connection over a stream socket."""
 
-    __slots__ = ("_decoder", "_interest", "_is_waiting", "_outgoing", "_queue_messages", "_scratch",
-                 "_sent_bytes", "_stream", "_traffic", "began_ms", "fileno", "heard_ms", "is_ready",
-                 "remote", "route", "ttl_ms")  # fmt: skip
+    __slots__ = ("_decoder", "_interest", "_is_waiting", "_outgoing", "_owed_ready",
+                 "_queue_messages", "_scratch", "_sent_bytes", "_stream", "_traffic", "began_ms",
+                 "fileno", "heard_ms", "is_ready", "remote", "route", "ttl_ms")  # fmt: skip
 
     def __init__(
         self,
@@ -67,6 +70,7 @@ class Connection:
         now_ms: float,
         *,
         is_connected: bool = True,
+        is_server: bool = False,
         traffic: Traffic | None = None,
     ) -> None:
         """Queue the greeting; nothing is sent before flush().
@@ -80,6 +84,7 @@ class Connection:
             interest: called to enable or disable write events.
             now_ms: the time.
             is_connected: False if still connecting, with write events already enabled.
+            is_server: whether to wait for the other side's READY, and answer READY or ERROR.
             traffic: also counts the bytes.
         """
         self._stream = stream
@@ -87,7 +92,9 @@ class Connection:
         self._queue_messages = settings.queue_messages
         self._scratch = scratch
         self._interest = interest
-        self._outgoing: deque[bytes | memoryview] = deque((GREETING + ready(kind),))
+        self._owed_ready = ready(kind) if is_server else b""
+        first = GREETING if is_server else GREETING + ready(kind)
+        self._outgoing: deque[bytes | memoryview] = deque((first,))
         self._is_waiting = not is_connected
         self._sent_bytes = 0
         self._traffic = traffic or Traffic()
@@ -220,11 +227,18 @@ class Connection:
         try:
             events = self._decoder.feed(bytes(self._scratch[:size_bytes]))
         except ZmtpError as error:
+            if self._owed_ready and isinstance(error, WrongSocketType):
+                self._outgoing.append(error_command(f"the connecting side {error}"))
+                with suppress(ConnectionEnded):  # the wrong type remains the reason
+                    self.flush()
             raise ConnectionEnded(str(error)) from error
         is_asked = False
         for event in events:
             if type(event) is Ready:
                 self.is_ready = True
+                if self._owed_ready:
+                    self._outgoing.append(self._owed_ready)
+                    is_asked = True
             elif type(event) is Ping:
                 self.ttl_ms = event.ttl_ms
                 self.queue_command(pong(event.context))

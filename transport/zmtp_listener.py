@@ -242,6 +242,7 @@ class Listener:
             scratch=self._scratch,
             interest=watch_room,
             now_ms=now_ms,
+            is_server=True,
             traffic=self.traffic,
         )
         connection.remote = _remote_of(stream, peer_name)

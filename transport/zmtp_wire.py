@@ -39,6 +39,10 @@ class ZmtpError(TransportError):
     """The other side violated the protocol, or uses another one."""
 
 
+class WrongSocketType(ZmtpError):
+    """The other side is a ZeroMQ socket of a type that may not connect."""
+
+
 @dataclass(frozen=True, slots=True)
 class Ready:
     """The handshake is done."""
@@ -84,8 +88,13 @@ def ready(socket_type: bytes) -> bytes:
 
 def refusal(reason: str) -> bytes:
     """Return the complete output of a side that refuses a connection."""
+    return GREETING + error_command(reason)
+
+
+def error_command(reason: str) -> bytes:
+    """Return the command that is sent instead of READY to refuse a connection."""
     words = reason.encode("ascii", "replace")[:_REASON_BYTES_MAX]
-    return GREETING + _command(b"\x05ERROR" + bytes((len(words),)) + words)
+    return _command(b"\x05ERROR" + bytes((len(words),)) + words)
 
 
 def ping(ttl_ms: int) -> bytes:
@@ -194,7 +203,9 @@ class Decoder:
         socket_type = _socket_type(data[start:end])
         if socket_type not in self._expected:
             welcome = ", ".join(sorted(expected_type.decode() for expected_type in self._expected))
-            raise ZmtpError(f"is a ZeroMQ socket of type {socket_type[:16]!r}; expected {welcome}")
+            raise WrongSocketType(
+                f"is a ZeroMQ socket of type {socket_type[:16]!r}; expected {welcome}"
+            )
         events.append(Ready(socket_type))
         self._stage = Decoder._frames
         return self._frames(data[end:], events)

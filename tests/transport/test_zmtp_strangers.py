@@ -16,6 +16,7 @@ from coord.simulation.cluster.harness.listening_node import ListeningNode
 from coord.transport.base import LinkEvent, SendResult
 from coord.transport.settings import LinkSettings
 from coord.transport.zeromq_channel import ZmqDialer
+from coord.transport.zmtp_wire import GREETING, ready
 
 SETTINGS = LinkSettings(
     receive_bytes_max=1000, send_bytes_max=1000, handshake_ms=300, reconnect_ms=10
@@ -235,3 +236,17 @@ def test_running_out_of_descriptors_is_reported_and_holds_nobody_up(
     for _ in range(50):
         node.transport.poller.wait(1)
     assert time.monotonic() - began_s < PATIENCE_S / 2
+
+
+@pytest.mark.parametrize(
+    ("port", "kind", "expected"), [("client", b"REQ", b"DEALER"), ("peer", b"DEALER", b"PUSH")]
+)
+def test_a_wrong_socket_type_gets_error_instead_of_ready(node, raw, port, kind, expected):
+    stranger = raw(node.address(port))
+    stranger.sendall(GREETING + ready(kind))
+    node.settle(lambda: node.refusals != [])
+    with stranger.makefile("rb") as stream:
+        answer = stream.read()
+    reason = b"the connecting side is a ZeroMQ socket of type b'%s'; expected %s" % (kind, expected)
+    body = b"\x05ERROR" + bytes([len(reason)]) + reason
+    assert answer == GREETING + bytes([4, len(body)]) + body
