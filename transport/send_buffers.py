@@ -1,14 +1,36 @@
 """Limits the memory of the messages that wait to be sent, over all connections of a port."""
 
 import sys
-
-from coord.transport.zmtp_connection import Connection
+from typing import Generic, Protocol, TypeVar
 
 LARGE_BYTES = 16 * 1024  # smaller messages, such as renewals and refusals, are always queued
+STALLED = "it is not reading its responses, and other connections need the memory"
 _STALLED_MS = 5_000.0
 
 
-class SendBuffers:
+class Sending(Protocol):
+    """The sending side of a connection."""
+
+    @property
+    def unsent(self) -> int:
+        """Number of messages waiting to be sent."""
+        ...
+
+    @property
+    def queued_bytes(self) -> int:
+        """Total bytes ever queued."""
+        ...
+
+    @property
+    def sent_bytes(self) -> int:
+        """Total bytes handed to the system."""
+        ...
+
+
+Connection = TypeVar("Connection", bound=Sending)
+
+
+class SendBuffers(Generic[Connection]):
     """The connections on which large messages may be waiting."""
 
     def __init__(self) -> None:

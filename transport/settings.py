@@ -43,7 +43,7 @@ class LinkSettings:
 
     unread_messages: int = 0
     """Maximum number of received messages waiting in a client's channel; 0 for no limit, if the
-    protocol above limits them. With a limit, the channel sends no heartbeats (see zeromq_socket).
+    protocol above limits them. With a limit, the channel sends no heartbeats (see zeromq_outgoing).
     """
 
     receive_bytes_max: int = 16 * 1024 * 1024

@@ -1,4 +1,4 @@
-"""Reads what Linux counts for a TCP connection: packets sent, and those sent again."""
+"""Reads what Linux counts for a TCP connection: packets, and bytes in both directions."""
 
 import socket
 import struct
@@ -11,6 +11,8 @@ _COUNTS = sys.platform == "linux"  # on other systems, the option means somethin
 _RTT = struct.Struct("68xI")
 _AGAIN = struct.Struct("100xI")
 _SENT = struct.Struct("156xI")
+# tcpi_bytes_acked, tcpi_bytes_received, tcpi_notsent_bytes
+_BYTES = struct.Struct("120xQQ8xI")
 
 
 class HasOptions(Protocol):
@@ -32,17 +34,41 @@ class TcpCounts(NamedTuple):
     """As the system estimates it; 0: unknown."""
 
 
+class TcpBytes(NamedTuple):
+    """The bytes of one connection."""
+
+    acknowledged: int
+    """Sent, and received by the other side's system."""
+    received: int
+    waiting: int
+    """Not yet sent, because the link or the other side is slow."""
+
+
 def tcp_counts(stream: HasOptions) -> TcpCounts:
     """Return the counts of a connection; zeros if it is not TCP or the system does not count."""
-    if not _COUNTS:
-        return TcpCounts()
-    try:
-        info = stream.getsockopt(socket.IPPROTO_TCP, _TCP_INFO, _SENT.size)
-    except OSError:
-        return TcpCounts()
-    if len(info) < _SENT.size:
+    info = _tcp_info(stream)
+    if info is None:
         return TcpCounts()
     (rtt_us,) = _RTT.unpack_from(info)
     (again,) = _AGAIN.unpack_from(info)
     (sent,) = _SENT.unpack_from(info)
     return TcpCounts(sent, again, rtt_us / 1000)
+
+
+def tcp_bytes(stream: HasOptions) -> TcpBytes | None:
+    """Return the bytes of a connection; None if the system has counted none as received."""
+    info = _tcp_info(stream)
+    if info is None:
+        return None
+    counted = TcpBytes(*_BYTES.unpack_from(info))
+    return counted if counted.received else None
+
+
+def _tcp_info(stream: HasOptions) -> bytes | None:
+    if not _COUNTS:
+        return None
+    try:
+        info = stream.getsockopt(socket.IPPROTO_TCP, _TCP_INFO, _SENT.size)
+    except OSError:
+        return None
+    return info if len(info) >= _SENT.size else None

@@ -1,95 +1,107 @@
-"""Creates a client's ZeroMQ socket with all limits set before it connects.
+"""Creates libzmq's sockets with all limits set, because most of its defaults are unlimited."""
 
-Options that are not set here keep libzmq's defaults, most of which are unlimited.
-
-A socket that sends heartbeats must never stop reading because its queue is full: if such a
-connection breaks, libzmq 4.3 aborts the process with a failed assertion (zeromq/libzmq issues 3596,
-3937, 4767). So a client sends heartbeats only if its protocol limits the incoming data. The node
-expects a message within the time to live of the last heartbeat. TCP keep-alive covers all other
-cases, such as dead machines.
-"""
-
-import errno
-import os
+import math
+import socket as network
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import TypeAlias
 
 import zmq
 
+from coord.old_names.renamed import add_old_names
 from coord.transport.base import TransportError
 from coord.transport.framing import HEADER_BYTES
 from coord.transport.settings import LinkSettings
+from coord.transport.unpatched import unpatched
+
+Socket: TypeAlias = "zmq.Socket[bytes]"
+Context: TypeAlias = "zmq.Context[Socket]"
 
 NOBLOCK = int(zmq.NOBLOCK)
 RCVMORE = int(zmq.RCVMORE)
 EVENTS = int(zmq.EVENTS)
 POLLIN = int(zmq.POLLIN)
 POLLOUT = int(zmq.POLLOUT)
+NO_TLS = "libzmq has no TLS; use the native transport (COORD_TRANSPORT=native, on Linux or macOS)"
 
 _TTL_UNIT_MS = 100  # ZMTP's unit for the time to live of a heartbeat
+_TTL_MS_MAX = 65_500  # a libzmq receiver keeps it in 16 bits
 _KEEPALIVE_S = 5
 _KEEPALIVE_COUNT = 3
-_PORT_MAX = 65535
 
 
-def new_dealer(
-    context: zmq.Context[zmq.Socket[bytes]], settings: LinkSettings
-) -> zmq.Socket[bytes]:
-    """Return a DEALER socket with all limits and times of `settings`."""
-    dealer = context.socket(zmq.DEALER)
-    dealer.setsockopt(zmq.LINGER, 0)
-    dealer.setsockopt(zmq.IPV6, 1)
-    dealer.setsockopt(zmq.SNDHWM, settings.queue_messages)
-    dealer.setsockopt(zmq.RCVHWM, settings.unread_messages)
-    dealer.setsockopt(zmq.MAXMSGSIZE, 2 * settings.receive_bytes_max + HEADER_BYTES)
-    dealer.setsockopt(zmq.HANDSHAKE_IVL, settings.handshake_ms)
-    if not settings.unread_messages:
-        dealer.setsockopt(zmq.HEARTBEAT_IVL, settings.heartbeat_ms)
-        dealer.setsockopt(zmq.HEARTBEAT_TIMEOUT, settings.heartbeat_timeout_ms)
-        # The other side times out a little later than this one.
-        ttl_ms = settings.heartbeat_timeout_ms + settings.heartbeat_ms
-        dealer.setsockopt(zmq.HEARTBEAT_TTL, -(-ttl_ms // _TTL_UNIT_MS) * _TTL_UNIT_MS)
-    dealer.setsockopt(zmq.TCP_KEEPALIVE, 1)
-    dealer.setsockopt(zmq.TCP_KEEPALIVE_IDLE, _KEEPALIVE_S)
-    dealer.setsockopt(zmq.TCP_KEEPALIVE_INTVL, _KEEPALIVE_S)
-    dealer.setsockopt(zmq.TCP_KEEPALIVE_CNT, _KEEPALIVE_COUNT)
-    dealer.setsockopt(zmq.TCP_MAXRT, _KEEPALIVE_S * _KEEPALIVE_COUNT * 1000)
-    dealer.setsockopt(zmq.RECONNECT_IVL, settings.reconnect_ms)
-    dealer.setsockopt(zmq.RECONNECT_IVL_MAX, settings.reconnect_ms_max)
-    dealer.setsockopt(zmq.CONNECT_TIMEOUT, settings.handshake_ms)
-    dealer.setsockopt(zmq.IMMEDIATE, 1)  # do not queue messages without a connection
-    return dealer
+def new_context() -> Context:
+    """Return a context with one I/O thread.
+
+    Raises:
+        TransportError: the system has no more descriptors.
+    """
+    try:
+        return zmq.Context(io_threads=1)
+    except zmq.ZMQError as error:
+        raise TransportError(f"cannot start libzmq: {error}") from error
 
 
-def is_ready(asked: zmq.Socket[bytes], event: int) -> bool:
-    """Whether the socket is ready for `asked` (POLLIN or POLLOUT); also updates ZeroMQ's state."""
+def new_socket(context: Context, kind: int, settings: LinkSettings, unread_messages: int) -> Socket:
+    """Return a socket that holds `unread_messages` per connection; 0 is no limit."""
+    made = context.socket(kind)
+    made.setsockopt(zmq.LINGER, 0)
+    made.setsockopt(zmq.SNDHWM, settings.queue_messages)
+    made.setsockopt(zmq.RCVHWM, unread_messages)
+    made.setsockopt(zmq.MAXMSGSIZE, cut_bytes(settings))
+    made.setsockopt(zmq.HANDSHAKE_IVL, settings.handshake_ms)
+    made.setsockopt(zmq.TCP_KEEPALIVE, 1)
+    made.setsockopt(zmq.TCP_KEEPALIVE_IDLE, _KEEPALIVE_S)
+    made.setsockopt(zmq.TCP_KEEPALIVE_INTVL, _KEEPALIVE_S)
+    made.setsockopt(zmq.TCP_KEEPALIVE_CNT, _KEEPALIVE_COUNT)
+    made.setsockopt(zmq.TCP_MAXRT, _KEEPALIVE_S * _KEEPALIVE_COUNT * 1000)
+    return made
+
+
+def set_heartbeats(beating: Socket, interval_ms: int, timeout_ms: int) -> None:
+    """Send heartbeats, and disconnect unless a complete frame follows one within the timeout.
+
+    Only for a socket whose receive queue cannot fill up. Otherwise, libzmq 4.3 aborts the process
+    when the connection breaks (zeromq/libzmq issues 3596, 3937, 4767).
+    """
+    beating.setsockopt(zmq.HEARTBEAT_IVL, interval_ms)
+    beating.setsockopt(zmq.HEARTBEAT_TIMEOUT, timeout_ms)
+    # The other side times out a little later than this one.
+    ttl_ms = math.ceil((timeout_ms + interval_ms) / _TTL_UNIT_MS) * _TTL_UNIT_MS
+    beating.setsockopt(zmq.HEARTBEAT_TTL, ttl_ms if ttl_ms <= _TTL_MS_MAX else 0)
+
+
+def cut_bytes(settings: LinkSettings) -> int:
+    """Return the size above which a message ends its connection."""
+    return 2 * (settings.receive_bytes_max + HEADER_BYTES)
+
+
+def is_ready(asked: Socket, event: int) -> bool:
+    """Whether the socket is ready for `event` (POLLIN or POLLOUT); also updates ZeroMQ's state."""
     return bool(int(asked.getsockopt(EVENTS)) & event)
 
 
-def connect(joined: zmq.Socket[bytes], address: str) -> None:
-    """Start connecting to `address`; ZeroMQ repeats failed attempts.
+def skip_parts(source: Socket) -> int:
+    """Drop the remaining parts of a message, and return their number."""
+    parts = 0
+    while source.getsockopt(RCVMORE):
+        source.recv(NOBLOCK)
+        parts += 1
+    return parts
+
+
+@contextmanager
+def borrowed(descriptor: int) -> Iterator[network.socket]:
+    """Look at a connection that libzmq owns, and may close at any moment.
 
     Raises:
-        TransportError: invalid address.
+        OSError: it is closed.
     """
-    if address.startswith("tls://"):
-        raise TransportError(f"cannot connect to {address!r}: libzmq has no TLS here")
-    port = address.rpartition(":")[2]
-    if address.startswith("tcp://") and port.isdigit() and int(port) > _PORT_MAX:
-        # ZeroMQ would silently use the number's low sixteen bits.
-        raise TransportError(f"cannot connect to {address!r}: the port must be at most {_PORT_MAX}")
+    stream = unpatched(network, "socket")(fileno=descriptor)
     try:
-        joined.connect(address)
-    except (zmq.ZMQError, UnicodeError) as error:
-        raise TransportError(f"cannot connect to {address!r}: {_reason(error)}") from error
+        yield stream
+    finally:
+        stream.detach()
 
 
-def _reason(error: Exception) -> str:
-    number = getattr(error, "errno", 0)
-    if number in (errno.EINVAL, zmq.EPROTONOSUPPORT):
-        return "invalid address; expected tcp://HOST:PORT or ipc://PATH"
-    if number == errno.ENODEV:
-        return "no such host or interface on this machine"
-    if number == errno.ENOENT:
-        return "its folder does not exist"
-    if number == errno.ENAMETOOLONG:
-        return "the path is too long for a local socket (107 bytes at most)"
-    return os.strerror(number) if number else str(error)
+add_old_names(__name__)

@@ -1,14 +1,9 @@
-"""Opens the transport of a node.
-
-A node implements ZeroMQ's wire protocol itself, on the thread of its loop. With libzmq, every
-message would pass between threads twice at each end, which takes a sixth of the latency of a single
-write. Any ZeroMQ library can connect to a node.
-"""
+"""Opens the native transport of a node, which speaks ZeroMQ's protocol on the loop's thread."""
 
 from bisect import bisect_left
-from typing import NamedTuple
 
 from coord.transport.base import OnRefused, ignore_refusal
+from coord.transport.node_transport import NodeTransport
 from coord.transport.settings import LinkSettings
 from coord.transport.traffic import OnRoundTrip, ignore_round_trip
 from coord.transport.zmtp_clients import ZmtpListener
@@ -16,20 +11,6 @@ from coord.transport.zmtp_peers import ZmtpPeers
 from coord.transport.zmtp_poller import Poller
 
 _FILES_MAX = 1 << 20
-
-
-class NodeTransport(NamedTuple):
-    """The transport of a node process."""
-
-    peers: ZmtpPeers
-    listener: ZmtpListener
-    poller: Poller
-
-    def close(self) -> None:
-        """Release the addresses; queued answers to clients may still be sent."""
-        self.peers.close()
-        self.listener.close()
-        self.poller.close()
 
 
 def open_node_transport(

@@ -73,6 +73,11 @@ class ZmtpChannel:
         reasons = self._outgoing.why_down, self._tls.fault
         return "" if self._outgoing.is_up else "; ".join(filter(None, reasons))
 
+    @property
+    def is_transferring(self) -> bool:
+        """Whether a large message is in transit, in either direction."""
+        return self._outgoing.is_transferring
+
     def filenos(self) -> tuple[int, ...]:
         """Return the descriptor that becomes readable."""
         return (self._poller.fileno,)

@@ -29,7 +29,7 @@ from coord.transport.addresses import (
 from coord.transport.base import OnRefused, Refusal, TransportError
 from coord.transport.framing import HEADER_BYTES, Channel, find_fault, header, size_fault
 from coord.transport.refusal_report import RefusalReport
-from coord.transport.send_buffers import LARGE_BYTES, SendBuffers
+from coord.transport.send_buffers import LARGE_BYTES, STALLED, SendBuffers
 from coord.transport.settings import LinkSettings
 from coord.transport.tls import SCRATCH_BYTES, TlsStream
 from coord.transport.tls_context import TlsContext
@@ -118,7 +118,7 @@ class Listener:
         """Traffic of all accepted connections."""
         self._halves_bytes = 0
         self._unsent: set[Connection] = set()
-        self.send_buffers = SendBuffers()
+        self.send_buffers: SendBuffers[Connection] = SendBuffers()
         self._handshakes = Handshakes(self._read)
         # Readable connections that were not read yet, in order.
         self._unread: dict[Connection, None] = {}
@@ -164,10 +164,7 @@ class Listener:
             connection, len(payload), monotonic_ms()
         ):
             for stalled in buffers.stalled(monotonic_ms()):
-                self._end(
-                    stalled,
-                    "it is not reading its responses, and other connections need the memory",
-                )
+                self._end(stalled, STALLED)
             return False
         connection.queue(self._header, payload)
         self._unsent.add(connection)
@@ -245,7 +242,7 @@ class Listener:
             is_server=True,
             traffic=self.traffic,
         )
-        connection.remote = _remote_of(stream, peer_name)
+        connection.remote = remote_of(stream, peer_name)
         self._route_count += 1
         # Never reused, unlike descriptors: a late answer must not reach another client.
         connection.route = self._route_prefix + self._route_count.to_bytes(6, "big")
@@ -436,7 +433,7 @@ def _shortage_of(error: OSError) -> str:
     return "the system's buffers" if is_memory else "file descriptors"
 
 
-def _remote_of(stream: network.socket, peer_name: object) -> str:
+def remote_of(stream: network.socket, peer_name: object) -> str:
     """Return the address or process of the other side, if known."""
     if isinstance(peer_name, tuple):
         host = str(peer_name[0]).removeprefix("::ffff:")

@@ -13,6 +13,7 @@ from coord.old_names.renamed import add_old_names
 from coord.transport.addresses import Address, begin_to_connect, local_target, parse, reason_of
 from coord.transport.beat import next_beat_ms
 from coord.transport.link_fault import ACCEPTED_ONLY, LinkFault
+from coord.transport.send_buffers import LARGE_BYTES
 from coord.transport.settings import LinkSettings
 from coord.transport.tcp_counts import TcpCounts
 from coord.transport.tls import SCRATCH_BYTES, TlsStream
@@ -23,13 +24,13 @@ from coord.transport.traffic import Traffic
 from coord.transport.unpatched import start_daemon, unpatched
 from coord.transport.zmtp_connection import READ_BYTES, Connection, ConnectionEnded, Interest
 from coord.transport.zmtp_poller import READABLE, WRITABLE, Poller, monotonic_ms
-from coord.transport.zmtp_wire import Decoder, Event, ping
+from coord.transport.zmtp_wire import Decoder, Event, ping, pong
 
 Target = tuple[int, Any]
 """An address family and a socket address."""
 
 _READS_PER_TURN = 4
-_LOOKUP_MS = 10.0  # interval for checking a name lookup
+LOOKUP_MS = 10.0  # interval for checking a name lookup
 _LONG_MS = 1_000.0  # an attempt without an answer for so long is worth telling
 
 OnEvents = Callable[[list[Event]], None]
@@ -144,6 +145,7 @@ class Outgoing:
         self._recheck: Lookup | None = None  # made while an address does not answer
         self._has_switched = False  # this attempt has replaced one at an outdated address
         self._is_corked = False
+        self._is_ping_last = False  # nothing was queued after the last heartbeat
         self._tried = 0  # position in the resolved addresses
         self._pause_ms = settings.reconnect_ms
         self._asked_ms = 0.0  # when the unanswered heartbeat was sent
@@ -170,6 +172,12 @@ class Outgoing:
         connection = self._connection
         if connection is None or not self.is_up or connection.is_full:
             return False
+        if self._is_ping_last:
+            self._is_ping_last = False
+            if len(payload) >= LARGE_BYTES:
+                # A libzmq receiver ends the connection unless a complete frame follows a heartbeat
+                # within its time to live. This message may take longer on a slow link.
+                connection.queue_command(pong(b""))
         connection.queue(header, payload)
         if not self._is_corked:
             self._flush(connection)
@@ -186,6 +194,15 @@ class Outgoing:
     def unsent(self) -> int:
         """Number of queued messages."""
         return self._connection.unsent if self._connection is not None else 0
+
+    @property
+    def is_transferring(self) -> bool:
+        """Whether part of a message has arrived, or a heartbeat waits behind one being sent."""
+        connection = self._connection
+        if connection is None or not self.is_up:
+            return False
+        is_behind = connection.heard_ms < self._asked_ms and self._taken_bytes < self._asked_bytes
+        return is_behind or connection.held_bytes > 0
 
     @property
     def why_down(self) -> str:
@@ -235,6 +252,7 @@ class Outgoing:
             taken_bytes = connection.taken_bytes
             before_bytes = connection.queued_bytes
             connection.queue_command(ping(self._ttl_ms))
+            self._is_ping_last = True
             # The oldest unanswered heartbeat counts, or each new one would extend the limit.
             if connection.heard_ms >= self._asked_ms:
                 self._asked_ms = now_ms
@@ -288,7 +306,7 @@ class Outgoing:
             lookup = self._lookup = Lookup(self._parsed)
             self._tried = 0
         if not lookup.is_over:
-            self.due_ms = now_ms + _LOOKUP_MS
+            self.due_ms = now_ms + LOOKUP_MS
             return
         if not lookup.found:
             self._lookup = None
@@ -342,7 +360,7 @@ class Outgoing:
         assert self._lookup is not None
         recheck = self._recheck = self._recheck or Lookup(self._parsed)
         if not recheck.is_over:
-            self.due_ms = now_ms + _LOOKUP_MS
+            self.due_ms = now_ms + LOOKUP_MS
         elif recheck.found and self._lookup.found[self._tried - 1] not in recheck.found:
             self.close()
             self._lookup = recheck

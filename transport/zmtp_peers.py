@@ -4,31 +4,17 @@ Messages to disconnected peers, or to peers with a full queue, are dropped at on
 important ones, and an outdated heartbeat is worse than none.
 """
 
-from typing import NamedTuple
-
 from coord.transport.addresses import secured
 from coord.transport.base import OnRefused, PeerState, TransportError
 from coord.transport.framing import HEADER_BYTES, PEER_HEADER, Channel, FramingError, size_fault
+from coord.transport.node_transport import PeerLink, peer_state
 from coord.transport.refusal_report import RefusalReport
 from coord.transport.settings import LinkSettings
-from coord.transport.tcp_counts import TcpCounts
 from coord.transport.tls_context import TlsContext
 from coord.transport.traffic import OnRoundTrip, Traffic, ignore_round_trip
 from coord.transport.zmtp_listener import Listener
 from coord.transport.zmtp_outgoing import Outgoing
 from coord.transport.zmtp_poller import Poller, monotonic_ms
-
-
-class PeerLink(NamedTuple):
-    """The connection to a peer."""
-
-    is_up: bool
-    since_ms: float
-    """For how long it has been up, or not."""
-    fault: str
-    """Why it is not up; empty if it is, or nothing was tried yet."""
-    counts: TcpCounts
-    """Totals of all connections to that address."""
 
 
 class ZmtpPeers:
@@ -138,14 +124,7 @@ class ZmtpPeers:
     def state_of(self, peer: int) -> PeerState:
         """Return what the connections tell about a peer; see PeerTransport."""
         link = self._links.get(peer)
-        if link is None:
-            return PeerState.DOWN
-        if link.is_up:
-            return PeerState.UP
-        # Incoming connections have no names. If none has ended, that of this peer is still open,
-        # and only a proxy in front of its port has stopped.
-        has_lost_incoming = self._listener.lost_ms >= link.changed_ms - self._settings.heartbeat_ms
-        return PeerState.GONE if link.is_refused and has_lost_incoming else PeerState.DOWN
+        return peer_state(link, self._listener.lost_ms, self._settings)
 
     def _link_to(self, peer: int, address: str) -> Outgoing:
         settings = self._settings

@@ -2,8 +2,10 @@
 
 from typing import Protocol
 
+from coord.errors import ErrorCode, Misuse
 from coord.protocol import limits
-from coord.transport.base import ClientChannel
+from coord.transport.base import ClientChannel, TransportError
+from coord.transport.choice import open_dialer
 from coord.transport.settings import LinkSettings, TlsFiles
 
 
@@ -28,6 +30,11 @@ class LoopChannel(ClientChannel, Protocol):
         """Why it is not connected, if known; else empty."""
         ...
 
+    @property
+    def is_transferring(self) -> bool:
+        """Whether answers wait behind a large message. If that stalls, the connection ends."""
+        ...
+
     def cork(self, *, is_on: bool) -> None:
         """While it is on, messages may be held back, so that the node receives them together."""
         ...
@@ -50,22 +57,22 @@ class LoopDialer(Protocol):
 
 
 def new_dialer(tls: TlsFiles | None = None) -> LoopDialer:
-    """Return the transport of a client, which runs on the client's own event loop if possible.
-
-    On systems without epoll and kqueue, such as Windows, libzmq is used, which has its own
-    thread.
+    """Return the transport of a client.
 
     Args:
         tls: certificates for tls:// addresses.
-    """
-    # Imported here: clients under a simulator need neither sockets nor the library.
-    from coord.transport.zmtp_channel import ZmtpDialer, is_possible
 
-    return ZmtpDialer(_link_settings(tls)) if is_possible() else libzmq_dialer(tls)
+    Raises:
+        Misuse: COORD_TRANSPORT is invalid.
+    """
+    try:
+        return open_dialer(_link_settings(tls))
+    except TransportError as error:
+        raise Misuse(str(error), ErrorCode.INVALID_OPTION) from error
 
 
 def libzmq_dialer(tls: TlsFiles | None = None) -> LoopDialer:
-    """Use libzmq, for programs whose event loop may be blocked for many seconds."""
+    """Use libzmq whatever COORD_TRANSPORT says; kept for programs of the first releases."""
     from coord.transport.zeromq_channel import ZmqDialer
 
     return ZmqDialer(_link_settings(tls))

@@ -637,6 +637,9 @@ class Driver:
         self._timer_at_ms = NEVER_MS
         if self._is_forked():
             return
+        for address, channel in self._channels.items():
+            if channel.is_transferring:  # on a slow link, the node is not silent meanwhile
+                self._core.routes.mark_active(address)
         self._core.tick(now_ms)
         self._flush_now(now_ms)
         if self._embedded is not None and self._restarting is None and self._core.is_stranded:

@@ -46,7 +46,8 @@ from coord.protocol.parts import DamagedPart
 from coord.raft.messages import SnapshotMeta
 from coord.store.mvcc.packer import PackingSettings
 from coord.transport.base import Refusal
-from coord.transport.zmtp import open_node_transport, raise_file_limit
+from coord.transport.choice import chosen_transport, open_node_transport
+from coord.transport.zmtp import raise_file_limit
 from coord.wal.disk import RealDisk
 from coord.wal.identity import Identity
 from coord.wal.log import LogSettings
@@ -329,7 +330,7 @@ class _Process:
                 node, storage, transport, self._round_trips, config.data_dir, self._links
             )
         addresses = {"clients": config.listen_client, "peers": config.listen_peer}
-        report("serving", {**addresses, "cpu": self._affinity.cpu})
+        report("serving", {**addresses, "cpu": self._affinity.cpu, "transport": chosen_transport()})
         sys.setswitchinterval(_SWITCH_S)
         return node, storage
 

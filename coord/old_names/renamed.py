@@ -131,6 +131,11 @@ RENAMED: dict[str, str] = {
         "MemoryPeers.note_departure=count_sent MemoryPeers.note_arrival=count_arrived"
     ),
     "coord.transport.refusal_report": "RefusalReport.tell=report",
+    "coord.transport.zeromq_monitor": "LinkMonitor=coord.transport.zeromq_retired:LinkMonitor",
+    "coord.transport.zeromq_socket": (
+        "connect=coord.transport.zeromq_retired:connect "
+        "new_dealer=coord.transport.zeromq_retired:new_dealer"
+    ),
     "coord.transport.zmtp_connection": "ConnectionEnded.is_told=is_remote",
     "coord.transport.zmtp_outgoing": "Outgoing.look=poll",
     "coord.transport.zmtp_poller": "Tended=Pollable",

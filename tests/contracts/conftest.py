@@ -10,16 +10,20 @@ from typing import Protocol, TypeVar
 import pytest
 
 from coord.simulation.cluster.schedule import Schedule
+from coord.transport import zeromq_node, zmtp
 from coord.transport.base import ClientListener, Dialer, PeerTransport
 from coord.transport.memory import MemoryNetwork
+from coord.transport.node_transport import NodeTransport
 from coord.transport.settings import LinkSettings
 from coord.transport.zeromq_channel import ZmqDialer
-from coord.transport.zmtp import NodeTransport, open_node_transport
 from coord.transport.zmtp_channel import ZmtpDialer
 from tests.transport.certificates import Authority
 from tests.waiting import TIMEOUT_S
 
 T = TypeVar("T")
+
+NODES = {"native": zmtp.open_node_transport, "libzmq": zeromq_node.open_node_transport}
+DIALERS = {"native": ZmtpDialer, "libzmq": ZmqDialer}
 
 SETTINGS = LinkSettings(
     queue_messages=8,
@@ -104,19 +108,19 @@ class SocketWorld:
     """Real sockets, on local paths so that no port can be taken by somebody else."""
 
     def __init__(
-        self,
-        folder: Path,
-        make_dialer: Callable[[LinkSettings], Dialer],
-        settings: LinkSettings = SETTINGS,
+        self, folder: Path, first: str, others: str, settings: LinkSettings = SETTINGS
     ) -> None:
+        """Use one transport for the node "one", and one for the other nodes and the clients."""
         self._folder = folder
-        self._make_dialer = make_dialer
+        self._first = first
+        self._others = others
+        self._make_dialer = DIALERS[others]
         self._settings = settings
         self._nodes: dict[str, NodeTransport] = {}
         self._dialers: list[Dialer] = []
 
     def open_node(self, name: str) -> tuple[PeerTransport, ClientListener]:
-        opened = open_node_transport(
+        opened = NODES[self._first if name == "one" else self._others](
             self.peer_address(name),
             self.client_address(name),
             peer_settings=self._settings,
@@ -156,14 +160,15 @@ class SocketWorld:
             self.close_node(name)
 
 
-class TlsWorld(SocketWorld):
-    """Real sockets that speak TLS, on a local address that nobody else uses."""
+class TcpWorld(SocketWorld):
+    """Real sockets on a local address that nobody else uses."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, transport: str, scheme: str) -> None:
+        self._scheme = scheme
         self._host = ".".join(map(str, (127, *Random(str(folder)).choices(range(1, 255), k=3))))
         self._ports: dict[str, int] = {}
-        files = Authority(folder).member(hosts=[self._host])
-        super().__init__(folder, ZmtpDialer, replace(SETTINGS, tls=files))
+        files = Authority(folder).member(hosts=[self._host]) if scheme == "tls" else None
+        super().__init__(folder, transport, transport, replace(SETTINGS, tls=files))
 
     def peer_address(self, name: str) -> str:
         return self._address(f"{name}-peer")
@@ -172,20 +177,23 @@ class TlsWorld(SocketWorld):
         return self._address(f"{name}-client")
 
     def _address(self, name: str) -> str:
-        return f"tls://{self._host}:{self._ports.setdefault(name, 7_000 + len(self._ports))}"
+        port = self._ports.setdefault(name, 7_000 + len(self._ports))
+        return f"{self._scheme}://{self._host}:{port}"
 
 
-DIALERS: dict[str, Callable[[LinkSettings], Dialer]] = {"zmtp": ZmtpDialer, "libzmq": ZmqDialer}
+WORLDS = {
+    "memory": lambda _folder: MemoryWorld(),
+    "native": lambda folder: SocketWorld(folder, "native", "native"),
+    "native-tls": lambda folder: TcpWorld(folder, "native", "tls"),
+    "libzmq": lambda folder: SocketWorld(folder, "libzmq", "libzmq"),
+    "libzmq-tcp": lambda folder: TcpWorld(folder, "libzmq", "tcp"),
+    "native-among-libzmq": lambda folder: SocketWorld(folder, "native", "libzmq"),
+    "libzmq-among-native": lambda folder: SocketWorld(folder, "libzmq", "native"),
+}
 
 
-@pytest.fixture(params=[*DIALERS, "tls", "memory"])
+@pytest.fixture(params=WORLDS)
 def world(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[World]:
-    made: SocketWorld | MemoryWorld
-    if request.param == "memory":
-        made = MemoryWorld()
-    elif request.param == "tls":
-        made = TlsWorld(tmp_path)
-    else:
-        made = SocketWorld(tmp_path, DIALERS[request.param])
+    made = WORLDS[request.param](tmp_path)
     yield made
     made.close()

@@ -63,9 +63,8 @@ def test_with_libzmq_whatever_is_unread_is_due_at_once() -> None:
         closing(ZmqDialer(NO_HEARTBEATS)) as dialer,
     ):
         channel = dialer.dial(node.listener.address)
-        _serve_until(node, lambda: channel.due_ms == 0)
-        assert channel.link_events() == [LinkEvent.UP]
-        assert channel.due_ms == math.inf
+        _serve_until(node, lambda: channel.due_ms == 0 and channel.link_events() == [LinkEvent.UP])
+        assert channel.due_ms > 0
 
         assert channel.send(b"question")
         _serve_until(node, lambda: node.listener._listener.inbox)
@@ -74,5 +73,5 @@ def test_with_libzmq_whatever_is_unread_is_due_at_once() -> None:
         _serve_until(node, channel.pending)  # which uses up the descriptor's signal
         assert channel.due_ms == 0
         assert channel.receive(2) == [b"answer"]
-        assert channel.due_ms == math.inf
+        assert channel.due_ms > 0
     assert channel.due_ms == math.inf

@@ -9,8 +9,8 @@ from collections.abc import Callable, Collection, Mapping
 
 from coord.protocol.member_warnings import LOSS_SHARE
 from coord.protocol.requests import PeerStatus
+from coord.transport.node_transport import PeerLink
 from coord.transport.tcp_counts import TcpCounts
-from coord.transport.zmtp_peers import PeerLink
 
 WINDOW_MS = 30_000.0
 _SAMPLE_MS = 1_000.0

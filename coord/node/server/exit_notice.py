@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from coord.node.peers import ExitNotice, peer_frames
 from coord.process.clock import Clock
 from coord.protocol.limits import PEER_QUEUE_MESSAGES
-from coord.transport.zmtp import NodeTransport
+from coord.transport.node_transport import NodeTransport
 from coord.wal.origin import Origin
 
 _CONNECT_MS = 1_000.0

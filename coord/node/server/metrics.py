@@ -22,7 +22,7 @@ from coord.node.server.links import Links
 from coord.node.server.round_trips import RoundTrips
 from coord.process.clock import SystemClock
 from coord.process.usage import own_memory
-from coord.transport.zmtp import NodeTransport
+from coord.transport.node_transport import NodeTransport
 from coord.version import VERSION
 from coord.wal.part_files import is_part_name
 from coord.wal.segment import segment_number

@@ -13,8 +13,8 @@ from coord.node.server.metrics import Watched, node_metrics
 from coord.node.server.round_trips import RoundTrips
 from coord.process.clock import SystemClock
 from coord.protocol.member_warnings import machine_warnings
+from coord.transport.node_transport import NodeTransport
 from coord.transport.settings import TlsFiles
-from coord.transport.zmtp import NodeTransport
 from coord.version import VERSION
 from coord.wal.threaded import ThreadedStorage
 

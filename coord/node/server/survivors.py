@@ -13,7 +13,7 @@ from coord.protocol.limits import PEER_QUEUE_MESSAGES
 from coord.raft.core import RaftCore
 from coord.raft.membership import all_voters
 from coord.raft.quorum import has_quorum
-from coord.transport.zmtp import NodeTransport
+from coord.transport.node_transport import NodeTransport
 from coord.wal.origin import Origin
 
 _SETTLE_MS = 2_000.0  # members check their files, and introduce themselves, once a second

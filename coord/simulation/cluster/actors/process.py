@@ -112,6 +112,7 @@ class _Channel:
     """A connection of the in-memory network, with a descriptor for the event loop."""
 
     signals_once = True
+    is_transferring = False
     fault = ""
     due_ms = math.inf
 

@@ -126,6 +126,7 @@ class InstantChannel:
     """
 
     signals_once = False
+    is_transferring = False
     fault = ""
     due_ms = math.inf
 

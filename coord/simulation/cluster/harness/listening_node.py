@@ -6,8 +6,9 @@ import time
 from collections.abc import Callable
 
 from coord.transport.base import Refusal
+from coord.transport.choice import open_node_transport
+from coord.transport.node_transport import NodeTransport
 from coord.transport.settings import LinkSettings
-from coord.transport.zmtp import NodeTransport, open_node_transport
 
 _PATIENCE_S = 15.0
 

@@ -2,8 +2,8 @@
 
 from coord.node.membership.peer_links import WINDOW_MS, PeerLinks
 from coord.protocol.requests import PeerStatus
+from coord.transport.node_transport import PeerLink
 from coord.transport.tcp_counts import TcpCounts
-from coord.transport.zmtp_peers import PeerLink
 
 
 def _links(*links: PeerLink) -> PeerLinks:

@@ -1,0 +1,78 @@
+"""Opens the transport that COORD_TRANSPORT chooses: coord's own ZMTP code, or libzmq."""
+
+import os
+from typing import TYPE_CHECKING, Literal
+
+from coord.transport.base import OnRefused, TransportError, ignore_refusal
+from coord.transport.settings import LinkSettings
+from coord.transport.traffic import OnRoundTrip, ignore_round_trip
+
+# Each function imports what it has chosen, so that no process loads more than it uses.
+if TYPE_CHECKING:
+    from coord.transport.node_transport import NodeTransport
+    from coord.transport.zeromq_channel import ZmqDialer
+    from coord.transport.zmtp_channel import ZmtpDialer
+
+VARIABLE = "COORD_TRANSPORT"
+
+
+def chosen_transport() -> Literal["native", "libzmq"]:
+    """Return the transport of this process. The default is native wherever that can run.
+
+    Raises:
+        TransportError: the environment variable names no transport that this system can run.
+    """
+    from coord.transport.zmtp_channel import is_possible
+
+    written = os.environ.get(VARIABLE, "")
+    name = written.strip().lower()
+    if name not in ("", "native", "libzmq"):
+        raise TransportError(f"invalid {VARIABLE} {written!r}; allowed: native or libzmq")
+    if name == "native" and not is_possible():
+        raise TransportError(
+            f"{VARIABLE}=native needs epoll or kqueue, which this system lacks; use libzmq"
+        )
+    return "native" if name != "libzmq" and is_possible() else "libzmq"
+
+
+def open_dialer(settings: LinkSettings) -> "ZmtpDialer | ZmqDialer":
+    """Return the transport of a client.
+
+    Raises:
+        TransportError: see `chosen_transport`.
+    """
+    if chosen_transport() == "libzmq":
+        from coord.transport.zeromq_channel import ZmqDialer
+
+        return ZmqDialer(settings)
+    from coord.transport.zmtp_channel import ZmtpDialer
+
+    return ZmtpDialer(settings)
+
+
+def open_node_transport(
+    listen_peer: str,
+    listen_client: str,
+    *,
+    peer_settings: LinkSettings | None = None,
+    client_settings: LinkSettings | None = None,
+    on_refused: OnRefused = ignore_refusal,
+    on_round_trip: OnRoundTrip = ignore_round_trip,
+) -> "NodeTransport":
+    """Listen for peers and for clients; see `coord.transport.zmtp.open_node_transport`.
+
+    Raises:
+        TransportError: also if the chosen transport is invalid or cannot provide the settings.
+    """
+    if chosen_transport() == "libzmq":
+        from coord.transport.zeromq_node import open_node_transport as open_chosen
+    else:
+        from coord.transport.zmtp import open_node_transport as open_chosen
+    return open_chosen(
+        listen_peer,
+        listen_client,
+        peer_settings=peer_settings,
+        client_settings=client_settings,
+        on_refused=on_refused,
+        on_round_trip=on_round_trip,
+    )
