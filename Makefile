@@ -257,7 +257,7 @@ sim-edits: $(VENV)/.stamp ## edit SEEDS (2000) random durable functions between 
 	$(BIN)/python -m coord.simulation.edits $(SEED_RANGE)
 
 chaos: $(VENV)/.stamp ## kill, pause and disconnect real nodes for SECONDS (60), and check the history
-	$(BIN)/python -m coord.simulation.chaos.cluster --seconds $(SECONDS)
+	$(BIN)/python -m coord.simulation.chaos.cluster --seconds $(SECONDS) $(OPTIONS)
 
 chaos-jobs: $(VENV)/.stamp ## kill and pause workers, stewards and leader nodes for SECONDS (60), and check all jobs
 	$(BIN)/python -m coord.simulation.chaos.jobs --seconds $(SECONDS) $(ONE_SEED) --durable 0.04

@@ -4,6 +4,7 @@ For tests and campaigns that change the members; otherwise, local_cluster is sim
 are on loopback.
 """
 
+import os
 import shutil
 import subprocess
 import sys
@@ -35,6 +36,8 @@ class Machine:
     code: Path | None = None
     """The root folder of the version that it runs; None: this one."""
     process: subprocess.Popen[bytes] | None = None
+    transport: str = ""
+    """Its COORD_TRANSPORT; empty: that of this process."""
 
     @property
     def is_up(self) -> bool:
@@ -105,9 +108,15 @@ class NodeFleet:
         command += ["--data-dir", str(machine.folder), "--listen-peer", self.peer(name)]
         command += ["--listen-client", self.client(name), *self._options, *options]
         machine.options = options
+        variables = {"COORD_TRANSPORT": machine.transport} if machine.transport else {}
         with self.log_file(name).open("ab") as log:
             machine.process = subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=machine.code
+                command,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                cwd=machine.code,
+                env=os.environ | variables,
             )
 
     def start_again(self, name: str) -> None:
@@ -123,6 +132,10 @@ class NodeFleet:
                 fleet's own folder must be absolute.
         """
         self._machine(name).code = code
+
+    def use_transport(self, name: str, transport: str) -> None:
+        """Set a member's COORD_TRANSPORT from its next start on."""
+        self._machine(name).transport = transport
 
     def kill(self, name: str) -> None:
         """Kill a member, as in a power failure."""

@@ -5,12 +5,14 @@ import json
 import statistics
 import sys
 import tempfile
+from functools import partial
 from pathlib import Path
 
 import click
 
 from coord.simulation.chaos.cluster.campaign import Campaign, Plan, Report
 from coord.simulation.chaos.cluster.members import MembersCampaign
+from coord.simulation.chaos.cluster.mixed import MixedCampaign, started_mixed_fleet
 from coord.simulation.chaos.node_fleet import started_fleet
 from coord.testing.local_cluster import started_cluster
 
@@ -27,6 +29,9 @@ _SHOWN_VIOLATIONS = 20
 )
 @click.option("--nodes", type=click.IntRange(3, 9), default=3, show_default=True)
 @click.option("--members", is_flag=True, help="Also add and remove members during the test.")
+@click.option(
+    "--mixed", is_flag=True, help="Run members on both transports, and switch at restarts."
+)
 @click.option("-w", "write_out", type=click.Choice(["simple", "json"]), default="simple")
 def main(
     seconds: float,
@@ -36,6 +41,7 @@ def main(
     pause: bool,
     nodes: int,
     members: bool,
+    mixed: bool,
     write_out: str,
 ) -> None:
     """Kill the leader of a real cluster repeatedly while clients write and watch.
@@ -44,14 +50,18 @@ def main(
     received every revision once and in order. The exit code is 1 if not.
     """
     plan = Plan(seconds, writers, watchers, kill_every, pause)
+    if members and mixed:
+        raise click.UsageError("--members and --mixed cannot be combined")
     if members:
         _change_members(plan, write_out)
-    with (
-        tempfile.TemporaryDirectory(prefix="coord-chaos-") as folder,
-        started_cluster(Path(folder), nodes=nodes, options=["--restart"]) as cluster,
-    ):
-        campaign = Campaign(plan, cluster, lambda line: click.echo(line, err=True))
-        report = asyncio.run(campaign.run())
+    progress = partial(click.echo, err=True)
+    with tempfile.TemporaryDirectory(prefix="coord-chaos-") as folder:
+        if mixed:
+            with started_mixed_fleet(Path(folder), nodes) as fleet:
+                report = asyncio.run(MixedCampaign(plan, fleet, progress).run())
+        else:
+            with started_cluster(Path(folder), nodes=nodes, options=["--restart"]) as cluster:
+                report = asyncio.run(Campaign(plan, cluster, progress).run())
     _print(report, write_out)
     sys.exit(1 if report.violations or not report.gaps_ms or not report.acknowledged else 0)
 

@@ -130,7 +130,7 @@ class Campaign:
             next_s += plan.kill_every_s
         await asyncio.sleep(max(0.0, began_s + plan.seconds - time.monotonic()))
 
-    async def _hit_leader(self) -> None:
+    async def _hit_leader(self) -> str:
         name, pid = await self._find_leader()
         self._kills_s.append(time.monotonic())
         if self._plan.pause_instead:
@@ -142,6 +142,7 @@ class Campaign:
             os.kill(pid, signal.SIGKILL)
         written = sum(len(writer.acknowledged) for writer in self._writers)
         self._progress(f"{name} hit; {written} writes acknowledged so far")
+        return name
 
     async def _find_leader(self) -> tuple[str, int]:
         """Ask the cluster, because the ready file may be outdated after an election."""
