@@ -230,6 +230,7 @@ RUNS = (
     Run("cluster.tls --rounds 1 --seconds 0.02", "1 MiB, 1 in flight # # # # connections # # # #"),
     Run("cluster.secure_server --rounds 1 --forks 2", "generated / chosen: #", judges_speed=True),
     Run(f"cluster.tls_cluster {ONCE}", "a job there and back, ms # # #"),
+    Run(f"cluster.transports {ONCE}", "put, 1000 in flight # # # #"),
     Run(
         "jobs.waiting --jobs 100 --schedules 10 --base-port PORT",
         "job_late_ms count 100.00 p50 #.* firing_late_ms count #.* edit_known_ms count #",
