@@ -278,6 +278,7 @@ class Finished(msgspec.Struct, frozen=True, array_like=True, tag=13):
     """Why the job has raised `Skip`; "" if it has not."""
     data_version: bytes = b""
     """The hash of its calls of `ctx.data_version`; empty without any."""
+    type_note: str = ""
 
 
 class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):

@@ -221,7 +221,11 @@ class Producer(AppBase):
             (new_job,) = await self.new_jobs_async(sent_calls)
             new_job = await _with_held_legacy_key(store, new_job)
             job_id = await store.signal_or_start(
-                new_job, name, plain_signal(name, value), by=by, idempotency_key=idempotency_key
+                new_job,
+                name,
+                plain_signal(name, value, self.codecs),
+                by=by,
+                idempotency_key=idempotency_key,
             )
             sending.ids = [job_id]
         return self._make_handle(store, job_id, call)

@@ -24,7 +24,7 @@ from coord.workers.child.job_functions import Functions, JobFunction
 from coord.workers.child.paged_log import PagedTail, PageTarget
 from coord.workers.child.process import end_copy, rss_bytes
 from coord.workers.child.result_encoding import BadResult as BadResult
-from coord.workers.child.result_encoding import encode_or_paginate
+from coord.workers.child.result_encoding import encode_or_paginate, fitting_note
 from coord.workers.child.result_encoding import encode_result as encode_result
 from coord.workers.child_protocol import (
     LOG_BYTES_MAX,
@@ -133,6 +133,7 @@ class Execution:
             as_json, as_msgpack, pages = encode_or_paginate(result, self.job)
         except BadResult as error:
             return self.failed(str(error), again=False)
+        note = self.context.result_note
         return Finished(
             self.run.run,
             self._took_us(),
@@ -143,6 +144,7 @@ class Execution:
             self._rss_bytes(),
             pages,
             data_version=self.context.data_version,
+            type_note=note and fitting_note(note, self.job, as_json, as_msgpack),
         )
 
     def _may_be_cut_short(self) -> bool:

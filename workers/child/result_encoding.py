@@ -6,6 +6,7 @@ import msgspec
 
 from coord.workers.child.exception_text import kind_of, message_of
 from coord.workers.functions.plain import to_plain
+from coord.workers.jobs.fields.type_notes import warn_of_lost_types
 from coord.workers.jobs.job import NOT_INLINE, RESULT_BYTES_MAX, Job, is_json
 from coord.workers.pipelines.result_pages import Page, paginate
 
@@ -43,6 +44,14 @@ def encode_or_paginate(result: object, job: Job) -> tuple[bytes, bytes, tuple[Pa
     except ValueError as error:
         advice = "split the list over several jobs, or store the items elsewhere"
         raise BadResult(f"the result cannot be kept: {error}: {advice}") from None
+
+
+def fitting_note(note: str, job: Job, as_json: bytes, as_msgpack: bytes) -> str:
+    """Return a result's type note; warn and return "" if the outcome has no room for it."""
+    if len(note) + len(as_json) + 4 * math.ceil(len(as_msgpack) / 3) <= RESULT_BYTES_MAX:
+        return note
+    warn_of_lost_types(f"job {job.name}: the result", "it is too close to the size limit")
+    return ""
 
 
 def encode_result(result: object) -> tuple[bytes, bytes]:

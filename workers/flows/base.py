@@ -20,6 +20,7 @@ from coord.workers.flows import deadlines
 from coord.workers.flows.errors import misuse
 from coord.workers.flows.messages import Answer, Limit, Question, Request, encode
 from coord.workers.flows.records import Kind, short_name
+from coord.workers.flows.replay.arguments import with_first_arguments
 from coord.workers.flows.replay.calls import TaskCalls, is_added_here
 from coord.workers.flows.replay.effects import Effects, Execute, Invoke
 from coord.workers.flows.replay.failures import has_any
@@ -486,7 +487,7 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         replay = self._replay
         try:
             yield from replay.load()
-            body = replay.with_arguments(body)
+            body = yield from with_first_arguments(replay.run, body, self._read_notes)
             self._running.report_start()
             result, error = yield Execute(body)
             yield from replay.conclude(error)

@@ -81,6 +81,7 @@ class DryRun:
     is_dry = True
     is_over = False
     is_stopping = False
+    result_note = ""
 
     def __init__(
         self,
@@ -170,8 +171,7 @@ class DryRun:
             waits = [wait for wait in (*self.waits, *future_waits) if wait[0] == head.name]
             waits = [current_waits.pop(head.name)] if head.name in current_waits else waits
             problems = [
-                explain_unreadable_signal(values, declared.codecs, head.signal, wait[1])
-                for wait in waits
+                explain_unreadable_signal(values, declared.codecs, head, wait[1]) for wait in waits
             ]
             if problems and all(problems):
                 question = build_drop_question(self.id, head, waits[0][2], problems[0])

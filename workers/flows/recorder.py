@@ -35,6 +35,7 @@ from coord.workers.flows.messages import (
     Append,
     CancelChildren,
     Change,
+    CheckLevel,
     Collect,
     Edit,
     Enqueue,
@@ -526,6 +527,8 @@ class Recorder:
                 work = partial(self._peek, keys, request)
             case Collect():
                 work = partial(self._collect, keys, request)
+            case CheckLevel():
+                work = partial(self._check_level, request)
             case _:
                 assert isinstance(request, CancelChildren)
                 work = partial(self._cancel_children, keys, request)
@@ -549,6 +552,9 @@ class Recorder:
             act = decode_user_action(kv.value)
             flow_claim.cancel = act.what if act else ""
         return Answer(0, found=_strip_key_prefix(prefix, page.kvs), more=page.more)
+
+    async def _check_level(self, check: CheckLevel) -> Answer:
+        return Answer(0, is_reached=await self._store.job_space.levels.is_reached(check.level))
 
     async def _peek(self, keys: FlowKeys, peek: Peek) -> Answer:
         """Read the next signal with a name, without consuming it."""
@@ -783,7 +789,7 @@ def _encode_short_outcome(outcome: JobOutcome) -> bytes:
         JobOutcome(
             outcome.state, outcome.name, attempt=outcome.attempt, result=outcome.result,
             result_msgpack=outcome.result_msgpack, cause=outcome.cause[-CAUSE_CHARS_MAX:],
-            ended_unix_ms=outcome.ended_unix_ms,
+            ended_unix_ms=outcome.ended_unix_ms, _type_note=outcome._type_note,
         )
     )  # fmt: skip
 

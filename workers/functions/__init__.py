@@ -12,6 +12,9 @@ Arguments and results:
   hints             resolves the type hints of a function
   plain, json_form  convert values to plain form and back, and to JSON
   pydantic_types    converts and validates the types of Pydantic
+  allowed_classes   the classes that an annotation allows
+  note_writer       records the classes and unset fields of a value in a type note
+  note_reader       restores a value with its type note
   rounding          numbers in requests and files that a float cannot hold
 
 Calls and pipelines:

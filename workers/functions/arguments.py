@@ -11,12 +11,21 @@ import msgspec
 
 from coord.errors import ErrorCode, Misuse
 from coord.workers.errors import BadArguments
+from coord.workers.functions.allowed_classes import allowed_by
 from coord.workers.functions.call import SetArguments
 from coord.workers.functions.context import Context, body_here
 from coord.workers.functions.hints import FlowClass, Hints, signature_of
+from coord.workers.functions.note_reader import UNREAD, read_with_note
+from coord.workers.functions.note_writer import UNKNOWN, NoteWriter
 from coord.workers.functions.plain import decode_custom_type, from_plain, sort_sets, to_plain
 from coord.workers.functions.pydantic_types import validator_of
 from coord.workers.functions.rounding import leaves
+from coord.workers.jobs.fields.type_notes import (
+    encode_note,
+    notes_of,
+    warn_of_lost_types,
+    with_argument_notes,
+)
 
 log = logging.getLogger("coord.workers")
 _SCALAR_TYPES = frozenset({bool, int, float, str, bytes})
@@ -61,6 +70,9 @@ class Signature:
             (parameter.name for parameter in parameters if parameter.kind is _Kind.VAR_KEYWORD), ""
         )
         self._warned: set[str] = set()
+        self._plain_names: set[str] = set()
+        """The parameters whose annotations are known to have only plain types."""
+        self._has_plain_result = False
         self._with_number_sets: set[str] = set()
         """The arguments that have contained a set of numbers or UUIDs in some call."""
 
@@ -104,21 +116,94 @@ class Signature:
             if kind not in _SCALAR_TYPES or hints.get(self._get_parameter_name(name)) is not kind:
                 plain[name] = self._to_plain_argument(name, value)
                 unchecked.append(name)
+        notes = {}
         for name in unchecked:
-            self._restore_argument(name, plain[name])
+            restored = self._restore_argument(name, plain[name])
+            # The plain form of most dicts and lists is restored to an equal value.
+            if name in self._plain_names and _is_equal(restored, given[name]):
+                continue
+            if note := self._write_note(name, given[name], plain[name]):
+                notes[name] = note
         if not self._with_number_sets:
-            return plain
+            return with_argument_notes(plain, notes) if notes else plain
         unsorted = dict(plain)
         for set_argument in self._with_number_sets.intersection(unchecked):
             unsorted[set_argument] = self._to_plain_argument(
                 set_argument, given[set_argument], sorts_numbers=False
             )
         if unsorted == plain:
-            return plain
+            return with_argument_notes(plain, notes)
         arguments = SetArguments(plain if body_here.get() is None else unsorted)
         arguments.for_keys = plain
         arguments.unsorted = unsorted
+        arguments.notes = {
+            name: self._write_note(name, given[name], arguments[name]) for name in notes
+        }
         return arguments
+
+    def _write_note(self, name: str, value: object, plain: object) -> str:
+        """Return an argument's type note; warn if its annotation does not allow its classes."""
+        parameter = self._get_parameter_name(name)
+        hint = self._hints.declared(parameter)
+        if allowed_by(hint).is_plain and name == parameter and name in self._hints.found:
+            self._plain_names.add(name)
+        if hint is Any:  # `_warn_of_change` or `Hints` has warned
+            return ""
+        return self._describe(f"argument {name!r}", value, hint, lambda: plain)
+
+    def result_note(self, result: object, *, is_passed_on: bool) -> str:
+        """Return the type note of a result; `is_passed_on` if other functions may receive it."""
+        hint = UNKNOWN if is_passed_on else self.declared_result
+        return self._describe("the result", result, hint, lambda: to_plain(result))
+
+    def has_plain_result(self) -> bool:
+        """Tell whether the return annotation has only plain types, so results need no note."""
+        if not self._has_plain_result:
+            self._has_plain_result = allowed_by(self.declared_result).is_plain
+        return self._has_plain_result
+
+    def _describe(
+        self, subject: str, value: object, hint: Any, get_plain: Callable[[], object]
+    ) -> str:
+        """Return a value's type note, and log once if the value arrives as another class."""
+        writer = NoteWriter()
+        try:
+            root = writer.describe(value, hint)
+            note = "" if root is None else encode_note(root, get_plain())
+        except Exception as error:  # noqa: BLE001 - the value's own code may raise anything
+            problem = f"reading it raised {type(error).__name__}"
+            warn_of_lost_types(f"job {self._name}: {subject}", problem)
+            return ""
+        if writer.lost is not None and subject not in self._warned:
+            self._warned.add(subject)
+            log.warning(
+                "job %s: %s has a %s, which arrives as another type; to keep its class, name that"
+                " class in the annotation",
+                *(self._name, subject, writer.lost.__qualname__),
+            )
+        return note
+
+    def read_notes(
+        self, kept: Mapping[str, object], read: Mapping[str, object]
+    ) -> dict[str | int, object]:
+        """Return the arguments that their type notes restore, by name or else by position.
+
+        Args:
+            kept: the stored arguments, which carry the notes.
+            read: the arguments from `unpack`, which may be changed in place; {} to make new ones.
+        """
+        restored: dict[str | int, object] = {}
+        for name, note in notes_of(kept).items():
+            if name not in kept:
+                continue
+            hint = self._hints.declared(self._get_parameter_name(name))
+            subject = f"job {self._name}: argument {name!r}"
+            value = read_with_note(note, kept[name], hint, subject, read.get(name, UNREAD))
+            if value is not UNREAD:
+                parameter = self._parameters.get(name)
+                is_positional = parameter is not None and parameter.kind is _Kind.POSITIONAL_ONLY
+                restored[self._names.index(name) if is_positional else name] = value
+        return restored
 
     def check(self, plain: Mapping[str, object], unseen: Collection[str] = ()) -> None:
         """Check arguments in plain form, and the names of some whose values are not known yet.
@@ -337,11 +422,28 @@ class Signature:
             raise Misuse(f"job {self._name}: {detail}", ErrorCode.INVALID_OPTION)
 
 
+def replace_arguments(
+    positional: Sequence[object], named: Mapping[str, object], noted: Mapping[str | int, object]
+) -> tuple[list[object], dict[str, object]]:
+    """Return the arguments of a call, with those from `Signature.read_notes` in their places."""
+    return (
+        [noted.get(index, value) for index, value in enumerate(positional)],
+        {name: noted.get(name, value) for name, value in named.items()},
+    )
+
+
 def _list_positional_names(parameters: Sequence[inspect.Parameter]) -> tuple[str, ...]:
     """Return the names of parameters if all can be given by position; else ()."""
     if any(parameter.kind is not _Kind.POSITIONAL_OR_KEYWORD for parameter in parameters):
         return ()
     return tuple(parameter.name for parameter in parameters)
+
+
+def _is_equal(restored: object, given: object) -> bool:
+    try:
+        return restored is given or bool(restored == given)
+    except Exception:  # noqa: BLE001 - such as from arrays, which have no truth value
+        return False
 
 
 def _describe_type(hint: Any) -> str:

@@ -271,6 +271,11 @@ class _ItemSignature(Signature):
         """The type of one job's result, taken from the batch function's return annotation."""
         return self._check_outcomes.find("return")
 
+    @property
+    def declared_result(self) -> Any:
+        """The same type, even if nothing can check it."""
+        return self._check_outcomes.declared("return")
+
 
 Taking = Callable[[list[T]], R] | Callable[[Context, list[T]], R]
 """A batch function, with or without a context."""

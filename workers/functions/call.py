@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from coord.errors import ErrorCode, error_from
 from coord.workers.codecs.chain import Codecs
+from coord.workers.codecs.type_notes import seal_note
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.calls.options import ARGS, JobOptions, Unique
 from coord.workers.jobs.calls.order import skips_dead, with_order, with_partition_order
@@ -20,6 +21,7 @@ from coord.workers.jobs.fields.fillings import filling_of
 from coord.workers.jobs.fields.headers import MODULE
 from coord.workers.jobs.fields.partition_names import partition_name
 from coord.workers.jobs.fields.templates import filled, limit_names
+from coord.workers.jobs.fields.type_notes import NotedArguments, notes_of, with_argument_notes
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.run_info import PER_RUN
 
@@ -27,7 +29,7 @@ HASH_CHARS = 32
 _encoder = msgspec.json.Encoder(order="deterministic")
 
 
-class SetArguments(dict[str, object]):
+class SetArguments(NotedArguments):
     """Arguments with a set of numbers or UUIDs that does not iterate in sorted order.
 
     The items equal `unsorted` in a durable function, because journals record that order.
@@ -110,11 +112,14 @@ def _make_job_builder(
     )
 
     def build(call_args: dict[str, object]) -> NewJob:
-        args = call_args.for_keys if type(call_args) is SetArguments else call_args
-        stored_args = call_args if args is call_args else dict(call_args)
+        stored_args = call_args if type(call_args) is dict else dict(call_args)
+        args = call_args.for_keys if type(call_args) is SetArguments else stored_args
         call_job = replace(
             job, args=stored_args if codecs is None else codecs.encode_args(name, stored_args)
         )
+        if stored_args is not call_args and (notes := notes_of(call_args)):
+            sealed = {arg: seal_note(codecs, name, arg, note) for arg, note in notes.items()}
+            call_job = replace(call_job, _type_notes=sealed)
         if unique:
             key = unique_hash(name, options.queue, unique, args, codecs)
             call_job = replace(call_job, unique=key, key_filling=key_filling(unique, args, codecs))
@@ -270,11 +275,19 @@ class Sending:
             yield [apply_enqueue_hooks(call, hooks) for call in self.calls] if hooks else self.calls
 
 
+def keep_notes(old_args: Mapping[str, object], new_args: dict[str, object]) -> dict[str, object]:
+    """Return new arguments with the type notes of the old ones that they still have."""
+    notes = {name: note for name, note in notes_of(old_args).items() if name in new_args}
+    return with_argument_notes(new_args, notes)
+
+
 def apply_enqueue_hooks(call: Call[R_co], hooks: Iterable[EnqueueHook]) -> Call[R_co]:
     """Pass a call through each hook's `before_enqueue`, and return the resulting call."""
     hooked_call: Call[Any] = call
     for hook in hooks:
         hooked_call = hook.before_enqueue(hooked_call)
+    if hooked_call.args is not call.args and not notes_of(hooked_call.args):
+        hooked_call = attrs.evolve(hooked_call, args=keep_notes(call.args, hooked_call.args))
     # A hook that builds a call of its own must not switch off the encryption.
     return (
         hooked_call

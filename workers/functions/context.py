@@ -199,6 +199,9 @@ class Link(Protocol):
 class Running(Protocol):
     """The state of a running attempt, which a job's runner provides to its `Context`."""
 
+    result_note: str
+    """The type note of the function's result, as it is stored; set when the function returns."""
+
     @property
     def id(self) -> str:
         """The id of the job."""
@@ -659,6 +662,8 @@ class DurableContext(Context):
     )
     is_async: ClassVar[bool] = False
     app: object
+    _read_notes: Callable[[], dict[str | int, object]] | None = None
+    """Returns the arguments that have type notes, as they were sent; None if there are none."""
 
     def conduct(self, declared: Declaration, body: Callable[[], Any]) -> object:
         """Run the function by calling `body`; for an async one, return a coroutine."""

@@ -177,7 +177,7 @@ class JobType(Generic[P, R]):
             BadArguments: an argument does not match the function; the message names it.
         """
         plain = self.signature.bind(args, kwargs)
-        returns = self.signature.returns
+        returns = self.signature.declared_result
         codecs = self._app.codecs
         return Call(
             self.name, plain, self.default_options, returns, True, codecs, 0, self._module,
@@ -277,7 +277,7 @@ class JobType(Generic[P, R]):
             return None
         if has_other_values(status, key_filling(options.unique, args, codecs), args):
             return None
-        handle = AsyncJobHandle[R](store, status.id, self.signature.returns, codecs=codecs)
+        handle = AsyncJobHandle[R](store, status.id, self.signature.declared_result, codecs=codecs)
         if add_signal_check := getattr(self._app, "_add_signal_check", None):
             add_signal_check(handle)
         return handle

@@ -26,12 +26,17 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import only
 from coord.workers.codecs.chain import RESULT, Codecs, run_without_blocking
 from coord.workers.codecs.sealing import unseal_async
+from coord.workers.codecs.type_notes import RESULT_NOTE, pad_note, unseal_note
 from coord.workers.errors import JobFailed, NotKept, UnknownJob
+from coord.workers.functions.allowed_classes import allowed_by
 from coord.workers.functions.context import body_here, refuse_in_body, report_wait, waiting_for_jobs
 from coord.workers.functions.migration_hints import OF_HANDLE, missing_attribute
+from coord.workers.functions.note_reader import UNREAD, read_with_note
+from coord.workers.functions.note_writer import UNKNOWN, NoteWriter
 from coord.workers.functions.plain import from_plain, to_plain
 from coord.workers.functions.timeouts import explain_timeout
 from coord.workers.jobs.fields.names import DEFAULT_STREAM
+from coord.workers.jobs.fields.type_notes import NotedValue, encode_note
 from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.states import State
 
@@ -141,10 +146,10 @@ class AsyncJobHandle(Generic[R]):
         """
         timeout_s = to_seconds("timeout", timeout, timeout_s)
         outcome = await self.wait(timeout_s)
-        plain = await run_without_blocking(
+        noted = await run_without_blocking(
             self.codecs, partial(_decode_result, self.id, outcome, self.codecs)
         )
-        result: R = _restore_result_type(self.id, outcome.name, plain, self.returns)
+        result: R = _restore_result_type(self.id, outcome.name, noted, self.returns)
         return result
 
     async def cancel(self, reason: str = "", *, now: bool = False) -> State:
@@ -196,7 +201,7 @@ class AsyncJobHandle(Generic[R]):
         self, name: str, value: object, by: str, idempotency_key: str | None
     ) -> None:
         store = await self._get_store()
-        plain = plain_signal(name, value)
+        plain = plain_signal(name, value, self.codecs)
         await store.signal(self.id, name, plain, by=by, idempotency_key=idempotency_key)
 
     async def get_state(self, name: str, kind: Any = Any, *, default: object = None) -> Any:
@@ -356,10 +361,16 @@ def _get_single_outcome(batches: list[list["IndexedOutcome"]]) -> JobOutcome:
     return outcome
 
 
-def plain_signal(name: str, value: object) -> object:
-    """Return the value of a signal in plain form; raise Misuse if it has none."""
+def plain_signal(name: str, value: object, codecs: Codecs | None) -> object:
+    """Return a signal's value in plain form, with any type note; raise Misuse if it has none."""
     try:
-        return to_plain(value)
+        plain = to_plain(value)
+        note = encode_note(NoteWriter().describe(value, UNKNOWN), plain)
+        return (
+            NotedValue(plain, pad_note(note) if codecs and codecs.encrypts else note)
+            if note
+            else plain
+        )
     except (TypeError, ValueError, OverflowError, RecursionError) as error:
         raise Misuse(f"signal {name} cannot be stored: {error}", ErrorCode.INVALID_OPTION) from None
 
@@ -629,19 +640,29 @@ def result_of(
     )
 
 
-def _decode_result(job_id: JobId, outcome: JobOutcome, codecs: Codecs | None) -> Any:
-    """Return a job's result in plain form, or raise JobFailed or NotKept."""
+def _decode_result(job_id: JobId, outcome: JobOutcome, codecs: Codecs | None) -> NotedValue:
+    """Return a job's result in plain form with its type note, or raise JobFailed or NotKept."""
     if error := _build_result_error(job_id, outcome, codecs):
         raise error
     if outcome.result_msgpack:
         plain = msgspec.msgpack.decode(outcome.result_msgpack)
     else:
         plain = msgspec.json.decode(outcome.result)
-    return plain if codecs is None else codecs.decode(outcome.name, RESULT, plain)
+    if codecs is None:
+        return NotedValue(plain, outcome._type_note)
+    note = unseal_note(codecs, outcome.name, RESULT_NOTE, outcome._type_note)
+    return NotedValue(codecs.decode(outcome.name, RESULT, plain), note)
 
 
-def _restore_result_type(job_id: JobId, name: str, plain: object, returns: Any) -> Any:
+def _restore_result_type(job_id: JobId, name: str, noted: NotedValue, returns: Any) -> Any:
     """Convert a plain result to the type `returns`; leave it plain if it does not match."""
+    plain, note = noted
+    if note:
+        value = read_with_note(note, plain, returns, f"job {name}: the result")
+        if value is not UNREAD:
+            return value
+    if returns is not Any:
+        returns = allowed_by(returns).checked
     if (body := body_here.get()) is not None:
         returns = body.result_type(job_id, name, plain, returns)
     if returns is Any:

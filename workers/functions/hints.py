@@ -69,6 +69,7 @@ class Hints:
         self.found: dict[str, Any] = {}
         """The hints resolved so far."""
         self._missed: dict[str, int] = {}
+        self._unchecked: dict[str, Any] = {}
 
     def is_written(self, name: str) -> bool:
         """Return whether a parameter has an annotation other than Any."""
@@ -95,7 +96,9 @@ class Hints:
         """Like `find`, but also return a hint that cannot be checked, such as a TypeVar."""
         hint = self.find(name)
         if hint is Any and name in self.found and self.is_written(name):
-            return self._resolve(name)
+            if name not in self._unchecked:
+                self._unchecked[name] = self._resolve(name)
+            return self._unchecked[name]
         return hint
 
     def means(self, name: str, kind: type) -> bool:

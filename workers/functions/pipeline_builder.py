@@ -14,7 +14,7 @@ from coord.workers.errors import BadArguments
 from coord.workers.functions.call import Call
 from coord.workers.functions.function import JobType
 from coord.workers.functions.placeholder import Placeholder, refuse_nested
-from coord.workers.functions.stages import listed, template
+from coord.workers.functions.stages import listed, template_with
 from coord.workers.gates.conditions import Condition, Timeout
 from coord.workers.pipelines.checks import check
 from coord.workers.pipelines.results import Failure
@@ -195,7 +195,7 @@ class PipelineBuilder:
         fixed_args = job.signature.bind_some(
             {arg: arguments[arg] for arg in arguments if arg not in placeholders}
         )
-        call = template(job, **fixed_args)
+        call = template_with(job, fixed_args)
         inputs = dict[str, str | tuple[str, ...]]()
         sources: dict[str, Any] = {}
         for arg, reference in placeholders.items():

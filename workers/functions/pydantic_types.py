@@ -131,7 +131,7 @@ def plain_form(instance: Any, to_plain: Callable[[object], object]) -> object:
     if kind.__pydantic_root_model__:
         return to_plain(instance.root)
     plain_fields = {name: to_plain(value) for name, value in (instance.model_extra or {}).items()}
-    for name, input_name, is_decoded in _list_fields(kind, kind.__pydantic_validator__):
+    for name, input_name, is_decoded in list_sent_fields(kind, kind.__pydantic_validator__):
         value = getattr(instance, name)
         # A partial update must still tell "not given" from "set to None".
         if value is None and name not in instance.model_fields_set:
@@ -148,7 +148,7 @@ def plain_form(instance: Any, to_plain: Callable[[object], object]) -> object:
 
 
 @functools.lru_cache(1024)
-def _list_fields(model: Any, validator: object) -> list[tuple[str, str, bool]]:
+def list_sent_fields(model: Any, validator: object) -> list[tuple[str, str, bool]]:
     """Return each field's name, the name that it is given by, and whether Pydantic decodes it.
 
     `validator` is only part of the cache's key: rebuilding a model replaces it.

@@ -25,8 +25,9 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.codecs.chain import RESULT, Codecs, run_without_blocking
 from coord.workers.codecs.codec import StorageMisconfigured, StorageUnavailable, Undecodable
 from coord.workers.codecs.failures import decode_failure_args
+from coord.workers.codecs.type_notes import RESULT_NOTE, UNREADABLE_NOTE, seal_note, unseal_note
 from coord.workers.errors import BadArguments
-from coord.workers.functions.arguments import Signature
+from coord.workers.functions.arguments import Signature, replace_arguments
 from coord.workers.functions.batch_function import BatchFunction, Steps
 from coord.workers.functions.call import Call
 from coord.workers.functions.context import (
@@ -49,8 +50,14 @@ from coord.workers.functions.published import with_declaration
 from coord.workers.functions.pydantic_types import validator_of
 from coord.workers.jobs.calls.options import JobOptions, options_like
 from coord.workers.jobs.fields.headers import MODULE
+from coord.workers.jobs.fields.type_notes import (
+    NOTE_HEADER,
+    notes_in_headers,
+    notes_of,
+    with_argument_notes,
+)
 from coord.workers.jobs.fleet.functions import Parameters
-from coord.workers.jobs.job import JOURNAL_FORMAT, Job, JobId, own_args
+from coord.workers.jobs.job import NOTED_JOURNAL_FORMAT, Job, JobId, own_args
 
 if TYPE_CHECKING:
     from coord.workers.jobs.store import JobStore
@@ -120,7 +127,7 @@ class Runnable:
             published,
             limits=self.limits,
             version=self.version,
-            journal_format=JOURNAL_FORMAT,
+            journal_format=NOTED_JOURNAL_FORMAT,
             codecs=codecs,
             requires_seal=self._requires_seal,
             unprotected=self.unprotected,
@@ -147,6 +154,8 @@ class Runnable:
                 decoded. The function was not called.
         """
         job = running.job
+        if job._type_notes or (job.headers and NOTE_HEADER in "".join(job.headers)):
+            args = with_argument_notes(dict(args), notes_in_headers(job.headers) | job._type_notes)
         if job.group and job.is_staged:
             from coord.workers.pipelines.results import named_results  # slow to import
 
@@ -154,7 +163,7 @@ class Runnable:
                 if self.is_async:
                     return self._call_with_stage_results(running, args)
                 args = self._wait(self._add_stage_results(running, args))
-        if self.codecs is None and self.batch is None:
+        if self.codecs is None and self.batch is None and self._signature.has_plain_result():
             return self._call_within_hooks(running, args)
         return self._call_with_codecs(running, args)
 
@@ -166,7 +175,8 @@ class Runnable:
 
         assert self._store is not None
         store = await self._store()
-        return {**args, **await read_referenced_results(store.client, store.places, running.job)}
+        results = await read_referenced_results(store.client, store.places, running.job)
+        return with_argument_notes({**args, **results}, {**notes_of(args), **notes_of(results)})
 
     async def _call_with_stage_results(
         self, running: Running, args: Mapping[str, object]
@@ -178,18 +188,34 @@ class Runnable:
         if self.batch is not None and not self.is_async:
             return self._run_batch_member(running, args)
         if self.codecs is None:
-            return self._call_within_hooks(running, args)
-        coding = _AttemptCodec(self.codecs, running, self.plain_result, self._requires_seal)
+            result = self._call_within_hooks(running, args)
+            if is_coroutine(result):
+                return self._await_and_note(running, result)
+            running.result_note = self._write_result_note(running, result)
+            return result
+        coding = self._make_codec(self.codecs, running)
         if self.is_async:
             return coding.around(partial(self._call_within_hooks, running), args)
         result = self._call_within_hooks(running, coding.decoded(args))
         return coding.after(result) if is_coroutine(result) else coding.encoded(result)
 
+    async def _await_and_note(self, running: Running, work: Awaitable[object]) -> object:
+        result = await work
+        running.result_note = self._write_result_note(running, result)
+        return result
+
+    def _write_result_note(self, running: Running, result: object) -> str:
+        if result is None or self._signature.has_plain_result():
+            return ""
+        return self._signature.result_note(result, is_passed_on=running.job.is_staged)
+
+    def _make_codec(self, codecs: Codecs, running: Running) -> "_AttemptCodec":
+        write_note = partial(self._write_result_note, running)
+        return _AttemptCodec(codecs, running, self.plain_result, self._requires_seal, write_note)
+
     def _run_batch_member(self, running: Running, args: Mapping[str, object]) -> Steps:
         """Run one job of a sync batch function: yield its item, and receive its outcome."""
-        coding = self.codecs and _AttemptCodec(
-            self.codecs, running, self.plain_result, self._requires_seal
-        )
+        coding = self.codecs and self._make_codec(self.codecs, running)
         context, positional_args, named_args = self._prepare(
             running, coding.decoded(args) if coding else args
         )
@@ -202,7 +228,10 @@ class Runnable:
             self._call_end_hooks_blocking(context, error)
             raise
         self._call_end_hooks_blocking(context, None)
-        return coding.encoded(result) if coding else result
+        if coding:
+            return coding.encoded(result)
+        running.result_note = self._write_result_note(running, result)
+        return result
 
     def _prepare(
         self, running: Running, args: Mapping[str, object]
@@ -230,6 +259,12 @@ class Runnable:
             named_args = self._signature.unpack_valid(own_args(dict(args)))
         context = (flow or Context)(running, self._timer, self.hooks)
         context.codecs = self.codecs
+        if type(args) is not dict and notes_of(args):
+            if isinstance(context, DurableContext):  # its journal decides whether the notes apply
+                context._read_notes = partial(self._signature.read_notes, args, {})
+            else:
+                noted = self._signature.read_notes(args, named_args)
+                positional_args, named_args = replace_arguments(positional_args, named_args, noted)
         if self.hooks and (job := running.unhooked) is not None:
             _run_late_enqueue_hooks(self.hooks, context, job, dict(args))
         if self._signature.takes_context:
@@ -340,6 +375,7 @@ class _AttemptCodec:
     _running: Running
     _plain_result: bool
     _requires_seal: bool
+    _write_note: Callable[[object], str]
 
     @property
     def _job_name(self) -> str:
@@ -357,9 +393,21 @@ class _AttemptCodec:
                 raise NoRetry(f"{self._job_name} requires encryption, and {problem}")
             try:
                 failures = decode_failure_args(self._codecs, args)
-                return self._codecs.decode_args(self._job_name, args) | failures
+                decoded = self._codecs.decode_args(self._job_name, args) | failures
             except Undecodable as error:
                 raise NoRetry(str(error)) from None
+            notes = {
+                name: self._unseal_note(name, args.get(name), note)
+                for name, note in notes_of(args).items()
+            }
+            return with_argument_notes(decoded, notes)
+
+    def _unseal_note(self, name: str, argument: object, note: str) -> str:
+        """Decode an argument's type note, which must be sealed if the argument has to be."""
+        codecs = self._codecs
+        if self._requires_seal and codecs.is_sealed(argument) and not codecs.is_sealed(note):
+            return UNREADABLE_NOTE
+        return unseal_note(codecs, self._job_name, name, note)
 
     def encoded(self, result: object) -> object:
         """Encode a result, retrying while storage is unavailable, until the job is cancelled."""
@@ -373,9 +421,13 @@ class _AttemptCodec:
     def _try_encoding(self, result: object) -> object:
         """Return the encoded result, or a StorageUnavailable error if a retry may succeed."""
         if self._plain_result or result is None:
+            self._running.result_note = self._write_note(result)
             return result
         try:
-            return self._codecs.encode(self._job_name, RESULT, to_plain(result))
+            stored = self._codecs.encode(self._job_name, RESULT, to_plain(result))
+            note = self._write_note(result)
+            self._running.result_note = seal_note(self._codecs, self._job_name, RESULT_NOTE, note)
+            return stored
         except StorageMisconfigured:
             raise
         except StorageUnavailable as error:

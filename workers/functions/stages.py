@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from coord.errors import ErrorCode, Misuse
 from coord.workers.codecs.chain import Codecs
+from coord.workers.codecs.type_notes import seal_note
 from coord.workers.functions.call import Call as AppCall
 from coord.workers.functions.call import unique_hash
 from coord.workers.functions.function import JobType
@@ -25,7 +26,9 @@ from coord.workers.jobs.calls.options import BUILD_UNIQUE, JobOptions, options_l
 from coord.workers.jobs.fields.headers import split_header_tag
 from coord.workers.jobs.fields.partition_names import name_or_template, uses_any
 from coord.workers.jobs.fields.templates import fill_known_limits, templates_not_using
+from coord.workers.jobs.fields.type_notes import notes_in_headers, notes_of
 from coord.workers.pipelines.checks import check
+from coord.workers.pipelines.passed_types import with_notes
 from coord.workers.pipelines.spec import (
     CheckedCall,
     DeclaredCall,
@@ -71,8 +74,13 @@ def template(job: JobType[..., Any], **args: object) -> JobTemplate:
     Raises:
         Misuse: see `listed`. The `Stage` that gets the job checks all its arguments.
     """
+    return template_with(job, args)
+
+
+def template_with(job: JobType[..., Any], args: dict[str, object]) -> JobTemplate:
+    """Like `template`, for arguments that may carry type notes."""
     _warn_if_unique(job.name, job.default_options)
-    call = stage_call(job.name, job.default_options, dict(args), job._declared)
+    call = stage_call(job.name, job.default_options, args, job._declared)
     return DeclaredCall.checking(call, partial(job.signature.check, args))
 
 
@@ -174,6 +182,9 @@ def _encode_template(call: JobTemplate, stage: Stage, codecs: Codecs) -> JobTemp
             " and one"
         )
         raise Misuse(f"{detail} that the pipeline adds", ErrorCode.INVALID_OPTION)
+    notes = notes_in_headers(call.headers)
+    sealed_notes = {name: seal_note(codecs, call.name, name, notes[name]) for name in notes}
+    call = with_notes(call, sealed_notes)
     return replace(call, args=args, partition=partition).with_all_limits(limits)
 
 
@@ -207,7 +218,7 @@ def stage_call(
         )
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     job = replace(
-        options.job_template, name=name, args=args, limits=(), latest_wins=options.latest_wins
+        options.job_template, name=name, args=dict(args), limits=(), latest_wins=options.latest_wins
     )
     call = JobTemplate.of(options.queue, options.priority, job)
     call = replace(
@@ -216,4 +227,5 @@ def stage_call(
     call = replace(call, partition=name_or_template(name, options.partition, args))
     if options.retry_for_ms != (declared.retry_for_ms if declared else 0):
         call = replace(call, retry_for_ms=options.retry_for_ms)
+    call = with_notes(call, notes_of(args))
     return call.with_all_limits(fill_known_limits(name, call.all_limits, args))

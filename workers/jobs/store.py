@@ -318,15 +318,9 @@ class JobStore:
             Misuse: the name is invalid, or the value cannot be stored.
             MaybeDone: it may have been sent; a repetition is safe only with an idempotency key.
         """
-        encoded_value = await signals.encode_signal(name, value, self._seal)
-        await signals.send_signal(
-            self.job_space,
-            await resolved(self.job_space, job_id),
-            name,
-            encoded_value,
-            by,
-            idempotency_key,
-        )
+        signal = await signals.encode_signal(name, value, self._seal, by)
+        job_id = await resolved(self.job_space, job_id)
+        await signals.send_signal(self.job_space, job_id, name, signal, idempotency_key)
 
     @recorded("job", "signal")
     async def signal_or_start(
@@ -356,10 +350,8 @@ class JobStore:
             Misuse: the job has no unique key, or it or the signal is invalid.
             MaybeDone: as for `signal`.
         """
-        encoded_value = await signals.encode_signal(name, value, self._seal)
-        return await signals.signal_or_start(
-            self.job_space, new, name, encoded_value, by, idempotency_key
-        )
+        signal = await signals.encode_signal(name, value, self._seal, by)
+        return await signals.signal_or_start(self.job_space, new, name, signal, idempotency_key)
 
     @recorded("job", "retry")
     async def replay(

@@ -24,6 +24,7 @@ Results and status:
   results, explanation  what stages returned, and what they wait for
   lookup                reads the progress of one pipeline
   result_pages          results that are too large for one value
+  passed_types          passes the classes of results on to later stages
   progress              follows the progress of a pipeline or a group of jobs
   job_explanation       why one job does not run
   cause_codes           why a stage did not run or a pipeline stopped

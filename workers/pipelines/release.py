@@ -4,6 +4,7 @@ A crash between two batches neither loses nor duplicates jobs, because the curso
 jobs before it are written at the same revision.
 """
 
+import itertools
 import math
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from functools import partial
@@ -18,6 +19,7 @@ from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.protocol.requests import Compare, Put, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import Pages
+from coord.workers.jobs.fields.type_notes import NotedValue, notes_of, with_argument_notes
 from coord.workers.jobs.job import JobOutcome, is_json
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import enqueue, limits_of
@@ -25,14 +27,15 @@ from coord.workers.jobs.run_info import RunInfo, run_headers
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import INLINE_PAGE, KEYED_PAGES, PipelinePlaces, group_of
 from coord.workers.pipelines.option_changes import apply_changes_to_call
+from coord.workers.pipelines.passed_types import ItemNotes, join_results, with_noted_arg, with_notes
 from coord.workers.pipelines.result_pages import iter_paged_items, pages_prefix
 from coord.workers.pipelines.results import (
     Failure,
     endings,
     failures,
+    noted_results,
     number_of,
     read_whole_result,
-    results,
     results_by_name,
     successes,
 )
@@ -163,42 +166,45 @@ class StagePages:
         if outcome.pages and not for_each.whole:
             prefix = pages_prefix(space, group, job, outcome.token)
             parts = iter_paged_items(self.client, prefix, outcome, first_item)
+            notes = ItemNotes(outcome)
         else:
             job_result = await read_whole_result(self.client, space, group, job, outcome)
             if job_result is None:
                 return
-            parts = _iter_from(
-                job_result if isinstance(job_result, list) and not for_each.whole else [job_result],
-                first_item,
-            )
+            if for_each.whole or not isinstance(job_result, list):
+                whole = NotedValue(job_result, outcome._type_note)
+                if not first_item:
+                    yield with_noted_arg(for_each.call, for_each.arg, whole)
+                return
+            parts = _iter_from(job_result, first_item)
+            notes = ItemNotes(outcome, job_result)
+        indexes = itertools.count(first_item)
         async for part in parts:
-            yield for_each.call.with_arg(for_each.arg, part)
+            yield with_noted_arg(for_each.call, for_each.arg, notes.attach(next(indexes), part))
 
     async def _build_collect_call(self, collect: Collect) -> JobTemplate:
         call = collect.call
         if collect.arg:
-            call = call.with_arg(collect.arg, await self._read_results_arg(collect.stages))
+            call = with_noted_arg(call, collect.arg, await self._read_results_arg(collect.stages))
         if collect.failures_arg:
             call = call.with_arg(
                 collect.failures_arg, await _collect_bounded(self._iter_failures(collect))
             )
         return call
 
-    async def _read_results_arg(self, stages: Sequence[str]) -> object:
+    async def _read_results_arg(self, stages: Sequence[str]) -> NotedValue:
         """Return the stages' results as a list, or a reference to them if they are too large."""
-        inline_results: list[object] = []
+        inline_results: list[NotedValue] = []
         remaining_bytes = INLINE_BYTES_MAX // len(self.stage.added_args)
-        async for job_result in self._iter_results(stages):
-            inline_results.append(_to_builtins(job_result))
-            remaining_bytes -= _measure_bytes(inline_results[-1]) + 1
+        async for job_result, note in self._iter_results(stages):
+            inline_results.append(NotedValue(_to_builtins(job_result), note))
+            remaining_bytes -= _measure_bytes(inline_results[-1].plain) + 1
             if remaining_bytes < 0:
-                return results_by_name(stages)
-        return inline_results
+                return NotedValue(results_by_name(stages), "")
+        return join_results(inline_results)
 
-    async def _iter_results(self, stages: Sequence[str]) -> AsyncIterator[object]:
-        for stage in stages:
-            async for job_result in results(self.client, self.places.space, self.pipeline, stage):
-                yield job_result
+    def _iter_results(self, stages: Sequence[str]) -> AsyncIterator[NotedValue]:
+        return noted_results(self.client, self.places.space, self.pipeline, stages)
 
     async def _iter_failures(self, collect: Collect) -> AsyncIterator[Failure]:
         """Yield the failures of the named stages, then those of all other stages that failed."""
@@ -224,22 +230,30 @@ class StagePages:
         added_args: dict[str, object] = (
             {self.stage.id_arg: self.pipeline} if self.stage.id_arg else {}
         )
+        notes: dict[str, str] = {}
+
+        async def iter_inputs(arg: str, source: str) -> AsyncIterator[object]:
+            async for job_result, note in self._iter_results((source,)):
+                notes[arg] = note
+                yield job_result
+
         for arg, source in self.stage.inputs.items():
             if not isinstance(source, str):
-                added_args[arg] = await self._read_results_arg(source)
+                added_args[arg], notes[arg] = await self._read_results_arg(source)
                 continue
-            inputs = await _collect_bounded(self._iter_results((source,)))
+            inputs = await _collect_bounded(iter_inputs(arg, source))
             if len(inputs) > 1:
                 detail = f"input {arg!r} takes one result, and stage {source} has {len(inputs)}"
                 raise error_from(ErrorCode.INVALID_OPTION, detail)
             added_args[arg] = inputs[0] if inputs else None
-        return added_args
+        return with_argument_notes(added_args, notes)
 
 
 def _with_args(calls: Calls, added_args: Mapping[str, object]) -> Calls:
     if not added_args:
         return calls
-    return tuple(msgspec.structs.replace(call, args={**call.args, **added_args}) for call in calls)
+    extended = (msgspec.structs.replace(call, args={**call.args, **added_args}) for call in calls)
+    return tuple(with_notes(call, notes_of(added_args)) for call in extended)
 
 
 async def _iter_from(items: Sequence[T], first: int) -> AsyncIterator[T]:

@@ -29,6 +29,7 @@ from coord.workers.codecs.chain import RESULT, Codecs, run_without_blocking
 from coord.workers.codecs.failures import decode_failure
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.tracebacks import headline
+from coord.workers.jobs.fields.type_notes import NotedValue, with_argument_notes
 from coord.workers.jobs.job import (
     Job,
     JobId,
@@ -40,6 +41,7 @@ from coord.workers.jobs.job import (
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import group_of, stage_of
+from coord.workers.pipelines.passed_types import join_results
 from coord.workers.pipelines.result_pages import iter_paged_items, pages_prefix
 
 PAGE_OUTCOMES = 64
@@ -215,14 +217,23 @@ def named_results(job: Job) -> dict[str, list[str]]:
 async def read_referenced_results(client: KeyStore, places: Places, job: Job) -> dict[str, object]:
     """Read the stage results that a job's placeholder arguments refer to, by argument."""
     pipeline, _ = stage_of(job.group) or ("", "")
-    return {
-        arg: [
-            job_result
-            for name in stages
-            async for job_result in results(client, places, pipeline, name)
-        ]
+    lists = {
+        arg: join_results([each async for each in noted_results(client, places, pipeline, stages)])
         for arg, stages in named_results(job).items()
     }
+    notes = {arg: noted.note for arg, noted in lists.items() if noted.note}
+    return with_argument_notes({arg: noted.plain for arg, noted in lists.items()}, notes)
+
+
+async def noted_results(
+    client: KeyStore, places: Places, pipeline: str, stages: Sequence[str]
+) -> AsyncIterator[NotedValue]:
+    """Yield the results that stages pass on to a later stage, each with its type note."""
+    for stage in stages:
+        group = group_of(pipeline, stage)
+        async for job, outcome, _ in successes(client, places, pipeline, stage):
+            job_result = await read_whole_result(client, places, group, job, outcome)
+            yield NotedValue(job_result, outcome._type_note)
 
 
 async def failures(

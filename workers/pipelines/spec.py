@@ -42,6 +42,7 @@ from coord.workers.jobs.calls.order import (
 from coord.workers.jobs.fields.headers import append_header_tag, split_header_tag
 from coord.workers.jobs.fields.partition_names import partition_name
 from coord.workers.jobs.fields.templates import limit_names
+from coord.workers.jobs.fields.type_notes import add_note_headers
 from coord.workers.jobs.job import DAY_MS, PRIORITY_DEFAULT, Backoff, Job
 
 KEEP_MS_DEFAULT = 7 * DAY_MS
@@ -132,7 +133,8 @@ class JobTemplate(
         """Return a call for a job like this one, without its times and group."""
         limits, order = split_order(job.limits, skip=job.skip_if_dead)
         options = {name: getattr(job, name) for name in STORED}
-        options |= {"tags": append_header_tag(job.tags, options.pop("headers")), "limits": limits}
+        headers = add_note_headers(job.name, options.pop("headers"), job._type_notes)
+        options |= {"tags": append_header_tag(job.tags, headers), "limits": limits}
         return replace(
             cls(job.name),
             args=job.args,

@@ -20,6 +20,7 @@ from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.unit_warning import looks_like_months
 from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.jobs.fields.type_notes import add_note_headers
 from coord.workers.jobs.fields.unknown_fields import Rewritten, decode_as
 from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, is_json
 from coord.workers.jobs.run_info import RunOutcome
@@ -258,6 +259,9 @@ def schedule_for(name: str, rule: Rule, new: NewJob, **settings: Any) -> Schedul
     job_template = msgspec.structs.replace(
         job, created_unix_ms=0, expires_unix_ms=0, unique="", unique_until_unix_ms=0
     )
+    if job._type_notes:
+        headers = add_note_headers(job.name, job.headers, job._type_notes)
+        job_template = msgspec.structs.replace(job_template, headers=headers, _type_notes={})
     return Schedule(
         name,
         job_template,

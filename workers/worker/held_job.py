@@ -654,7 +654,10 @@ def _build_success_outcome(
     if held.cancel_reason is not None:
         reason = held.cancel_reason or "no reason was given"
         log = f"{log}\nit succeeded although it was cancelled: {reason}".lstrip("\n")
-    return _build_outcome(held, _DONE, worker, now_unix_ms, "", log, result, outcome.result_msgpack)
+    done = _build_outcome(held, _DONE, worker, now_unix_ms, "", log, result, outcome.result_msgpack)
+    return (
+        msgspec.structs.replace(done, _type_note=outcome.type_note) if outcome.type_note else done
+    )
 
 
 def _build_outcome(

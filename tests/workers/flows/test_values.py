@@ -15,6 +15,7 @@ import pytest
 
 from coord.workers import App, Encryption, Flow, Kit, LargeValues, NotDeterministic, StepFailed
 from coord.workers.flows.values import Values
+from coord.workers.functions.arguments import Signature
 from tests.workers.flows.both import Shop, do
 from tests.workers.flows.releases import Releases
 
@@ -180,7 +181,10 @@ def test_the_result_of_a_child_keeps_its_class(
 
 
 @pytest.mark.parametrize("kind", ["Paid | Twin", "Paid"])
-def test_a_result_of_a_child_that_fits_two_classes_suspends(releases: Releases, kind: str) -> None:
+def test_a_result_of_a_child_that_fits_two_classes_suspends_without_a_type_note(
+    releases: Releases, kind: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Signature, "result_note", lambda *_, **__: "")  # as 0.10.0 stores results
     body = "return charge.enqueue().result()"
     releases.deploy(body, CHILD.format(kind, "Late(1, 2)") + "class Later(Late): pass")
     assert "the class of the result of charge is unknown at shop.py:15" in releases.suspension

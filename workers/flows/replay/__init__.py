@@ -5,6 +5,7 @@ Each call is a generator that yields effects and is sent their results. It does 
 
     lifecycle      Replay: loads the journal, owns the parts, and decides the outcome
     steps, timers, first, children, loops, compensation  one part for each kind of call
+    arguments      gives every replay the arguments that the first run has read
     patches        `flow.patch`, which records the branch that a job takes after a code change
     step_attempts  runs a step until it has a result, fails permanently, or needs a decision
     signals        reads and consumes signals

@@ -18,10 +18,10 @@ Results and shared children:
   applies instead.
 - `app.results` yields results after all jobs have ended. With `as_ended=True`, the function is
   replayed whenever some jobs end.
-- A job stores the fields of its result, but not the class. The parent gets the subclass or union
-  member that has those fields. The parent is suspended if several classes match, or if an untagged
-  union is inside a container. For Pydantic models, Pydantic chooses the class. To get the plain
-  form, annotate the child's result as `Any`.
+- A result has the class that the child returned. If no type note applies, the parent gets the
+  subclass or union member with the stored fields, or Pydantic's choice. It is then suspended if
+  several classes match, or if an untagged union is inside a container. To get the plain form,
+  annotate the child's result as `Any`.
 - A parent that is cancelled or undone cancels its unfinished children, except those that another
   caller has joined through a unique key. If only durable functions share a child (up to 32), it is
   cancelled with the last of them. A caller whose role cannot write to the child's queue cannot join
@@ -53,6 +53,7 @@ from coord.workers.flows.messages import (
 from coord.workers.flows.plain_values import BadValue, decode_value, encode_value
 from coord.workers.flows.records import ENDINGS, Kind, Record, Status, short_name
 from coord.workers.flows.replay import legacy
+from coord.workers.flows.replay.arguments import WITHOUT_NOTES
 from coord.workers.flows.replay.calls import ENQUEUE_LABEL, Call, TaskCalls
 from coord.workers.flows.replay.effects import FLUSH, Effects, Race, Wait
 from coord.workers.flows.replay.run import Run
@@ -62,7 +63,15 @@ from coord.workers.functions.arguments import Signature
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.calls.order import order_limit
 from coord.workers.jobs.fields.encoded import is_marked
-from coord.workers.jobs.job import JobId, JobOutcome, decode_outcome, encode_job, is_done
+from coord.workers.jobs.fields.type_notes import warn_of_lost_types
+from coord.workers.jobs.job import (
+    JobId,
+    JobOutcome,
+    decode_outcome,
+    encode_job,
+    encode_outcome,
+    is_done,
+)
 from coord.workers.jobs.lifecycle.durable import NOTES
 from coord.workers.jobs.operations.debounce import is_debounced
 
@@ -336,11 +345,16 @@ class Children:
                     tuple((job, self._families.get(job, "")) for job in batch)
                 )
                 has_more = answer.more
-                for job, outcome in answer.found:
+                found = [(job, stored, decode_outcome(stored)) for job, stored in answer.found]
+                reads_notes = self._run.mark.reads_type_notes
+                if reads_notes and any(outcome and outcome._type_note for _, _, outcome in found):
+                    reads_notes = yield from self._run.require_note_reader()
+                for job, stored, outcome in found:
                     if job not in self._outcome_names:
                         name = f"{task_calls.prefix.partition('/')[0]}/{ENDINGS}{job}"
                         self._outcome_names[job] = name
-                        self._run.journal.keep(name, _build_outcome_record(outcome), is_lazy=True)
+                        record = _build_outcome_record(stored, outcome, reads_notes=reads_notes)
+                        self._run.journal.keep(name, record, is_lazy=True)
         records = self._run.journal.records
         names = self._outcome_names
         return {job: records[names[job]].ended_unix_ms for job in jobs if job in names}
@@ -379,8 +393,13 @@ class Children:
             raise Suspended from None
 
 
-def _build_outcome_record(stored: bytes) -> Record:
-    outcome = decode_outcome(stored)
+def _build_outcome_record(
+    stored: bytes, outcome: JobOutcome | None, *, reads_notes: bool
+) -> Record:
+    """Return the record of a job's outcome. It has a type note only if all replays will read it."""
+    if outcome and outcome._type_note and not reads_notes:
+        warn_of_lost_types(f"job {outcome.name}: the result", WITHOUT_NOTES)
+        stored = encode_outcome(replace(outcome, _type_note=""))
     ended_unix_ms = outcome.ended_unix_ms if outcome else 0
     return Record(Kind.ENDING, Status.DONE, ended_unix_ms=ended_unix_ms, value=stored, occurrence=1)
 

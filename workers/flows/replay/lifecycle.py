@@ -8,24 +8,15 @@ After a crash:
 - If a worker crashes before it has recorded a sleep, the sleep starts again from the beginning.
 """
 
-import inspect
 import logging
-from collections.abc import Callable
-from contextlib import suppress
 from enum import Enum, auto
-from functools import partial
-from typing import Any
 
 from msgspec.structs import replace
 
 from coord.recipes.parts.timer import Timer
-from coord.workers.errors import BadArguments
 from coord.workers.flows.errors import Suspended
 from coord.workers.flows.messages import Answer, Change, Edit, Leave, Load, Write
-from coord.workers.flows.ordered_sets import with_stable_sets
-from coord.workers.flows.plain_values import BadValue
 from coord.workers.flows.records import (
-    ARGUMENTS,
     SUSPENDED,
     UNDOING,
     Kind,
@@ -35,7 +26,7 @@ from coord.workers.flows.records import (
 )
 from coord.workers.flows.replay.children import Children
 from coord.workers.flows.replay.compensation import Compensation
-from coord.workers.flows.replay.effects import FLUSH, Effects, T
+from coord.workers.flows.replay.effects import FLUSH, Effects
 from coord.workers.flows.replay.failures import (
     cause_of,
     find_suspending_error,
@@ -52,7 +43,6 @@ from coord.workers.flows.replay.signals import Signals
 from coord.workers.flows.replay.steps import StepCalls
 from coord.workers.flows.replay.timers import Timers
 from coord.workers.flows.source import line_text
-from coord.workers.flows.values import UNREADABLE_VALUE
 from coord.workers.functions.context import Declaration, Link, NoRetry, Snooze
 from coord.workers.jobs.job import JOURNAL_FORMAT
 from coord.workers.jobs.lifecycle.durable import (
@@ -274,32 +264,6 @@ class Replay:
             if divergence := run.rule.check(None, exit_text, line):
                 run.diverge(divergence, cause_of(error) if error else "")
         run.rule.settle()
-
-    def with_arguments(self, body: Callable[[], T]) -> Callable[[], T]:
-        """Return the call of the function, with arguments as they were validated at its start."""
-        assert isinstance(body, partial)
-        run = self.run
-        flow, *args = body.args
-        kwargs = dict(body.keywords)
-        run.body = getattr(inspect.unwrap(body.func), "__code__", None)
-        if record := run.journal.records.get(ARGUMENTS):
-            with suppress(BadValue):  # a release has changed a class, so they are validated again
-                for name, recorded in run.values.decode(record.value, Any, record.types).items():
-                    current = kwargs.get(name)
-                    if name in kwargs and (
-                        isinstance(current, BadArguments) or type(current) is type(recorded)
-                    ):
-                        kwargs[name] = recorded
-        elif names := kwargs.keys() & run.declared.validated():
-            with suppress(*UNREADABLE_VALUE):
-                value, shape = run.values.encode_as({name: kwargs[name] for name in names}, Any)
-                record = Record(Kind.ARGUMENTS, Status.DONE, value=value, types=shape)
-                run.journal.amend(ARGUMENTS, record)
-        for argument in kwargs.values():
-            if isinstance(argument, BadArguments):
-                run.journal.discard()
-                raise argument
-        return partial(body.func, flow, *with_stable_sets(args), **with_stable_sets(kwargs))
 
     def _raise_unless_undone(self, exit_kind: Exit, error: BaseException) -> None:
         """Return if a failure must run undos; otherwise raise the outcome of the attempt."""

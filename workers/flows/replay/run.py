@@ -23,7 +23,7 @@ from coord.workers.flows.error_text import message_of
 from coord.workers.flows.errors import Cancelled, StepFailed, Suspended
 from coord.workers.flows.identity import READ, Hasher, Parts
 from coord.workers.flows.journal import Journal
-from coord.workers.flows.messages import Answer, Change, Sleep
+from coord.workers.flows.messages import Answer, Change, CheckLevel, Sleep
 from coord.workers.flows.note_codes import Topic
 from coord.workers.flows.plain_values import BadValue, encode_value
 from coord.workers.flows.reachable import import_ahead
@@ -73,7 +73,8 @@ from coord.workers.functions.context import Declaration, Link, NoRetry, Retry, S
 from coord.workers.functions.hints import checkable
 from coord.workers.jobs.calls.checks import TIME_MS_MAX
 from coord.workers.jobs.fields.names import FLOW_GROUPS
-from coord.workers.jobs.job import JOURNAL_FORMAT, Attempt
+from coord.workers.jobs.fields.type_notes import TYPE_NOTES_LEVEL
+from coord.workers.jobs.job import JOURNAL_FORMAT, NOTED_JOURNAL_FORMAT, Attempt
 from coord.workers.jobs.lifecycle.durable import mark_of
 from coord.workers.jobs.states import State
 
@@ -127,7 +128,6 @@ class Run:
         early_calls: how many calls are at work before the end of the journal.
         body: the code of the function.
         is_dry: whether it only checks the code, and must begin no work.
-        level: the format level of the space when the run began; no record is written above it.
     """
 
     def __init__(self, link: Link, declared: Declaration, timer: Timer, log: logging.Logger):
@@ -138,7 +138,8 @@ class Run:
         self.hasher = Hasher()
         self.body: CodeType | None = None
         self.is_dry = False
-        self.mark = replace(mark_of(link.job, declared.version), format=JOURNAL_FORMAT)
+        mark = mark_of(link.job, declared.version)
+        self.mark = replace(mark, format=max(mark.format, JOURNAL_FORMAT))
         self.main = TaskCalls()
         self.cancel: str | None = None
         self.halt: BaseException | None = None
@@ -211,6 +212,17 @@ class Run:
         """Derive 32 hex digits from a name: equal in each replay, and unique among all jobs."""
         identity = f"{self.link.id}/{self.link.job.created_unix_ms}/{self.mark.start}/{name}"
         return hashlib.sha256(identity.encode()).hexdigest()[:32]
+
+    @property
+    def requires_note_reader(self) -> bool:
+        """Whether only workers that read type notes may run the job."""
+        return self.mark.format >= NOTED_JOURNAL_FORMAT
+
+    def require_note_reader(self) -> Effects[bool]:
+        """Keep the job from workers that ignore type notes; return False while there are such."""
+        if not self.requires_note_reader and (yield CheckLevel(TYPE_NOTES_LEVEL)).is_reached:
+            self.mark = replace(self.mark, format=NOTED_JOURNAL_FORMAT)
+        return self.requires_note_reader
 
     # --- naming a call ---
 

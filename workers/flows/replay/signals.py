@@ -1,6 +1,7 @@
 """Reads and consumes signals. The time of sending counts, not when a worker sees one."""
 
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from attrs import frozen
@@ -8,6 +9,7 @@ from attrs import frozen
 from coord.errors import CoordError
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.sealing import lacks_seal
+from coord.workers.codecs.type_notes import UNREADABLE_NOTE
 from coord.workers.flows.messages import Change, Edit, Peek
 from coord.workers.flows.plain_values import BadValue
 from coord.workers.flows.records import Record, Status
@@ -17,6 +19,8 @@ from coord.workers.flows.replay.effects import Effects, Race
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.values import UNREADABLE_VALUE, Values
 from coord.workers.functions.arguments import runs_code
+from coord.workers.functions.note_reader import UNREAD, read_with_note
+from coord.workers.jobs.fields.type_notes import warn_of_lost_types
 from coord.workers.jobs.lifecycle.durable import SentSignal, decode_signal
 
 
@@ -59,7 +63,7 @@ class Signals:
         run = self._run
         signal = head.signal
         delete_signal = Change(Edit.TAKE_SIGNAL, head.key)
-        problem = explain_unreadable_signal(run.values, run.declared.codecs, signal, kind)
+        problem = explain_unreadable_signal(run.values, run.declared.codecs, head, kind)
         decision = None
         if problem:
             decision = run.decision(build_drop_question(run.link.id, head, call.line, problem))
@@ -68,12 +72,29 @@ class Signals:
             note = f"{decision.by} dropped a signal from {signal.by}: {problem}"
             return run.journal.keep(call.name, record.with_note(note), delete_signal)
         fields.update(value=signal.value, by=signal.by)
-        # Store the validated value, because a validator may reject it in a later replay.
-        if runs_code(kind) and not record.is_legacy:
-            with suppress(*UNREADABLE_VALUE):
-                value, shape = run.values.encode_as(run.values.decode(signal.value, kind), kind)
-                fields.update(value=value, types=shape)
+        # Store the validated value with its classes. A validator may reject it in a later replay,
+        # and the record does not keep the signal's type note.
+        has_note = bool(signal.type_note) and kind is not Any
+        if (has_note or runs_code(kind)) and not record.is_legacy:
+            encode = partial(self._encode_with_classes, head, kind)
+            if has_note:  # a worker that cannot decode the note leaves the signal to another
+                fields.update(run.read(call, record, encode))
+            else:
+                with suppress(*UNREADABLE_VALUE):
+                    fields.update(encode())
         return run.finish(call, record, Status.DONE, delete_signal, **fields)
+
+    def _encode_with_classes(self, head: Head, kind: Any) -> dict[str, bytes]:
+        """Return the fields of a record for a validated signal; none if they cannot hold it."""
+        values = self._run.values
+        try:
+            read = _read_signal(values, self._run.declared.codecs, head, kind)
+            value, shape = values.encode_as(read, kind)
+        except BadValue:
+            if head.signal.type_note:
+                warn_of_lost_types(_describe(head), "it cannot be recorded with its classes")
+            return {}
+        return {"value": value, "types": shape}
 
 
 def head_of(key: str, stored: bytes) -> Head:
@@ -81,16 +102,35 @@ def head_of(key: str, stored: bytes) -> Head:
     return Head(key.rpartition("/")[0], key, decode_signal(stored) or SentSignal(b"", "somebody"))
 
 
-def explain_unreadable_signal(
-    values: Values, codecs: Codecs | None, signal: SentSignal, kind: Any
-) -> str:
+def _read_signal(values: Values, codecs: Codecs | None, head: Head, kind: Any) -> Any:
+    """Return the value of a signal, with the classes that its type note records.
+
+    Raises:
+        BadValue, Undecodable, StorageUnavailable: see `Values.decode`.
+    """
+    signal = head.signal
+    if signal.type_note and kind is not Any:
+        is_trusted = not lacks_seal(codecs, signal.type_note)
+        note = values.decode(signal.type_note, str) if is_trusted else UNREADABLE_NOTE
+        value = read_with_note(note, values.decode(signal.value), kind, _describe(head))
+        if value is not UNREAD:
+            return value
+    return values.decode(signal.value, kind)
+
+
+def _describe(head: Head) -> str:
+    return f"the signal {head.name!r}"
+
+
+def explain_unreadable_signal(values: Values, codecs: Codecs | None, head: Head, kind: Any) -> str:
     """Return why a signal is not of a type; "" if it is, or if this worker cannot tell."""
+    signal = head.signal
     if not signal.value:
         return "it is damaged"
     if lacks_seal(codecs, signal.value):
         return "the application requires encryption"
     try:
-        values.decode(signal.value, kind)
+        _read_signal(values, codecs, head, kind)
     except BadValue as error:
         return values.reason(error)
     except CoordError:  # it is recorded, and waits there for a worker that has its key

@@ -9,5 +9,6 @@ encoded, bad_arguments         arguments that codecs have encoded, or that do no
 cause_codes                    why an attempt or a job ended, independently of the message
 tracebacks, secret_patterns    the line that names an error; what to hide in it
 stored_fields, unknown_fields  the format level of a field; keeping those of newer releases
+type_notes                     the classes and unset fields that a value's plain form loses
 private_fields                 keeps stored bookkeeping out of public JSON
 """

@@ -6,6 +6,7 @@ programs of all versions keep those, and a worker leaves a job with unknown argu
 
 import hashlib
 from collections.abc import Sequence
+from typing import Annotated
 
 import msgspec
 from attrs import frozen
@@ -16,10 +17,11 @@ from coord.protocol.requests import Compare, CompareResult, CompareTarget, Put, 
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.names import FLOW_GROUPS, check_name
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.job import (
     FLOW,
     FLOW_FORMAT,
-    JOURNAL_FORMAT,
+    NOTED_JOURNAL_FORMAT,
     Job,
     JobId,
     JobOutcome,
@@ -57,31 +59,43 @@ class Mark(msgspec.Struct, frozen=True, array_like=True):
         start: how often the job was restarted after its work was undone.
         highest: the highest version that has run the job; lower versions do not run it.
         format: the journal's format; workers that do not know the format do not run the job.
+        reads_type_notes: whether the type notes of its arguments and children apply. The first run
+            decides this, because every replay must read the same values.
     """
 
     version: int
     start: int
     highest: int
     format: int = 1
+    reads_type_notes: Annotated[bool, Since(7, is_optional=True)] = False
 
 
 def mark_of(job: Job, version: int = 1) -> Mark:
     """Return the mark of a job that is run by this version of its function."""
     match job.args.get(FLOW):
         case [int(first_version), int(start), int(highest)]:
-            return Mark(first_version, start, max(highest, version), _journal_format_of(job))
+            highest = max(highest, version)
+            return Mark(
+                first_version, start, highest, _journal_format_of(job), job._reads_type_notes
+            )
         case _:
             return Mark(version, 0, version)
 
 
 def _journal_format_of(job: Job) -> int:
-    return next((n for n in range(JOURNAL_FORMAT, 1, -1) if f"{FLOW_FORMAT}{n}" in job.args), 1)
+    formats = range(NOTED_JOURNAL_FORMAT, 1, -1)
+    return next((number for number in formats if f"{FLOW_FORMAT}{number}" in job.args), 1)
 
 
 def marked(job: Job, mark: Mark) -> Job:
     """Return the job with `mark` in its arguments; the same object if it is there already."""
     value = [mark.version, mark.start, mark.highest]
-    if job.args.get(FLOW) == value and _journal_format_of(job) == mark.format:
+    is_same_format = _journal_format_of(job) == mark.format
+    if (
+        job.args.get(FLOW) == value
+        and is_same_format
+        and job._reads_type_notes == mark.reads_type_notes
+    ):
         return job
     args = {**own_args(job.args), FLOW: value}
     if mark.highest > 1:
@@ -89,7 +103,9 @@ def marked(job: Job, mark: Mark) -> Job:
     if mark.format > 1:
         args[f"{FLOW_FORMAT}{mark.format}"] = None
     # Older workers give up a job that they cannot run if it is not checked.
-    return msgspec.structs.replace(job, args=args, checked=True)
+    return msgspec.structs.replace(
+        job, args=args, checked=True, _reads_type_notes=mark.reads_type_notes
+    )
 
 
 def mark_restarted(job: Job) -> Job:
@@ -132,6 +148,7 @@ class SentSignal(msgspec.Struct, frozen=True, array_like=True):
     by: str = ""
     unix_ms: int = 0
     start: Start | None = None
+    type_note: Annotated[bytes, Since(7, is_optional=True)] = b""  # msgpack, sealed like the value
 
 
 class UserAction(msgspec.Struct, frozen=True):

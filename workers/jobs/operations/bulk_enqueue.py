@@ -161,7 +161,7 @@ def _place_like(model: _PreparedJob, index: int, new_job: NewJob) -> _PreparedJo
     if new_job.job.unique or new_job.note or new_job.receipts:
         return None
     # The model's options are stored, as an equal number may be of a type that was not checked.
-    job = replace(model.new.job, args=new_job.job.args)
+    job = replace(model.new.job, args=new_job.job.args, _type_notes=new_job.job._type_notes)
     if replace(model.new, job=job) != new_job or not _STR.issuperset(map(type, job.args)):
         return None
     value = encode_job(job if job.limits is model.limits else replace(job, limits=model.limits))

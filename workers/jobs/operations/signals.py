@@ -30,6 +30,7 @@ from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.calls.isolation import shared_name
 from coord.workers.jobs.calls.new_job import NewJob, Origin, WhenTaken
 from coord.workers.jobs.errors import KeyClash, SignalRefused, UnknownJob
+from coord.workers.jobs.fields.type_notes import NotedValue
 from coord.workers.jobs.job import DAY_MS, Job, JobId, decode_job, encode_job, rank
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
 from coord.workers.jobs.lifecycle.durable import (
@@ -81,31 +82,35 @@ class _Delivery:
     source: bytes = b""
 
 
-async def encode_signal(name: str, value: object, seal: Seal | None) -> bytes:
-    """Return the value of a signal as it is stored.
+async def encode_signal(name: str, value: object, seal: Seal | None, by: str) -> SentSignal:
+    """Return a signal as it is stored; its value may be a NotedValue.
 
     Raises:
         Misuse: it cannot be kept, or the name is invalid.
     """
     check_signal_name(name)
+    value, note = value if isinstance(value, NotedValue) else (value, "")
     try:
         packed = msgspec.msgpack.encode(msgspec.to_builtins(value, builtin_types=(bytes,)))
     except (TypeError, ValueError, OverflowError, RecursionError) as error:
         raise Misuse(f"signal {name} cannot be stored: {error}", ErrorCode.INVALID_OPTION) from None
-    return packed if seal is None else await seal(packed)
+    packed_note = msgspec.msgpack.encode(note) if note else b""
+    if seal is not None:
+        packed = await seal(packed)
+        packed_note = packed_note and await seal(packed_note)
+    return SentSignal(packed, by, type_note=packed_note)
 
 
 async def send_signal(
     job_space: JobSpace,
     job_id: JobId,
     name: str,
-    value: bytes,
-    by: str,
+    signal: SentSignal,
     idempotency_key: str | None,
 ) -> None:
-    """Send a signal whose value is encoded; see `JobStore.signal`."""
+    """Send an encoded signal; see `JobStore.signal`."""
     receipt = _make_receipt(job_space, job_id, name, idempotency_key)
-    delivery = _Delivery(name, SentSignal(value, by), receipt)
+    delivery = _Delivery(name, signal, receipt)
     for _ in range(TRIES_MAX):
         guards: tuple[Compare, ...] = ()
         try:
@@ -144,8 +149,7 @@ async def signal_or_start(
     job_space: JobSpace,
     new_job: NewJob,
     name: str,
-    value: bytes,
-    by: str,
+    signal: SentSignal,
     idempotency_key: str | None,
 ) -> JobId:
     """Signal the holder of the new job's unique key, or else enqueue and signal the job."""
@@ -159,7 +163,7 @@ async def signal_or_start(
     receipt = _make_receipt(
         job_space, f"{new_job.queue}:{new_job.job.unique}", name, idempotency_key
     )
-    delivery = _Delivery(name, SentSignal(value, by), receipt)
+    delivery = _Delivery(name, signal, receipt)
     forwards_prefix = job_space.places.forwards_of(new_job.job.unique)
     for _ in range(TRIES_MAX):
         if job_id := await _find_earlier_recipient(job_space, delivery):

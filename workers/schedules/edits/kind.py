@@ -8,11 +8,14 @@ from msgspec.structs import replace
 
 from coord.errors import ErrorCode, Misuse
 from coord.workers.codecs.params import decode_run_params
+from coord.workers.codecs.type_notes import unseal_note_headers
 from coord.workers.functions.catalog import Catalog
 from coord.workers.jobs.fields.encoded import SEAL, is_encoded, marks_of, split_encoded
+from coord.workers.jobs.fields.type_notes import notes_in_headers
 from coord.workers.jobs.lifecycle import retry_time
 from coord.workers.jobs.lifecycle.transitions import PendingTxn
-from coord.workers.pipelines.spec import map_calls
+from coord.workers.pipelines.passed_types import with_notes
+from coord.workers.pipelines.spec import JobTemplate, map_calls
 from coord.workers.reconcile.kind import Definition, Kind
 from coord.workers.reconcile.merge import Fields
 from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule
@@ -80,12 +83,10 @@ class ScheduleKind(Kind[Schedule]):
             fields["cron"] = " ".join(fields["cron"].split())
         if value.pipeline is None:
             fields["args"] = self._comparable_args(value.job.name, value.job.args)
+            fields["headers"] = self._comparable_headers(value.job.name, fields["headers"])
             fields |= {_RETRY_FOR: value.job.retry_for_ms} if value.job.retry_for_ms else {}
         else:
-            meaning = map_calls(
-                value.pipeline,
-                lambda call, _: replace(call, args=self._comparable_args(call.name, call.args)),
-            )
+            meaning = map_calls(value.pipeline, lambda call, _: self._comparable_call(call))
             fields["pipeline"] = Encoded(value.pipeline, meaning)
         decoded_params = decode_run_params(self.catalog.app_codecs, value.params)
         fields["params"] = {
@@ -189,6 +190,22 @@ class ScheduleKind(Kind[Schedule]):
             declared_pauses = tuple(pause.number for pause in pauses if pause.is_declared)
             author = evolve(author, withdraws=declared_pauses)
         return await self.context.prepare(name, author, old, new)
+
+    def _comparable_call(self, call: JobTemplate) -> JobTemplate:
+        """Return a pipeline's job in a form that compares by its decoded values."""
+        headers = unseal_note_headers(self.catalog.codecs(call.name), call.name, call.headers)
+        call = with_notes(call, notes_in_headers(headers))
+        return replace(call, args=self._comparable_args(call.name, call.args))
+
+    def _comparable_headers(self, function: str, headers: Mapping[str, str]) -> dict[str, object]:
+        """Return headers in which the encoded type notes compare by their decoded values."""
+        decoded = unseal_note_headers(self.catalog.codecs(function), function, headers)
+        return {
+            name: text
+            if decoded[name] == text
+            else Encoded(text, (marks_of([text]), decoded[name]))
+            for name, text in headers.items()
+        }
 
     def _comparable_args(self, function: str, args: Mapping[str, object]) -> dict[str, object]:
         """Return arguments in which the encoded ones compare by their decoded values."""

@@ -1,0 +1,109 @@
+"""Gives every replay of a durable function the arguments that its first run has read."""
+
+import inspect
+from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from msgspec.structs import replace
+
+from coord.workers.errors import BadArguments
+from coord.workers.flows.ordered_sets import with_stable_sets
+from coord.workers.flows.plain_values import BadValue
+from coord.workers.flows.records import ARGUMENTS, SUSPENDED, Kind, Record, Status
+from coord.workers.flows.replay.effects import Effects, T
+from coord.workers.flows.replay.run import Run
+from coord.workers.flows.values import UNREADABLE_VALUE
+from coord.workers.functions.arguments import replace_arguments
+from coord.workers.jobs.fields.type_notes import warn_of_lost_types
+
+WITHOUT_NOTES = "a worker below format level 7 has started the durable function, or could replay it"
+Noted = dict[str | int, object]
+"""The arguments that type notes have restored, by name or else by position."""
+
+
+def with_first_arguments(
+    run: Run, body: Callable[[], T], read_notes: Callable[[], Noted] | None
+) -> Effects[Callable[[], T]]:
+    """Return the call of the function, with its arguments as they were read at its start.
+
+    Args:
+        run: the run, whose journal is loaded.
+        body: the call, with the arguments that the annotations alone have restored.
+        read_notes: restores the arguments that have type notes; None if none has one.
+    """
+    assert isinstance(body, partial)
+    flow, *args = body.args
+    kwargs = dict(body.keywords)
+    run.body = getattr(inspect.unwrap(body.func), "__code__", None)
+    record = run.journal.records.get(ARGUMENTS)
+    recorded = _decode_record(run, record)  # first, because it may load the modules of classes
+    noted: Noted = {}
+    if run.journal.records.keys() <= {SUSPENDED}:
+        noted = yield from _decide_first_reading(run, kwargs, read_notes() if read_notes else {})
+    elif read_notes and not (record or run.requires_note_reader):  # the first run applied none
+        run.mark = replace(run.mark, reads_type_notes=False)
+    elif read_notes and run.mark.reads_type_notes:
+        noted = read_notes()
+    if read_notes and not run.mark.reads_type_notes:
+        warn_of_lost_types(f"job {run.link.job.name}: an argument", WITHOUT_NOTES)
+    if recorded and not run.requires_note_reader:  # then the record has all noted arguments
+        noted = {}
+    for name, value in recorded.items():
+        current = kwargs.get(name)
+        has_same_class = type(value) in (type(current), type(noted.get(name, current)))
+        if name in kwargs and (has_same_class or isinstance(current, BadArguments)):
+            noted[name] = value
+    args, kwargs = replace_arguments(args, kwargs, noted)
+    if ARGUMENTS not in run.journal.records:
+        _keep(run, _build_record(run, kwargs, ()))
+    for argument in kwargs.values():
+        if isinstance(argument, BadArguments):
+            run.journal.discard()
+            raise argument
+    return partial(body.func, flow, *with_stable_sets(args), **with_stable_sets(kwargs))
+
+
+def _decide_first_reading(run: Run, kwargs: Mapping[str, object], noted: Noted) -> Effects[Noted]:
+    """Decide whether the job reads type notes, and return the noted arguments that apply."""
+    run.mark = replace(run.mark, reads_type_notes=True)
+    if not noted:
+        return noted
+    _, noted_kwargs = replace_arguments((), kwargs, noted)
+    # The record of a lenient function has no classes.
+    record = None if run.declared.is_lenient else _build_record(run, noted_kwargs, noted)
+    # 0.10.0 takes a recorded argument if that has the same outermost class as its own reading.
+    recorded = _decode_record(run, record)
+    is_portable = all(
+        isinstance(name, str) and type(recorded.get(name, ...)) is type(kwargs[name]) is type(value)
+        for name, value in noted.items()
+    )
+    if is_portable or (yield from run.require_note_reader()):
+        _keep(run, record)
+        return noted
+    run.mark = replace(run.mark, reads_type_notes=False)
+    return {}
+
+
+def _decode_record(run: Run, record: Record | None) -> dict[str, object]:
+    """Return the recorded arguments; none if a release has changed one of their classes."""
+    with suppress(BadValue):
+        return dict(run.values.decode(record.value, Any, record.types)) if record else {}
+    return {}
+
+
+def _build_record(
+    run: Run, kwargs: Mapping[str, object], noted_names: Collection[object]
+) -> Record | None:
+    """Return a record of the noted and the validated arguments; None if there can be none."""
+    if names := kwargs.keys() & {*run.declared.validated(), *noted_names}:
+        with suppress(*UNREADABLE_VALUE):
+            value, shape = run.values.encode_as({name: kwargs[name] for name in names}, Any)
+            return Record(Kind.ARGUMENTS, Status.DONE, value=value, types=shape)
+    return None
+
+
+def _keep(run: Run, record: Record | None) -> None:
+    if record is not None:
+        run.journal.amend(ARGUMENTS, record)
