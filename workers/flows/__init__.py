@@ -30,6 +30,7 @@ What is recorded:
 
 Reading the application's code:
   source          finds the line that made a call
+  except_clauses  finds the classes that a function catches
   loop_syntax     finds loops and calls
   reachable       finds the code that a function can call, and its imports
   foreseen_waits  finds the waits for signals in a function's source code

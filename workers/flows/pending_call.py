@@ -25,10 +25,13 @@ class PendingCall(Coroutine[Any, Any, R]):
         self._is_used = False
         frame = calling_frame()
         self._origin = frame.f_code, frame.f_lineno
+        run.unawaited[self._origin] += 1
 
     def _use(self) -> Coroutine[Any, Any, R]:
         """Mark the call as used, and return the wrapped coroutine."""
-        self._is_used = True
+        if not self._is_used:
+            self._is_used = True
+            self._run.unawaited[self._origin] -= 1
         return self._work
 
     def send(self, value: object) -> Any:

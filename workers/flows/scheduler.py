@@ -18,7 +18,7 @@ import heapq
 import itertools
 from collections.abc import Callable, Coroutine
 from contextlib import AbstractContextManager, nullcontext, suppress
-from types import CodeType, FrameType
+from types import FrameType
 from typing import Any, TypeVar
 
 from coord.recipes.parts.timer import Timer
@@ -26,7 +26,8 @@ from coord.recipes.parts.waits import until_set
 from coord.workers.flows.errors import Cancelled, Suspended
 from coord.workers.flows.replay.calls import TaskCalls
 from coord.workers.flows.replay.effects import Race, Wait
-from coord.workers.flows.replay.failures import find_suspending_error, is_expected
+from coord.workers.flows.replay.failures import find_suspending_error
+from coord.workers.flows.replay.handlers import Handlers, mentions, specific_classes
 from coord.workers.flows.replay.lifecycle import Replay
 from coord.workers.flows.tasks import FlowTask, task_here
 
@@ -59,7 +60,7 @@ class Scheduler:
         self.replay = replay
         self._run = replay.run
         self._run.caller_knows_cancel = _caller_knows_cancel
-        self._run.outer_code = lambda: _list_ancestor_code(task_here.get())
+        self._run.find_handlers = _find_current_handlers
         self._is_unwinding = self._has_failed = False
         self._has_subtasks = False
         self._threads: set[asyncio.Future[Any]] = set()
@@ -115,10 +116,17 @@ class Scheduler:
         if task.creator is None or isinstance(error, StopIteration) or self._run.is_frozen:
             return
         suspending_error = find_suspending_error(error, self._run.declared)
-        if suspending_error is not None and not (
-            self._run.gives_up or is_expected(suspending_error, _list_ancestor_code(task))
-        ):
-            self._run.suspend_for_error(suspending_error)
+        if suspending_error is None or self._run.gives_up:
+            return
+        handlers = task.find_handlers()
+        classes = specific_classes(suspending_error)
+        is_caught = (
+            (handlers.is_gathered and self._run.find_mistake(error) is None)
+            or mentions((frame.f_code for frame in handlers.outer_frames), classes)
+            or handlers.catch(classes, also_later=True)
+        )
+        if not is_caught:
+            self._run.suspend_for_error(suspending_error, handlers=handlers)
 
     def track(self, thread: asyncio.Future[Any]) -> None:
         """Track the thread of a timed-out step, so that no undo starts before it ends."""
@@ -401,13 +409,9 @@ class Scheduler:
                 await self._stirred.wait()
 
 
-def _list_ancestor_code(task: FlowTask[Any] | None) -> list[CodeType]:
-    """Return the code objects of the functions in which a task's ancestors are waiting."""
-    return (
-        [frame.f_code for ancestor in task.ancestors() for frame in ancestor.frames()]
-        if task
-        else []
-    )
+def _find_current_handlers() -> Handlers:
+    task = task_here.get()
+    return Handlers() if task is None else task.find_handlers()
 
 
 def _caller_knows_cancel() -> bool:

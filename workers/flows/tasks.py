@@ -20,6 +20,7 @@ from coord.process.private_apis import foreign
 from coord.workers.flows.base import current_task_calls
 from coord.workers.flows.errors import Cancelled
 from coord.workers.flows.replay.calls import TaskCalls
+from coord.workers.flows.replay.handlers import Handlers, running_places
 from coord.workers.flows.source import LIBRARIES, line_text
 from coord.workers.functions.context import body_here
 
@@ -71,6 +72,7 @@ class FlowTask(asyncio.Task[R]):
         is_own: whether it, or a task that it has started, has used the flow. Others may belong to a
             library, such as a pool of connections, and are left alone at the end.
         is_orphan: whether it was cancelled because the function has ended.
+        is_gathered: whether `gather(..., return_exceptions=True)` waits for it.
         handled: the exception that it was handling when it last used the flow.
         knows_cancel: whether it has learnt that the job is cancelled; its calls then clean up.
         timer: what it awaits in a durable `asyncio.sleep`, and the task that ends that.
@@ -89,6 +91,7 @@ class FlowTask(asyncio.Task[R]):
         self.parent = task_here.get()
         self.creator = creator
         self.is_own = self.is_orphan = False
+        self.is_gathered = False
         self.activity = Activity.BODY
         self.handled: BaseException | None = None
         self.timer: tuple[object, FlowTask[None]] | None = None
@@ -101,12 +104,38 @@ class FlowTask(asyncio.Task[R]):
         self._start: tuple[TaskCalls, Any] | None = task_calls, body
         self._hash = stable_hash
         self._awaited: object = None
+        self._thrown_through: list[FrameType] = []
         self._postponed: list[bool] = []
         """For each request to cancel it, whether that is still to be delivered."""
         super().__init__(_Observed(work, self._resume), **options)
 
     def __hash__(self) -> int:
         return self._hash  # `asyncio.wait` returns sets, which a replay must iterate alike
+
+    def add_done_callback(self, callback: Any, /, **options: Any) -> None:
+        """Add a callback, and note whether it is that of a `gather` that returns errors."""
+        caller = sys._getframe(1)
+        if caller.f_code is asyncio.gather.__code__:
+            self.is_gathered |= bool(caller.f_locals["return_exceptions"])
+        super().add_done_callback(callback, **options)
+
+    def find_handlers(self) -> Handlers:
+        """Return the code that an error would pass through if this running task raised it now."""
+        places = running_places(FlowTask._resume.__code__)
+        # `throw` does not link the frames that it passes through, in some versions of Python.
+        linked = {frame for frame, _ in places}
+        places += [
+            (frame, frame.f_lasti)
+            for frame in reversed(self._thrown_through)
+            if frame not in linked
+        ]
+        ancestors = list(self.ancestors())
+        return Handlers(
+            places,
+            [frame for ancestor in ancestors for frame in ancestor.frames()],
+            is_subtask=bool(ancestors),
+            is_gathered=any(task.is_gathered for task in (self, *ancestors)),
+        )
 
     def ancestors(self) -> Iterator["FlowTask[Any]"]:
         """Yield the task's parent, that task's parent, and so on."""
@@ -195,13 +224,17 @@ class FlowTask(asyncio.Task[R]):
                 resume = self._work.throw
                 args = (Cancelled(*cancelled.args),)
             self.knows_cancel |= isinstance(args[0], Cancelled)
+        if resume == self._work.throw:
+            self._thrown_through = self.frames()
         try:
             with self._supervisor.around():
                 self._awaited = resume(*args)
         except BaseException as error:
+            self._thrown_through = []
             self._supervisor.ended(self, error)
             raise
         finally:
+            self._thrown_through = []
             self._supervisor.on_pause()
         is_body = Activity.BODY in (previous_activity, self.activity) or resume == self._work.throw
         if self.owes_cancel and not self._is_shielded(is_new_request=False):

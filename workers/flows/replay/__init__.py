@@ -17,6 +17,7 @@ Each call is a generator that yields effects and is sent their results. It does 
     added_calls    the safety checks for the older form `flow.added`
     legacy         support for records written by earlier versions
     failures       what an exception of the body means
+    handlers       whether the body catches an error
     effects        the I/O requests that these modules yield to Flow or AsyncFlow
 
 A run passes through these states, in this order, and may skip any but the first and the last:

@@ -2,8 +2,7 @@
 
 import dis
 import traceback
-from collections.abc import Iterable, Iterator
-from types import CodeType
+from collections.abc import Iterator
 
 from coord.errors import CoordError
 from coord.workers.flows.error_text import message_of, trace_of
@@ -70,16 +69,6 @@ def _is_raised_explicitly(error: BaseException, declared: Declaration | None) ->
     if origin is None or (declared and is_library(origin.tb_frame, declared.module)):
         return False
     return dis.opname[origin.tb_frame.f_code.co_code[origin.tb_lasti]] == "RAISE_VARARGS"
-
-
-def is_expected(error: BaseException, codes: Iterable[CodeType], *others: type) -> bool:
-    """Tell whether some functions name the class of an exception, as `except KeyError` does.
-
-    With `others`, naming one of these counts too.
-    """
-    classes = (*type(error).__mro__, *others)
-    names = {cls.__name__ for cls in classes if not issubclass(Exception, cls)}
-    return any(not names.isdisjoint(code.co_names) for code in codes)
 
 
 def origin_of(error: BaseException, declared: Declaration, default: str = "an unknown line") -> str:

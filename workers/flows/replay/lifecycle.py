@@ -236,6 +236,7 @@ class Replay:
                 self._follow_journal(error)
             if exit_kind is Exit.RETURN:
                 run.clear_suspension()
+                self._report_unawaited()
                 return
             if exit_kind is Exit.CANCEL or error is None:
                 self.compensation.check_complete("")
@@ -252,6 +253,14 @@ class Replay:
             run.stop(Checked())
         run.journal.is_held = False
         yield from self.compensation.compensate(records[UNDOING])
+
+    def _report_unawaited(self) -> None:
+        """Log the calls that a function has returned without awaiting, and so has skipped."""
+        lines = (line_text(code.co_filename, line) for code, line in +self.run.unawaited)
+        for line in dict.fromkeys(lines):
+            self.run.log.warning(
+                "the call of the flow at %s was never awaited, so it did not run; add `await`", line
+            )
 
     def _follow_journal(self, error: BaseException | None) -> None:
         """Suspend a function that would end before the end of its journal."""

@@ -5,6 +5,7 @@ import logging
 import re
 import sys
 from asyncio import CancelledError
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from enum import Enum, auto
 from functools import cached_property
@@ -54,10 +55,16 @@ from coord.workers.flows.replay.failures import (
     chain,
     find_bug,
     find_suspending_error,
-    is_expected,
     kind_of,
     leaves,
     origin_of,
+)
+from coord.workers.flows.replay.handlers import (
+    Handlers,
+    explain_uncaught,
+    mentions,
+    running_places,
+    specific_classes,
 )
 from coord.workers.flows.replay.legacy import Draws
 from coord.workers.flows.replay.matching import Matcher, is_same
@@ -116,9 +123,10 @@ class Run:
         fault: why it has halted to wait for a fix; "" if it has not.
         error: what the function has raised, once it has ended.
         spawns: how many jobs it has spawned.
+        unawaited: how many async calls are not awaited yet, by function and line.
         cleanups: the calls that were made while an exception was being handled.
         caller_knows_cancel: tells whether Cancelled has reached the calling task.
-        outer_code: returns the functions that wait for the calling task.
+        find_handlers: returns the code that an error of the current call would pass through.
         has_work_to_lose: whether its failure would start undos, its own or its parent's.
         explain: called before a divergence is reported, and may raise a more precise cause.
         on_call: called with each call after it was matched.
@@ -148,10 +156,11 @@ class Run:
         self.error: BaseException | None = None
         self.spawns = 0
         self.caller_knows_cancel: Callable[[], bool] = lambda: True
-        self.outer_code: Callable[[], Iterable[CodeType]] = tuple
+        self.find_handlers: Callable[[], Handlers] = lambda: Handlers(running_places(self.body))
         self.has_work_to_lose = link.job.group.startswith(FLOW_GROUPS)
         self.explain: Callable[[], None] | None = None
         self.warnings: list[str] = []
+        self.unawaited: Counter[tuple[CodeType, int]] = Counter()
         self.cleanups: list[tuple[BaseException, Call]] = []
         self.on_call: Callable[[TaskCalls, Call], None] | None = None
         self._last_suspension: Record | None = None
@@ -273,15 +282,8 @@ class Run:
     def match(self, task_calls: TaskCalls, call: Call) -> Call:
         """Give a call the name of its record, and return it."""
         handled = sys.exception()
-        unexpected_error = None if handled is None else self._find_unexpected_error(handled)
-        if (
-            unexpected_error is not None
-            and self.matcher.find(task_calls, call) is None
-            and not self.gives_up
-        ):
-            # Suspend before `finally` or `except Exception` undoes anything.
-            self.suspend_for_error(unexpected_error)
-            raise Suspended
+        if handled is not None:
+            self._suspend_unless_caught(handled, task_calls, call)
         self.rule.match(task_calls, call)
         if self.is_dry and self._is_retroactive(call):
             cast("Any", self.link).retroactive.append(f"{call.label} at {call.line}")
@@ -297,12 +299,24 @@ class Run:
         is_new = call.is_added and call.name not in self.journal.records
         return is_work and is_new and self.is_early(call)
 
-    def _find_unexpected_error(self, handled: BaseException) -> BaseException | None:
-        """Return a suspending error within `handled`, unless a calling function names its class."""
+    def _suspend_unless_caught(
+        self, handled: BaseException, task_calls: TaskCalls, call: Call
+    ) -> None:
+        """Suspend for an uncaught error, before `finally` or `except Exception` undoes anything."""
         error = find_suspending_error(handled, self.declared)
-        trace = handled.__traceback__
-        codes = (frame.f_code for frame in callers(trace and trace.tb_frame))
-        return None if error is None or is_expected(error, codes) else error
+        if error is None:
+            return
+        trace = handled.__traceback__ or error.__traceback__  # `except*` wraps it in a new group
+        classes = specific_classes(error)
+        if mentions((frame.f_code for frame in callers(trace and trace.tb_frame)), classes):
+            return
+        if self.matcher.find(task_calls, call) is not None or self.gives_up:
+            return
+        handlers = self.find_handlers().since(trace)
+        is_collected = handlers.is_gathered and self.find_mistake(error) is None
+        if not (is_collected or handlers.catch(classes, also_later=False)):
+            self.suspend_for_error(error, handlers=handlers)
+            raise Suspended
 
     def find_mistake(self, error: BaseException) -> BaseException | None:
         """Return the first bug within `error`; a Misuse counts if failing would lose work."""
@@ -643,8 +657,13 @@ class Run:
 
     # --- halting ---
 
-    def suspend_for_error(self, error: BaseException, line: str = "") -> None:
-        """Decide that the run ends, and that the job waits until an error no longer occurs."""
+    def suspend_for_error(
+        self, error: BaseException, line: str = "", handlers: Handlers | None = None
+    ) -> None:
+        """Decide that the run ends, and that the job waits until an error no longer occurs.
+
+        `handlers` is the code that the error has not passed yet.
+        """
         if self.halt is not None:
             return
         line = line or origin_of(error, self.declared)
@@ -662,6 +681,8 @@ class Run:
                 advice = f"After a fix, use `coord job retry {child}`, then `coord job retry {job}`"
         if self.declared.undo_for is not None and not is_mistake:
             advice += f". It is not in `undo_for`; `coord job cancel {job}` runs the undos"
+        if handlers is not None and handlers.may_catch_unnoticed(is_mistake=is_mistake):
+            advice += f". {explain_uncaught(kind_of(error))}"
         self.suspend_for_fix(line, f"{cause}{message}. {advice}", cause_of(error), cause=cause)
         self.blame(error)
         cast("BaseException", self.halt).__cause__ = error

@@ -23,7 +23,6 @@ What counts as an attempt:
 import random
 from asyncio import CancelledError
 from functools import cached_property, partial
-from types import CodeType
 from typing import Any
 
 from msgspec.structs import replace
@@ -55,8 +54,13 @@ from coord.workers.flows.replay.effects import BEGIN, Drain, Effects, Invoke, Wa
 from coord.workers.flows.replay.failures import (
     find_suspending_error,
     has_any,
-    is_expected,
     origin_of,
+)
+from coord.workers.flows.replay.handlers import (
+    Handlers,
+    explain_uncaught,
+    mentions,
+    specific_classes,
 )
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.source import callers, calling_frame, is_library
@@ -222,6 +226,8 @@ class StepAttempts:
             f"{cause}: {IN_DOUBT_NOTE}. If it took effect, use `coord job answer {job} "
             f"'{name}' VALUE`. If not, use `coord job resolve {job} again`"
         )
+        if not is_lost and run.find_handlers().may_catch_unnoticed(is_mistake=False):
+            note += f". {explain_uncaught(record.error_kind)}"
         resolution = resolution_name(call.label, call.line, call.name)
         run.decision(OperatorQuestion(resolution, "again", call.line, cause, note))
         return run.journal.keep(call.name, replace(record, attempts=0))
@@ -388,30 +394,37 @@ class StepAttempts:
         suspending_error = (
             find_suspending_error(error, run.declared) if mistake is None else mistake
         )
-        other_classes = (StepFailed,) if mistake is None else ()
-        if suspending_error is None or is_expected(
-            suspending_error, self._find_handlers(call), *other_classes
+        handlers = run.find_handlers()
+        if suspending_error is None or self._is_caught(
+            call, suspending_error, handlers, is_mistake=mistake is not None
         ):
             failed_record = record if mistake is None else replace(record, is_mistake=True)
             return self._store_failure(call, failed_record)
         record = self._store_failure(call, replace(record, status=Status.WAITING, types=b""))
         if not self._is_at_most_once(step):  # such a step asks a person instead
             run.suspend_for_error(
-                suspending_error, origin_of(suspending_error, run.declared, call.line)
+                suspending_error, origin_of(suspending_error, run.declared, call.line), handlers
             )
             raise Suspended
         return record
 
-    def _find_handlers(self, call: Call) -> list[CodeType]:
-        """Return the functions that could catch the failure of a step."""
+    def _is_caught(
+        self, call: Call, error: BaseException, handlers: Handlers, *, is_mistake: bool
+    ) -> bool:
+        """Tell whether the body handles the failure of a step; StepFailed catches no mistake."""
         run = self._run
+        if handlers.is_gathered and not is_mistake:
+            return True
+        classes = specific_classes(error, *(() if is_mistake else (StepFailed,)))
         body = getattr(run.declared.function, "__code__", call.code)
         application_frames = (
             frame
             for frame in callers(calling_frame())
             if not is_library(frame, run.declared.module)
         )
-        return [call.code, body, *(frame.f_code for frame in application_frames), *run.outer_code()]
+        frames = (*application_frames, *handlers.outer_frames)
+        codes = (call.code, body, *(frame.f_code for frame in frames))
+        return mentions(codes, classes) or handlers.catch(classes, also_later=True)
 
     def _is_hopeless(self, step: Step, error: Exception) -> bool:
         """Return whether an error is NoRetry, or in the step's or the job's `no_retry_for`."""

@@ -10,8 +10,9 @@
   order. Signals and the results of children are validated when they are read.
 """
 
+import logging
 from collections.abc import Iterable
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any
 
 from msgspec.structs import replace
@@ -33,9 +34,12 @@ from coord.workers.flows.replay.step_attempts import StepAttempts
 from coord.workers.flows.source import short_hash
 from coord.workers.flows.steps import Step
 from coord.workers.functions.context import Context
+from coord.workers.functions.function import JobType
+from coord.workers.jobs.calls.options import JobOptions
 from coord.workers.jobs.fields.tracebacks import headline
 
 OBJECTS_MAX = 1_000
+_DEFAULTS = JobOptions()
 
 
 class StepCalls:
@@ -52,6 +56,8 @@ class StepCalls:
         label = step.label if kind is Kind.STEP else f"@undo.{step.label}"
         run = self._run
         call = run.identify(kind, label, None)
+        if isinstance(step.function, JobType) and getattr(run.declared.app, "strict", False):
+            _warn_of_ignored_options(step.function, step, call.line)
         if step.options.key:
             call.keyed_function = step.distinct_name
         else:
@@ -133,3 +139,24 @@ class StepCalls:
         if record.types:
             error = run.read(call, record, partial(run.values.decode_error, record.types, error))
         raise run.recorded(error, call.name)
+
+
+def _warn_of_ignored_options(job: JobType[..., Any], step: Step, line: str) -> None:
+    """Warn if a job function that is called as a step has options that only a job obeys."""
+    options = job.default_options
+    has_own_attempts = options.attempts_max != _DEFAULTS.attempts_max or options.retry_for_ms
+    ignored = []
+    if options.limits or options.order:
+        ignored.append("limits")
+    if has_own_attempts and step.options.attempts_max is None:
+        ignored.append("attempts")
+    if ignored:
+        _warn_once(
+            f"{job.name} runs as a step at {line}, which ignores the job's {' and '.join(ignored)};"
+            f" enqueue it as a child job instead, or pass {job.name}.function to ignore them"
+        )
+
+
+@lru_cache(1024)
+def _warn_once(message: str) -> None:
+    logging.getLogger("coord.workers").warning("%s", message)

@@ -1,0 +1,81 @@
+"""Decides whether the body of a durable function catches an error, before the error is raised."""
+
+import sys
+from collections.abc import Iterable, Sequence
+from types import CodeType, FrameType, TracebackType
+
+from attrs import evolve, frozen
+
+from coord.workers.flows.except_clauses import caught_classes, may_catch_any
+from coord.workers.flows.source import OURS
+
+
+@frozen
+class Handlers:
+    """The code that an error would pass through.
+
+    Attributes:
+        places: the frames of the error's task, each with the offset at which the error arrives.
+        outer_frames: the frames in which the task's ancestors wait.
+        is_subtask: whether the task was started by the function.
+        is_gathered: whether `gather(..., return_exceptions=True)` collects the task's error.
+    """
+
+    places: Sequence[tuple[FrameType, int]] = ()
+    outer_frames: Sequence[FrameType] = ()
+    is_subtask: bool = False
+    is_gathered: bool = False
+
+    def since(self, trace: TracebackType | None) -> "Handlers":
+        """Return the handlers of an error that is being handled in the first frame of `trace`."""
+        if trace is None:
+            return self
+        frames = [frame for frame, _ in self.places]
+        outer = self.places[frames.index(trace.tb_frame) + 1 :] if trace.tb_frame in frames else ()
+        return evolve(self, places=[(trace.tb_frame, trace.tb_lasti), *outer])
+
+    def catch(self, classes: Iterable[type], *, also_later: bool) -> bool:
+        """Tell whether an `except` clause refers to one of some classes.
+
+        With `also_later`, all clauses of the ancestors count, as they may await the task later.
+        """
+        outer = [(frame, None if also_later else frame.f_lasti) for frame in self.outer_frames]
+        caught = (cls for place in (*self.places, *outer) for cls in caught_classes(*place))
+        return not set(classes).isdisjoint(caught)
+
+    def may_catch_unnoticed(self, *, is_mistake: bool) -> bool:
+        """Tell whether the code might catch an error in a way that does not count."""
+        outer = [(frame, frame.f_lasti) for frame in self.outer_frames]
+        is_collected = self.is_gathered if is_mistake else self.is_subtask
+        return is_collected or any(may_catch_any(*place) for place in (*self.places, *outer))
+
+
+def running_places(outermost: CodeType | None) -> list[tuple[FrameType, int]]:
+    """Return the application's running frames and their offsets, up to the code `outermost`."""
+    places = []
+    frame: FrameType | None = sys._getframe(1)
+    while frame is not None and frame.f_code is not outermost:
+        if not frame.f_code.co_filename.startswith(OURS):
+            places.append((frame, frame.f_lasti))
+        frame = frame.f_back
+    return places if frame is not None else []
+
+
+def specific_classes(error: BaseException, *others: type) -> list[type]:
+    """Return the classes of an error and `others`, except `Exception` and its bases."""
+    return [cls for cls in (*type(error).__mro__, *others) if not issubclass(Exception, cls)]
+
+
+def mentions(codes: Iterable[CodeType], classes: Iterable[type]) -> bool:
+    """Tell whether functions use the name of a class anywhere, as `suppress(Declined)` does."""
+    names = {cls.__name__ for cls in classes}
+    return any(not names.isdisjoint(code.co_names) for code in codes)
+
+
+def explain_uncaught(kind: str) -> str:
+    """Say why an error of the class `kind` counts as uncaught, and how to catch it."""
+    return (
+        f"No `except` clause names {kind}; `except Exception`, computed classes, context managers"
+        f" and `asyncio.wait` do not count. To handle the error, write `except {kind}:` around the"
+        " call"
+    )
