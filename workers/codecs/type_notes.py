@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.codec import Undecodable
 from coord.workers.jobs.fields.type_notes import NOTE_HEADER
+from coord.workers.jobs.job import Job, JobOutcome, type_notes_of
 
 RESULT_NOTE = "@result"  # in place of the name of an argument
 UNREADABLE_NOTE = "unreadable"
@@ -49,6 +50,14 @@ def unseal_note_headers(
         else text
         for name, text in headers.items()
     }
+
+
+def read_argument_notes(codecs: Codecs | None, record: Job | JobOutcome | None) -> dict[str, str]:
+    """Return the decoded notes of a stored job's arguments, for a copy of that job."""
+    if record is None:
+        return {}
+    notes = type_notes_of(record) if isinstance(record, Job) else record._type_notes or {}
+    return {name: unseal_note(codecs, record.name, name, note) for name, note in notes.items()}
 
 
 def _describe(name: str) -> str:

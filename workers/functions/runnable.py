@@ -51,13 +51,11 @@ from coord.workers.functions.pydantic_types import validator_of
 from coord.workers.jobs.calls.options import JobOptions, options_like
 from coord.workers.jobs.fields.headers import MODULE
 from coord.workers.jobs.fields.type_notes import (
-    NOTE_HEADER,
-    notes_in_headers,
     notes_of,
     with_argument_notes,
 )
 from coord.workers.jobs.fleet.functions import Parameters
-from coord.workers.jobs.job import NOTED_JOURNAL_FORMAT, Job, JobId, own_args
+from coord.workers.jobs.job import NOTED_JOURNAL_FORMAT, Job, JobId, own_args, type_notes_of
 
 if TYPE_CHECKING:
     from coord.workers.jobs.store import JobStore
@@ -154,8 +152,8 @@ class Runnable:
                 decoded. The function was not called.
         """
         job = running.job
-        if job._type_notes or (job.headers and NOTE_HEADER in "".join(job.headers)):
-            args = with_argument_notes(dict(args), notes_in_headers(job.headers) | job._type_notes)
+        if notes := type_notes_of(job):
+            args = with_argument_notes(dict(args), notes)
         if job.group and job.is_staged:
             from coord.workers.pipelines.results import named_results  # slow to import
 

@@ -19,6 +19,7 @@ from coord.workers.jobs.fields.bad_arguments import not_kept
 from coord.workers.jobs.fields.names import FLOW_GROUPS, PIPELINE_GROUPS, check_name
 from coord.workers.jobs.fields.private_fields import public_fields, without_private
 from coord.workers.jobs.fields.stored_fields import Since
+from coord.workers.jobs.fields.type_notes import NOTE_HEADER, notes_in_headers
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.states import State
 
@@ -430,6 +431,7 @@ class JobOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
     _data_version: Annotated[str, Since(6)] = ""
     _may_have_run_twice: Annotated[bool, Since(6, is_optional=True)] = False
     _type_note: Annotated[str, Since(7, is_optional=True)] = ""  # of the result
+    _type_notes: Annotated[dict[str, str] | None, Since(7, is_optional=True)] = None  # of `args`
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
         """Yield (name, value) pairs, so that `dict(outcome)` can be serialized as JSON."""
@@ -491,6 +493,13 @@ def own_args(args: dict[str, object]) -> dict[str, object]:
     return {name: value for name, value in args.items() if not name.startswith(FLOW)}
 
 
+def type_notes_of(job: Job) -> dict[str, str]:
+    """Return the type notes of a job's arguments, including those from a schedule or pipeline."""
+    if job.headers and NOTE_HEADER in "".join(job.headers):
+        return notes_in_headers(job.headers) | job._type_notes
+    return job._type_notes
+
+
 _ALWAYS_JSON = frozenset({str, int, bool, type(None)})
 
 
@@ -544,6 +553,8 @@ def encode_record(outcome: JobOutcome, job: Job) -> bytes:
     """
     args = own_args(job.args)
     record = replace(outcome, args=args, limits=job.limits, group=job.group, snoozes=job.snoozes)
+    if (notes := type_notes_of(job)) and sum(map(len, notes.values())) <= ARGS_KEPT_BYTES_MAX:
+        record = replace(record, _type_notes=notes)  # for a copy of the job
     may_fit = len(outcome.result) + len(outcome.result_msgpack) <= ARGS_KEPT_BYTES_MAX
     if may_fit:
         value = _encode_json_or_empty(record)

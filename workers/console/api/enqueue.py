@@ -11,6 +11,7 @@ from starlette.requests import Request
 
 from coord.errors import Misuse, Refused
 from coord.workers.codecs.chain import run_without_blocking
+from coord.workers.codecs.type_notes import read_argument_notes
 from coord.workers.console.console import console_of
 from coord.workers.console.idempotency import IdempotencyKey, receipts_of
 from coord.workers.console.job_options import Options
@@ -29,6 +30,7 @@ from coord.workers.jobs.calls.options import options_from_data
 from coord.workers.jobs.calls.order import split_order
 from coord.workers.jobs.fields.bad_arguments import BadArguments
 from coord.workers.jobs.fields.encoded import split_encoded
+from coord.workers.jobs.fields.type_notes import with_argument_notes
 from coord.workers.jobs.fleet.functions import KnownFunctions
 from coord.workers.jobs.job import NOT_KEPT, JobId, plain_value
 from coord.workers.jobs.job_space import JobSpace
@@ -208,10 +210,12 @@ async def _build_new_job(
     """Validate a requested call, and build its job with declared and copied options."""
     args = body.args
     changes = dict[str, Any]({"queue": body.queue} if body.queue else {})
+    like = None
     if body.like:
         original = await find_surely(job_space, JobId.parse(body.like))
         args = _restore_unedited_args(args, original)
         changes = _copy_job_options(original) | changes
+        like = original.job or original.ending
     options = options_from_data(body.options)
     catalog.require(body.name)
     if codecs := catalog.codecs(body.name):
@@ -223,6 +227,7 @@ async def _build_new_job(
         _check_call_against_workers(known_functions, body.name, args)
     elif declared_options.order and not encoded_args:  # the order key follows the edited arguments
         changes.pop("order", None)
+    args = with_argument_notes(args, read_argument_notes(codecs, like))
     call = evolve(catalog.call(body.name, plain_args, changes | options, encoded_args), args=args)
     prepared_job = await run_without_blocking(
         codecs, partial(call.new_job, job_space.timer.now_unix_ms())

@@ -378,7 +378,8 @@ async def _debounce(
     kv = only(reply.replies[0])
     if new_job.receipts or kv is None or kv.create_revision != holder_status.kv.create_revision:
         return None
-    is_covered = kv.value != holder_status.kv.value or job.args == holder_status.job.args
+    is_same = (job.args, job._type_notes) == (holder_status.job.args, holder_status.job._type_notes)
+    is_covered = kv.value != holder_status.kv.value or is_same
     return holder_status.id if is_covered else None
 
 
