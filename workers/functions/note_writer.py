@@ -44,6 +44,8 @@ class NoteWriter:
             is_needed = allowed.is_union and allowed.checked is not Any
             is_member = is_needed and any(member.cls is cls for member in allowed.members)
             return TypeNode(class_name(cls)) if is_member else None
+        if allowed.is_plain and _is_plain_value(value, with_tuples=True):
+            return None
         member = _find_member(cls, allowed)
         if member is None or (cls is not member.cls and _is_converted_to(cls, member)):
             self._note_loss(value, allowed)
