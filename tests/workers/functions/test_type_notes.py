@@ -150,7 +150,7 @@ def test_notes_survive_hooks_batches_spawns_and_positional_parameters():
     def item(decision: Similar | Rejected, tenant: str = ""):
         return decision
 
-    @app.batch(item, size=1)
+    @app.batch(item, size=1, wait="1ms")
     def echo(items: list[object]) -> list[Similar | Rejected]:
         return items
 
