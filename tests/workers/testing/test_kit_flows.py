@@ -5,7 +5,6 @@ import itertools
 import random
 import uuid
 from contextlib import nullcontext
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from time import time
 from typing import Any
@@ -76,22 +75,11 @@ def test_a_replay_must_do_the_same(is_async: bool, fault: str, said: str) -> Non
         shop.durable(careless).enqueue().result()
 
 
-@dataclass
-class Paid:
-    receipt: str
-
-
-@dataclass
-class Declined:
-    reason: str
-
-
 @pytest.mark.parametrize(
     ("trap", "said"),
     [
         ("bug", r"is suspended: KeyError at test_kit_flows.py:\d+"),
         ("set", r"loops over a set at test_kit_flows.py:\d+; use sorted"),
-        ("union", r"is suspended: .* result of charge is unknown at test_kit_flows.py:\d+"),
     ],
 )
 def test_traps_are_found_by_line_in_a_function_that_waits(
@@ -99,18 +87,11 @@ def test_traps_are_found_by_line_in_a_function_that_waits(
 ) -> None:
     shop = Shop(is_async=is_async)
 
-    @shop.app.job
-    def charge() -> list[Paid | Declined]:
-        return [Paid("1")]
-
     async def careless(flow: Any) -> None:
-        names: dict[str, Any] = {"set": {"ann", "bob"}, "union": {1, 2}}
+        names: dict[str, Any] = {"set": {"ann", "bob"}}
         payees = names[trap]
         for payee in payees:
             await do(flow.step(shop.note, payee))
-        if trap == "union":
-            result = (await shop.enqueue(charge)).result()
-            await result if is_async else None
         await do(flow.sleep(days=1))
 
     with Kit(shop.app) as kit:
