@@ -5,4 +5,5 @@ chain                                  applies the codecs of an application in o
 params, sealing                        the same for parameters of runs, and for durable functions
 failures                               decodes the arguments in a pipeline's failure reports
 compression, encryption, large_values  the built-in codecs
+type_notes                             encodes the stored classes of values
 """
