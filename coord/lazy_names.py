@@ -9,6 +9,8 @@ import sys
 from collections.abc import Callable, Mapping
 from types import ModuleType
 
+from coord.old_names.older_forms import OLDER_NAMES
+
 
 def lazy_names(
     package: str, modules: Mapping[str, str]
@@ -58,8 +60,12 @@ def import_permanently(name: str) -> ModuleType:
 
 
 def public_dir(module: str) -> Callable[[], list[str]]:
-    """Return a module's `__dir__`, which `help` and completion use: its `__all__`."""
+    """Return a module's `__dir__`, which `help` and completion use: its current public names."""
     module_object = sys.modules[module]
-    return lambda: sorted(
-        {*module_object.__all__, *(name for name in vars(module_object) if name[:2] == "__")}
-    )
+    older_names = OLDER_NAMES.get(module, "").split()
+
+    def list_names() -> list[str]:
+        special_names = (name for name in vars(module_object) if name[:2] == "__")
+        return sorted({*module_object.__all__, *special_names}.difference(older_names))
+
+    return list_names

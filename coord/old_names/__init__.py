@@ -1,8 +1,9 @@
 """Keeps every import path of a released version working.
 
 `moved` lists the modules that have moved, and `renamed` lists the renamed objects in them.
-`adapters` implements old methods whose replacements take different arguments. `top_level` lets
-programs import `workers`, `recipes` and `transport` without the `coord.` prefix.
+`older_forms` lists the public names that have better replacements. `adapters` implements old
+methods whose replacements take different arguments. `top_level` lets programs import `workers`,
+`recipes` and `transport` without the `coord.` prefix.
 """
 
 from coord.old_names.top_level import SUBMODULES, stand_in

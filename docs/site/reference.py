@@ -10,6 +10,7 @@ import griffe
 from mkdocs.config.defaults import MkDocsConfig
 
 from coord.aliases import alias_of
+from coord.old_names.older_forms import OLDER_NAMES
 
 PUBLIC = Path(__file__).resolve().parents[1] / "public.txt"
 # Programs get these from public calls and never import them, but need their methods.
@@ -29,14 +30,7 @@ TOPICS = {
     "workers": ("worker", "steward"),
     "test kit": ("testing",),
 }
-# These stay public. Older names are listed in docs/reference/older-forms.md.
-OLDER_NAMES = {
-    "coord.workers": (
-        "CrewSettings Ending Found JobThere KeyLayout NotMendable PipelineRuns StillFilling Term"
-    ),
-    "coord.recipes": "Sighting What",
-    "coord.recipes.blocking": "Face",
-}
+# These stay public.
 INTERNAL_NAMES = {"coord.workers": "Chore NewJob Places Planned Steward Tenure"}
 INTERNAL_MEMBERS = {
     "Call": "new_job",

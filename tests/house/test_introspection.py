@@ -9,7 +9,9 @@ from types import ModuleType
 
 import pytest
 
+from coord.old_names.older_forms import OLDER_NAMES
 from coord.recipes import blocking
+from coord.workers import AsyncFlow, Flow
 from tests.house.blocking_types import ROOT, STUBS
 from tests.house.test_public_api import FACES, LAZY, stub_path
 
@@ -27,11 +29,14 @@ def public_module(name: str) -> ModuleType:
 
 
 @pytest.mark.parametrize("name", sorted({*FACES, *LAZY}))
-def test_dir_and_help_show_every_public_name(name: str) -> None:
+def test_dir_and_help_show_every_public_name_but_the_older_forms(name: str) -> None:
     module = public_module(name)
-    assert set(module.__all__) <= set(dir(module))
+    older = set(OLDER_NAMES.get(name, "").split())
+    assert set(module.__all__) - set(dir(module)) == older
+    assert all(hasattr(module, each) for each in older)
     text = pydoc.plain(pydoc.render_doc(module))
-    shown = [each for each in module.__all__ if not inspect.ismodule(getattr(module, each))]
+    current = set(module.__all__) - older
+    shown = [each for each in current if not inspect.ismodule(getattr(module, each))]
     assert [each for each in shown if each not in text] == []
     assert "lazy_names" not in dir(module)
 
@@ -63,3 +68,9 @@ def test_help_shows_a_blocking_method_with_its_arguments_and_contract() -> None:
     text = pydoc.plain(pydoc.render_doc(blocking.Lock))
     assert "|  acquire(" in text
     assert "StillHeld" in text
+
+
+@pytest.mark.parametrize("kind", [Flow, AsyncFlow])
+def test_the_older_methods_of_flows_exist_but_are_not_offered(kind: type) -> None:
+    for name in ("added", "removed", "loop", "saved", "save"):
+        assert (hasattr(kind, name), name in dir(kind)) == (True, False)

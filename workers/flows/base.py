@@ -102,6 +102,8 @@ class _Unset(threading.Event):
 class FlowBase(DurableContext, Generic[Done, Won]):
     """The context of a durable function; see Flow."""
 
+    _plumbing = ("added", "removed", "loop", "saved", "save")  # older forms
+
     _replay: Replay
 
     @property

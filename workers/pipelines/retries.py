@@ -1,16 +1,5 @@
 """Prepares the retry of a pipeline: reads its state, and builds the transaction that resumes it.
 
-Reasons for which a repair is rejected, and their remedies:
-
-- The scheduled time has a newer run, or was marked as done: use `coord schedule run --due`, or pass
-  `--allow-outdated`.
-- A later stage needs the missing result, and its function does not accept `None`: deploy a function
-  that accepts `None`, or first mark the later stage as done.
-- `mark-done` would give a later stage an empty list: open the stage's gate or retry it, or first
-  mark the later stage as done.
-- Nothing would run (`NothingToRetry`): to repeat successful jobs, pass `--stage` and `--again`.
-- The pipeline is stopping (`PipelineRuns`): wait until it has ended.
-
 Special cases:
 
 - If a durable function failed because of dead child jobs, it continues after those children have

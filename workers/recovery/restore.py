@@ -8,22 +8,6 @@ same mistake from bringing the job back twice, after it has finished or was canc
 
 A job gets its old position among the jobs of its order key. An older job of that key may still be
 missing, because it is in another queue or has left no record. Such jobs therefore need a hold.
-
-Jobs that are not restored, and what the user can do. The job:
-
-- was running when it was cancelled: add `--force` if its work can safely be repeated.
-- would have expired by now, or its schedule was paused, changed or removed: add `--force` if you
-  still want it.
-- was already brought back since the chosen time, and then cancelled again: add `--force` if the
-  second cancellation was a mistake too.
-- was replaced by a newer job, or cancelled by an earlier release: if you want it, use
-  `restore-queue` with `--force`.
-- has a unique key that another job holds now: nothing, or cancel the other job first.
-- belongs to a pipeline: run `coord pipeline retry ID`.
-- is the child of a durable function: the parent has already seen the cancellation. Inspect it with
-  `coord job show ID`.
-- is a durable function that has handled its cancellation, has enqueued or awaited other jobs, or
-  has no record: enqueue it again.
 """
 
 from attrs import evolve, frozen

@@ -1,21 +1,6 @@
 """Sends, skips, moves or restores selected occurrences of many schedules.
 
 A preview makes the same decisions as the action, and only omits the writes.
-
-Reasons for which an occurrence is rejected, and their remedies:
-
-- It has already succeeded, or its run is no longer in the history: to repeat it, select only such
-  lines, press Send now and tick the confirmation. The command needs `--again`.
-- The schedule was edited while the console's dialog was open: check the new text, and try again.
-- It is running, or waiting for a worker: wait, or start a worker.
-- A backfill is going to run it: wait, or cancel the backfill.
-- The schedule is paused: resume it first.
-- The schedule allows one run at a time, and has another: send it when that run has ended. It stays
-  selected.
-- The schedule has another occurrence at the new time: choose another time, or skip it. To shift
-  several days in a row, select them together.
-- It starts a pipeline, and would move to another day: let it run, or skip it and send it later.
-- The schedule has too many upcoming skips and moves; about 80 fit: pause or edit the schedule.
 """
 
 from collections import defaultdict
