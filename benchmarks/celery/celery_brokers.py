@@ -60,8 +60,10 @@ def measured(side: Side, folder: Path, trips: int, tasks: int) -> tuple[list[flo
 @click.option("--trips", default=500, show_default=True, help="Round trips in each round.")
 @click.option("--tasks", default=2000, show_default=True, help="Tasks sent at a time in each.")
 @click.option("--brokers", default=",".join(SIDES), show_default=True)
-def main(rounds: int, trips: int, tasks: int, brokers: str) -> None:
+@click.option("--track-started", is_flag=True, help="Set task_track_started.")
+def main(rounds: int, trips: int, tasks: int, brokers: str, track_started: bool) -> None:
     """Measure Celery on several brokers in turns."""
+    os.environ["BENCH_TRACK_STARTED"] = "1" if track_started else ""  # for the workers
     trip: dict[str, list[float]] = {}
     sent: dict[str, list[float]] = {}
     ended: dict[str, list[float]] = {}

@@ -1,11 +1,13 @@
 """The application that Celery's brokers are measured with; CELERY_BROKER_URL says which."""
 
+import os
 import time
 
 from celery import Celery
 
 app = Celery("measured")
 app.conf.update(broker_connection_retry_on_startup=True, worker_send_task_events=False)
+app.conf.task_track_started = bool(os.environ.get("BENCH_TRACK_STARTED"))
 
 
 @app.task(name="noop")
