@@ -13,8 +13,13 @@ from coord.celery.beat_applications import Application, BeatKeys
 from coord.celery.beat_entries import EntryStore, beat_entries
 from coord.celery.keys import Keys
 from coord.celery.scheduler import Scheduler
+from coord.recipes.parts.expiry import ExpiryLeases
+from coord.recipes.parts.timer import WallTimer
 from coord.testing.local import LocalCluster
 from coord.workers import ScheduleStore
+from coord.workers.doctor.backlog import stall_findings
+from coord.workers.doctor.run_backlogs import read_schedule_backlogs
+from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import Places
 from coord.workers.schedules.scheduler.beat_queues import without_beat
 from coord.workers.worker_registry import WorkerEntry
@@ -150,5 +155,19 @@ def test_only_native_workers_fire_the_schedules_of_a_stopped_beat(workers, postp
             await client.put(Places().workers + name.encode(), msgspec.json.encode(entry))
         queues = {"first": "celery.beat", "mail": "celery.beat@mail", "spaced": "celery.a.beat"}
         assert await without_beat(client, Places(), queues | {"native": "other"}) == postponed
+
+    run(test)
+
+
+def test_the_doctor_points_to_beat_if_one_of_its_schedules_is_overdue():
+    async def test(client):
+        await deploy(client, "shop", {"sweep": "sweep"})
+        (listed,) = await ScheduleStore(client).list()
+        later_unix_ms = listed.next_unix_ms + 3_600_000
+        timer = WallTimer()
+        space = JobSpace(client, Places(), timer, ExpiryLeases(client, timer))
+        backlogs = await read_schedule_backlogs(space, [listed], later_unix_ms)
+        (finding,) = stall_findings(backlogs, later_unix_ms)
+        assert "`celery beat -S coord` is running" in finding.text
 
     run(test)

@@ -28,6 +28,7 @@ from coord.workers.pipelines.run import STAGE_ENDED, Run
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.keys import FIRINGS_KEPT
+from coord.workers.schedules.scheduler.beat_queues import NEEDS_BEAT, is_beat_queue
 from coord.workers.schedules.store import Listed
 from coord.workers.timetable.intervals import read_fired
 from coord.workers.timetable.times import count_due_times, interval_start
@@ -61,7 +62,10 @@ async def read_schedule_backlogs(
         if listed.next_unix_ms is not None and listed.next_unix_ms < now:
             about = f"schedule {listed.schedule.name}"
             what = "has been overdue"
-            backlogs.append(Backlog(about, "late", what, listed.next_unix_ms, awaits=("steward",)))
+            why = NEEDS_BEAT if is_beat_queue(listed.schedule.queue) else ""
+            backlogs.append(
+                Backlog(about, "late", what, listed.next_unix_ms, why=why, awaits=("steward",))
+            )
         elif state.owed or state.buffered_unix_ms:
             with_pending_runs.append(listed)
         if state.skipped_in_a_row and not listed.schedule.paused:

@@ -12,6 +12,7 @@ from coord.recipes.parts.paging import Pages
 from coord.workers.jobs.keys import Places
 from coord.workers.worker_registry import WorkerEntry, read_entry
 
+NEEDS_BEAT = "check that `celery beat -S coord` is running for its application"
 RECHECK_MS = 500
 PAGE_WORKERS = 16
 STEWARD_SUFFIX = "-steward"
@@ -23,7 +24,7 @@ async def without_beat(
     client: KeyStore, places: Places, queues: Mapping[str, str | None]
 ) -> set[str]:
     """Return the schedules that must wait for their beat; `queues` has the queue of each."""
-    beat_queues = {name: queue for name, queue in queues.items() if _is_beat_queue(queue)}
+    beat_queues = {name: queue for name, queue in queues.items() if is_beat_queue(queue)}
     if not beat_queues:
         return set()
     workers: list[WorkerEntry] = []
@@ -40,8 +41,9 @@ async def without_beat(
 
 
 def _sends(worker: WorkerEntry) -> bool:
-    return bool(worker.given_queues) and all(map(_is_beat_queue, worker.given_queues))
+    return bool(worker.given_queues) and all(map(is_beat_queue, worker.given_queues))
 
 
-def _is_beat_queue(queue: str | None) -> bool:
+def is_beat_queue(queue: str | None) -> bool:
+    """Tell whether a queue is one from which a Celery beat takes its due tasks."""
     return queue is not None and _BEAT_QUEUE.fullmatch(queue) is not None
