@@ -1,9 +1,11 @@
 """Adds the delayed tasks in the cluster to a worker's answers to `scheduled` and `query_task`."""
 
+import asyncio
 import json
 import logging
 import sys
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from typing import Any
 
 import msgspec
@@ -17,6 +19,7 @@ from coord.celery.stored_message import decode_message
 from coord.protocol.model import KeyValue
 
 PRIORITY = 6  # what Celery shows for tasks in a worker's memory
+FLUSH_S = 2.0
 CUT_ID = "coord-list-cut"
 CUT_NAME = "(this list is cut: more delayed tasks wait; see `coord celery tasks`)"
 
@@ -63,7 +66,8 @@ def _find(state: Any, containing: Sequence[bytes] | None = None) -> DelayedTasks
     async def find() -> DelayedTasks:
         if (consumer := transport.broker.consumer) is None:
             return DelayedTasks()
-        await consumer.flush()  # its registration may not be written yet
+        with suppress(TimeoutError):  # the next read reports an outage
+            await asyncio.wait_for(consumer.flush(), FLUSH_S)  # it may be registering
         share = share_of(await read_prefix(client, keys.all_listers), keys, group, consumer.lease)
         return await find_delayed(client, keys, share, containing)
 
