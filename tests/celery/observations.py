@@ -407,15 +407,21 @@ def returning_beat():
     beat.start()
     beat.stop()
     before = beat.sent()
-    stopped_s = time.monotonic()
-    until(lambda: time.monotonic() > stopped_s + 10 * PERIOD_S, pause_s=0.1)
-    while_stopped = beat.sent() - before
+    while_stopped = sent_during(beat, 10)
     started_s = time.monotonic()
     beat.start()
-    assert beat.keeps_sending()
-    beat.stop()
+    assert settled(lambda: sent_during(beat, 4) <= 5), "it keeps sending too many"
+    sent = beat.sent() - before
     due_since_start = (time.monotonic() - started_s) / PERIOD_S + 1
-    return while_stopped, "the latest" if beat.sent() - before <= due_since_start + 1 else "all"
+    beat.stop()
+    return while_stopped, "the latest" if sent <= due_since_start + 1 else "all"
+
+
+def sent_during(beat, periods):
+    before = beat.sent()
+    end_s = time.monotonic() + periods * PERIOD_S
+    until(lambda: time.monotonic() > end_s, pause_s=0.1)
+    return beat.sent() - before
 
 
 def main():
