@@ -65,7 +65,6 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
         if each.relative_to(ROOT).as_posix() not in pages:
             raise PluginError(f"{each} needs a row in its folder's README.md, or in {CONTENTS}")
 
-    pages[RULES] += "\n" + rules_index("../../")
     for path, markdown in pages.items():
         _add_page(files, config, path, markdown)
     files.append(File.generated(config, "mermaid.js", abs_src_path=str(MERMAID)))
@@ -103,6 +102,8 @@ def _add_page(files: Files, config: MkDocsConfig, path: str, markdown: str) -> N
         added = _add_target(files, config, _resolve(path, link[0]))
         return posixpath.relpath(added, posixpath.dirname(path) or ".") if added else link[0]
 
+    if path == RULES:
+        markdown += "\n" + rules_index("../../")
     names = commands_on(markdown) if posixpath.dirname(path) == COMMANDS else []
     file.content_string = _LINK.sub(follow, markdown) + "".join(map(help_sections, names))
 

@@ -19,9 +19,10 @@ def has_rules_page(path: str) -> bool:
 
 
 def rules_page(path: str) -> str:
-    """Return the Markdown for a module. The search ranks it below the pages of the manual."""
+    """Return the Markdown for a module. Its summary is the title, which the search prefers."""
     docstring = _CODE_OR_MARKUP.sub(_escape, _read_docstring(path))
-    return f"---\nsearch: {{boost: 0.7}}\n---\n# Rules of `{path}`\n\n{docstring}\n"
+    summary, _, rules = docstring.partition("\n")
+    return f"# {summary.removesuffix('.')}\n\nThe rules of `{path}`:\n{rules}\n"
 
 
 def rules_index(prefix: str) -> str:
