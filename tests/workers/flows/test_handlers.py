@@ -68,7 +68,7 @@ CAUGHT = {
         f"except* ERRORS: await {HANDLE}"
     ),
     "task awaited later": (
-        "task = asyncio.create_task(flow.step(charge))\nawait flow.sleep(seconds=3)\n"
+        "task = asyncio.create_task(flow.step(charge))\nawait asyncio.wait([task])\n"
         f"try: await task\nexcept ERRORS: await {HANDLE}"
     ),
     "finally in a task": "try: await asyncio.create_task(with_cleanup(flow))\nexcept ERRORS: pass",

@@ -1,5 +1,6 @@
 """Decides whether the body of a durable function catches an error, before the error is raised."""
 
+import dis
 import sys
 from collections.abc import Iterable, Sequence
 from types import CodeType, FrameType, TracebackType
@@ -59,6 +60,18 @@ def running_places(outermost: CodeType | None) -> list[tuple[FrameType, int]]:
             places.append((frame, frame.f_lasti))
         frame = frame.f_back
     return places if frame is not None else []
+
+
+def find_arrival(handled: BaseException, error: BaseException) -> TracebackType | None:
+    """Return the traceback with which a handled exception, or its leaf `error`, has arrived."""
+    trace = handled.__traceback__
+    # `except*` wraps a single error in a new group, whose traceback is missing or starts there.
+    if (
+        trace is None
+        or dis.opname[trace.tb_frame.f_code.co_code[trace.tb_lasti]] == "CHECK_EG_MATCH"
+    ):
+        return error.__traceback__
+    return trace
 
 
 def specific_classes(error: BaseException, *others: type) -> list[type]:

@@ -62,6 +62,7 @@ from coord.workers.flows.replay.failures import (
 from coord.workers.flows.replay.handlers import (
     Handlers,
     explain_uncaught,
+    find_arrival,
     mentions,
     running_places,
     specific_classes,
@@ -306,7 +307,7 @@ class Run:
         error = find_suspending_error(handled, self.declared)
         if error is None:
             return
-        trace = handled.__traceback__ or error.__traceback__  # `except*` wraps it in a new group
+        trace = find_arrival(handled, error)
         classes = specific_classes(error)
         if mentions((frame.f_code for frame in callers(trace and trace.tb_frame)), classes):
             return
