@@ -304,7 +304,9 @@ def join(plain: Any, shape: Any, likely: tuple[type, ...] = ()) -> Any:
         parameters = tuple(
             find_class(class_name, likely=likely) for class_name in model_details[1:]
         )
-        if parameters and all(parameters) and cls.__pydantic_generic_metadata__["parameters"]:
+        # Since Python 3.14, the name of any union is that of a class.
+        are_classes = all(parameters) and typing.Union not in parameters
+        if parameters and are_classes and cls.__pydantic_generic_metadata__["parameters"]:
             cls = cls[parameters]
         elif parameters:  # such as a TypeVar, which the annotation may have too
             specializations = (

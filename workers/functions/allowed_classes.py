@@ -5,6 +5,7 @@ import functools
 import types
 import typing
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence, Set
+from contextlib import suppress
 from typing import Any
 
 import attrs
@@ -266,10 +267,12 @@ def _make_default(default: object, factory: object) -> Callable[[], object] | No
 
 def _resolve_hints(hint: Any, cls: type) -> dict[str, Any]:
     """Return the annotations of a class, with the type arguments of `hint` and of its bases."""
-    try:
-        hints = typing.get_type_hints(cls, include_extras=True)
-    except Exception:  # noqa: BLE001 - an annotation is user code; the fields then count as Any
-        return {}
+    hints: dict[str, Any] = {}
+    for ancestor in cls.__mro__:
+        # An annotation is user code. If one cannot be resolved, those of a base class still count.
+        with suppress(Exception):
+            hints = typing.get_type_hints(ancestor, include_extras=True)
+            break
     bases = [base for ancestor in cls.__mro__ for base in vars(ancestor).get("__orig_bases__", ())]
     values: dict[Any, Any] = {}
     for generic in (hint, *bases):

@@ -147,7 +147,7 @@ class _Builder:
                     return self._build_container(plain, member, node, read_part)
                 if is_data_class(cls):
                     return self._build_object(plain, cls, member, node)
-                return from_plain(plain, cls if issubclass(cls, Enum) else member.hint)
+                return from_plain(plain, cls if issubclass(member.cls, Enum) else member.hint)
             except msgspec.ValidationError:  # its message may quote a secret
                 reason = "that class does not accept the stored value"
         raise _NotAllowed(f"it was sent with a {node.name.rpartition(':')[2]}, and {reason}")

@@ -2,6 +2,7 @@
 
 from enum import Enum
 from numbers import Number
+from os import PathLike
 from pathlib import PurePath
 from typing import Any
 
@@ -100,11 +101,13 @@ class NoteWriter:
         return TypeNode(class_name(cls), parts or None, tuple(unset))
 
     def _note_loss(self, value: object, allowed: Allowed) -> None:
-        """Record a value's class, unless the value is plain or Pydantic defines its conversion."""
+        """Record a value's class, unless the value is plain or the annotation restores it."""
         if any(
             is_of_pydantic(member.cls) and not is_model(member.cls) for member in allowed.members
         ):
             return  # such as AwareDatetime, whose values are of another class
+        if isinstance(value, PurePath) and any(each.cls is PathLike for each in allowed.members):
+            return
         self.lost = self.lost or _find_custom_class(value)
 
 

@@ -1,7 +1,10 @@
 """What type notes leave unchanged, what they refuse, and when coord warns instead."""
 
+import enum
+import os
 import sys
 from dataclasses import dataclass
+from datetime import date
 from pathlib import Path
 
 import attrs
@@ -133,6 +136,41 @@ def test_a_class_that_the_annotation_does_not_allow_is_reported_once(app, caplog
         "job take: argument 'decisions' has a Stranger",
         "job take: the result has a Stranger",
     ]
+
+
+@dataclass
+class Visit:
+    day: date
+
+
+@dataclass
+class HostedVisit(Visit):
+    host: "OnlyForTypeCheckers | None" = None  # noqa: F821
+
+
+def test_a_subclass_with_an_unresolved_annotation_keeps_the_types_of_its_base(app, caplog):
+    visit = HostedVisit(date(2031, 1, 2))
+
+    @app.job
+    def check(given: Visit, path: os.PathLike) -> bool:
+        return given == visit
+
+    with Kit(app):
+        assert check.enqueue(visit, Path("a")).result()
+    assert caplog.messages == []
+
+
+def test_a_text_enum_still_arrives_as_text_where_text_is_expected(app):
+    colours = enum.Enum("Colour", {"RED": "red"}, type=str)
+
+    @app.job
+    def paint(flow: Flow, first: str) -> str:
+        return f"{first} {flow.wait('second', str)}"
+
+    with Kit(app):
+        handle = paint.enqueue(colours.RED)
+        handle.signal("second", colours.RED)
+        assert handle.result() == "red red"
 
 
 def test_notes_survive_hooks_batches_spawns_and_positional_parameters():

@@ -17,6 +17,7 @@ from coord.workers.flows.replay.run import Run
 from coord.workers.flows.values import UNREADABLE_VALUE
 from coord.workers.functions.arguments import replace_arguments
 from coord.workers.jobs.fields.type_notes import warn_of_lost_types
+from coord.workers.jobs.job import type_notes_of
 
 WITHOUT_NOTES = "a worker below format level 7 has started the durable function, or could replay it"
 Noted = dict[str | int, object]
@@ -47,7 +48,8 @@ def with_first_arguments(
     elif read_notes and run.mark.reads_type_notes:
         noted = read_notes()
     if read_notes and not run.mark.reads_type_notes:
-        warn_of_lost_types(f"job {run.link.job.name}: an argument", WITHOUT_NOTES)
+        for name in type_notes_of(run.link.job):
+            warn_of_lost_types(f"job {run.link.job.name}: argument {name!r}", WITHOUT_NOTES)
     if recorded and not run.requires_note_reader:  # then the record has all noted arguments
         noted = {}
     for name, value in recorded.items():
