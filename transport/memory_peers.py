@@ -39,10 +39,15 @@ class PeerMesh:
     def release(self, address: str) -> None:
         """Release an address."""
         self._bound.pop(address, None)
+        for peers in self._bound.values() if self.reports_exits else ():
+            peers.wake()  # as the end of a connection does
 
     def close_link(self, source: str, target: str, for_ms: float, *, refuses: bool) -> None:
         """End the connection from one host to another for a while; see MemoryNetwork."""
         self._closed[source, target] = (self.space.now_ms + for_ms, refuses)
+        for peers in self._bound.values():
+            if peers.host in (source, target):
+                peers.wake()
 
     def _is_closed(self, source: str, target: str) -> bool:
         closure = self._closed.get((source, target))
@@ -112,7 +117,7 @@ class MemoryPeers:
         mesh.bind(address, self)
         self.address = address
         self._mesh = mesh
-        self._wake = wake
+        self.wake = wake
         self._inbox: deque[bytes] = deque()
         self._addresses: dict[int, str] = {}
         self._under_way: dict[str, int] = {}
@@ -158,7 +163,7 @@ class MemoryPeers:
         """Accept one message; if the inbox is full, it is dropped, as with a full socket."""
         if len(self._inbox) < self._mesh.settings.queue_messages:
             self._inbox.append(payload)
-            self._wake()
+            self.wake()
 
     @property
     def waiting(self) -> int:

@@ -289,7 +289,7 @@ class Node:
         self._write_down()
         replica.apply(now_ms)
         group.follow(now_ms)
-        self._apply_soft_state()
+        self._apply_soft_state(now_ms)
         frontend.answer(now_ms)
         self._consensus.send_commits()
         self._write_down()
@@ -361,6 +361,8 @@ class Node:
         needs_ticks = self._replica.needs_ticks
         if not self.leader or needs_ticks(now_ms + 2 * _SLEEP_TICKS_MAX * tick_ms):
             return
+        if self._consensus.has_lost_leader_link:
+            return  # the transport reconnects only while the loop is awake
         if self._rests_alone():
             ticks = self._ticks_until_checks()
             if not needs_ticks(now_ms + _LEASE_SLEEPS * ticks * tick_ms):
@@ -391,7 +393,8 @@ class Node:
         ticks = min(max(int((now_ms - self._last_tick_ms) // tick_ms), 0), self._skipped_ticks)
         self._last_tick_ms += ticks * tick_ms
         self._busy_ticks += ticks
-        if not self._is_resting:  # a leader without peers would only count them
+        if ticks and not self._is_resting:  # a leader without peers would only count them
+            self._consensus.check_peers()
             for _ in range(ticks):
                 self._consensus.step(Tick())
         self._skipped_ticks = 0
@@ -426,6 +429,7 @@ class Node:
         due = max(0, int((now_ms - self._last_tick_ms) // tick_ms))  # a pause may be ahead
         if due > 0:
             self._last_tick_ms += due * tick_ms
+            self._consensus.check_peers()
             for _ in range(min(due, _TICKS_PER_TURN_MAX)):
                 self._consensus.step(Tick())
         return due
@@ -472,13 +476,13 @@ class Node:
         for member in self.store.alarms if self._consensus.serves else ():
             writes.take_internal(internal_frame(SetAlarm(member, False)))
 
-    def _apply_soft_state(self) -> None:
+    def _apply_soft_state(self, now_ms: float) -> None:
         consensus = self._consensus
         directory = self._group.directory
         if self._spared_by != directory.spared_by or consensus.soft_state_changed:
             self._spared_by = directory.spared_by
             # Clients then use other nodes, as they do if this node hears no leader.
-            self._frontend.announce(NodeId(0) if self.is_spared else self.leader)
+            self._frontend.announce(NodeId(0) if self.is_spared else self.leader, now_ms)
         if consensus.soft_state_changed:
             consensus.soft_state_changed = False
             role = consensus.soft_state.role.name

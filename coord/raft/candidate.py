@@ -23,11 +23,7 @@ class PreCandidate(Behaviour):
         state.role = Role.PRE_CANDIDATE
         state.leader = 0
         state.restart_timer()
-        log = state.log
-        for node in all_voters(state.members.current):
-            if node != state.node:
-                head = (state.settings.cluster, node, state.node, state.term + 1)
-                state.send(PreVote(*head, log.last_index, log.last_term))
+        self._ask()
         self._count(state.node, True)
 
     def on_tick(self) -> None:
@@ -36,6 +32,14 @@ class PreCandidate(Behaviour):
         state.elapsed_ticks += 1
         if state.elapsed_ticks >= state.timeout_ticks:
             self._turn.become_pre_candidate()
+
+    def _ask(self) -> None:
+        state = self._state
+        log = state.log
+        for node in all_voters(state.members.current):
+            if node != state.node and node not in self._votes:
+                head = (state.settings.cluster, node, state.node, state.term + 1)
+                state.send(PreVote(*head, log.last_index, log.last_term))
 
     def _on_reply(self, message: PreVoteReply) -> None:
         if message.granted and message.term != self._state.term + 1:
@@ -49,6 +53,36 @@ class PreCandidate(Behaviour):
             self._turn.become_candidate(transfer=False)
         elif outcome is Outcome.LOST:
             self._turn.become_follower(self._state.term, 0)
+
+
+class EarlyPreCandidate(PreCandidate):
+    """A pre-candidate that has not waited for its timeout, because the leader is gone.
+
+    All followers notice that at about the same time, so no random timeout keeps them from splitting
+    the vote. Instead, the best log stands, and of equal logs the lowest node.
+    """
+
+    def ticks_until_due(self) -> int:
+        """Return 1: each tick has work."""
+        return 1
+
+    def on_tick(self) -> None:
+        """Ask again: the others ignore requests until they have given up the leader too."""
+        if self._state.elapsed_ticks + 1 < self._state.timeout_ticks:
+            self._ask()
+        super().on_tick()
+
+    def meet_rival(self, message: PreVote) -> bool:
+        """Withdraw in favour of a better pre-candidate; return whether to answer its request."""
+        state = self._state
+        own_log = (state.log.last_term, state.log.last_index)
+        rival_log = (message.last_term, message.last_index)
+        if message.term <= state.term or rival_log < own_log:
+            return True  # it is refused
+        if rival_log == own_log and message.sender > state.node:
+            return False  # it withdraws when our request arrives
+        self._turn.become_follower(state.term, 0)
+        return True
 
 
 class Candidate(Behaviour):

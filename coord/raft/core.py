@@ -10,7 +10,7 @@ from typing import Any
 
 from coord.protocol.ids import LogIndex, NodeId, Term
 from coord.raft import votes
-from coord.raft.candidate import Candidate, PreCandidate
+from coord.raft.candidate import Candidate, EarlyPreCandidate, PreCandidate
 from coord.raft.follower import Follower
 from coord.raft.leader import Leader
 from coord.raft.messages import (
@@ -30,6 +30,7 @@ from coord.raft.messages import (
     Membership,
     Message,
     PauseReplication,
+    PeersChanged,
     PreVote,
     PreVoteReply,
     Propose,
@@ -95,6 +96,7 @@ class RaftCore:
             Transfer: lambda event: self._role.on_transfer(event),
             PauseReplication: self._on_spare,
             DeferCampaign: self._on_stand_back,
+            PeersChanged: self._on_peers_changed,
         }
 
     def step(self, event: Event) -> Effects:
@@ -265,6 +267,9 @@ class RaftCore:
     def _on_stand_back(self, event: DeferCampaign) -> None:
         self._state.stands_back = event.stands_back
 
+    def _on_peers_changed(self, event: PeersChanged) -> None:
+        self._state.peers = event
+
     def _on_received(self, event: Received) -> None:
         state = self._state
         message = event.message
@@ -284,11 +289,20 @@ class RaftCore:
             if state.role is not Role.FOLLOWER:
                 self._follow(state.term, message.sender)
         if isinstance(message, (PreVote, Vote)):
-            votes.answer(state, message)
+            self._on_vote_request(message)
             return
         handler = self._role.handlers.get(type(message))
         if handler is not None:
             handler(message)
+
+    def _on_vote_request(self, message: PreVote | Vote) -> None:
+        role = self._role
+        if (
+            not isinstance(role, EarlyPreCandidate)
+            or isinstance(message, Vote)
+            or role.meet_rival(message)
+        ):
+            votes.answer(self._state, message)
 
     def _take_newer(self, message: Message) -> bool:
         """Enter the newer term of a message if required; False: ignore the message."""
@@ -325,9 +339,9 @@ class _RoleChanges:
     def become_follower(self, term: int, leader: int) -> None:
         self._core._follow(term, leader)
 
-    def become_pre_candidate(self) -> None:
+    def become_pre_candidate(self, is_early: bool = False) -> None:
         core = self._core
-        role = PreCandidate(core._state, self)
+        role = (EarlyPreCandidate if is_early else PreCandidate)(core._state, self)
         core._become(role)
         role.begin()
 

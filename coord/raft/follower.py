@@ -16,9 +16,12 @@ from coord.raft.messages import (
     Role,
     TimeoutNow,
 )
+from coord.raft.quorum import has_quorum
 from coord.raft.reads import ReadForwarder
 from coord.raft.snapshots import SnapshotReceiver
 from coord.raft.state import Behaviour, State, Transitions
+
+_LATE_TICKS = 2  # after which a heartbeat counts as missed
 
 
 class Follower(Behaviour):
@@ -28,6 +31,7 @@ class Follower(Behaviour):
         super().__init__(state, transitions)
         self._receiver = receiver
         self._reads = ReadForwarder(state)
+        self._has_kept_quorum = True  # of connections, since the leader's last message
         self.handlers[Append] = self._on_append
         self.handlers[Heartbeat] = self._on_heartbeat
         self.handlers[Commit] = self._on_commit
@@ -48,15 +52,18 @@ class Follower(Behaviour):
         state.restart_timer()
 
     def on_tick(self) -> None:
-        """Start an election after a timeout without a leader."""
+        """Start an election after a timeout without a leader, or when the leader is gone."""
         state = self._state
         state.elapsed_ticks += 1
         self._reads.on_tick()
-        if state.elapsed_ticks < state.timeout_ticks:
+        self._check_connections()
+        is_early = state.elapsed_ticks < state.timeout_ticks
+        if is_early and not self._is_leader_gone():
             return
         may_stand = self._may_stand()
-        if may_stand and state.elapsed_ticks >= state.timeout_ticks + self._courtesy_ticks():
-            self._turn.become_pre_candidate()
+        late_ticks = max(state.elapsed_ticks - state.timeout_ticks, 0)
+        if may_stand and late_ticks >= self._courtesy_ticks():
+            self._turn.become_pre_candidate(is_early)
         elif state.leader:
             self._reads.fail_all()
             state.leader = 0
@@ -73,6 +80,24 @@ class Follower(Behaviour):
     def leave(self) -> None:
         """Fail the reads requested from this leader."""
         self._reads.fail_all()
+
+    def _check_connections(self) -> None:
+        state = self._state
+        others = state.peers.connected - {state.leader}
+        self._has_kept_quorum &= has_quorum(state.members.current, others | {state.node})
+
+    def _is_leader_gone(self) -> bool:
+        """Whether its process seems to have ended, and it has missed a heartbeat.
+
+        If connections to the others were lost too, the network is the likelier cause. They might
+        then return in any order, and the first two members would depose a healthy leader.
+        """
+        state = self._state
+        return (
+            state.leader in state.peers.gone
+            and state.elapsed_ticks >= state.settings.heartbeat_ticks + _LATE_TICKS
+            and self._has_kept_quorum
+        )
 
     def _courtesy_ticks(self) -> int:
         """How much longer to wait than others, so that one of them becomes the leader."""
@@ -95,6 +120,7 @@ class Follower(Behaviour):
             state.leader = sender
             state.restart_timer()
         state.elapsed_ticks = 0
+        self._has_kept_quorum = True
         return True
 
     # --- entries ---------------------------------------------------------------------------

@@ -319,6 +319,16 @@ class DeferCampaign(msgspec.Struct, frozen=True):
     stands_back: bool
 
 
+class PeersChanged(msgspec.Struct, frozen=True):
+    """The peers that are connected now, and those whose processes seem to have ended.
+
+    It only affects when an election starts, so wrong or missing reports are safe.
+    """
+
+    connected: frozenset[int]
+    gone: frozenset[int]
+
+
 Event = (
     Tick
     | Received
@@ -335,6 +345,7 @@ Event = (
     | Transfer
     | PauseReplication
     | DeferCampaign
+    | PeersChanged
 )
 
 

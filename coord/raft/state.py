@@ -20,6 +20,7 @@ from coord.raft.messages import (
     HardState,
     Membership,
     Message,
+    PeersChanged,
     Propose,
     Proposed,
     ProposeMembership,
@@ -45,8 +46,8 @@ class Transitions(Protocol):
         """Follow `leader` (0: none known) in `term`, the present one or newer."""
         ...
 
-    def become_pre_candidate(self) -> None:
-        """Start a pre-vote."""
+    def become_pre_candidate(self, is_early: bool = False) -> None:
+        """Start a pre-vote; `is_early`: before the timeout, because the leader is gone."""
         ...
 
     def become_candidate(self, transfer: bool) -> None:
@@ -122,6 +123,7 @@ class State:
         "messages",
         "missed_index",
         "node",
+        "peers",
         "promises",
         "proposed",
         "reads",
@@ -167,6 +169,7 @@ class State:
         self.elections = 0
         self.is_installing = False  #: the last chunk of a snapshot is being stored
         self.stands_back = False  #: others should stand for election first
+        self.peers = PeersChanged(frozenset(), frozenset())  #: the last report
         self.elapsed_ticks = 0
         self.timeout_ticks = 0
         self._hard_written = (hard.term, hard.vote)

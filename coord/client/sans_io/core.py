@@ -188,8 +188,9 @@ class ClientCore:
     def _greeted(self, address: str, frame: HelloReply, now_ms: float) -> None:
         term = self.routes.term
         became_ready = self.routes.greeted(address, frame, now_ms)
-        if 0 < term < self.routes.term:
+        if term < self.routes.term:
             self.writes.leader_changed(now_ms)
+            self.reads.leader_changed(now_ms)
             for lane in self.claims:
                 lane.leader_changed()
         if became_ready:

@@ -217,8 +217,10 @@ class Frontend:
             self.fetches.give_up_idle(now_ms)
             self.backups.refresh(now_ms)
 
-    def announce(self, leader: NodeId) -> None:
+    def announce(self, leader: NodeId, now_ms: float) -> None:
         """Set the leader that clients are told of; 0 sends them to other nodes."""
+        if leader:
+            self._reads.retry_now(now_ms)
         self._intake.leader = leader
         self._intake.term = self._consensus.soft_state.term
 

@@ -9,6 +9,7 @@ from collections import deque
 from coord.node.peers import peer_frames
 from coord.protocol.ids import LogIndex, NodeId, Term
 from coord.raft.core import RaftCore
+from coord.raft.membership import all_nodes
 from coord.raft.messages import (
     Append,
     Commit,
@@ -16,13 +17,14 @@ from coord.raft.messages import (
     Entry,
     Event,
     Message,
+    PeersChanged,
     Proposed,
     ReadIndexReply,
     ReadReady,
     Role,
     SoftState,
 )
-from coord.transport.base import PeerTransport
+from coord.transport.base import PeerState, PeerTransport
 from coord.wal.interfaces import Storage
 
 
@@ -56,6 +58,7 @@ class Consensus:
         ] = {}  # by follower: the last commit index not sent yet
         self._storage = storage
         self._peers = peers
+        self._peer_states: dict[int, PeerState] = {}
 
     @property
     def serves(self) -> bool:
@@ -100,6 +103,22 @@ class Consensus:
         for wanted in effects.entries_wanted:
             self._storage.read_entries(wanted)
         return effects.proposed
+
+    def check_peers(self) -> None:
+        """Tell the core if the state of a connection has changed; call this before its ticks."""
+        if self.leads:
+            return
+        states = {node: self._peers.state_of(node) for node in all_nodes(self.core.membership)}
+        if states != self._peer_states:
+            self._peer_states = states
+            connected = frozenset(node for node in states if states[node] is PeerState.UP)
+            gone = frozenset(node for node in states if states[node] is PeerState.GONE)
+            self.step(PeersChanged(connected, gone))
+
+    @property
+    def has_lost_leader_link(self) -> bool:
+        """Whether this is a follower without a connection to its leader."""
+        return not self.leads and self._peers.state_of(self.soft_state.leader) is not PeerState.UP
 
     def send_commits(self, *, to_all: bool = False) -> None:
         """Send the commit index to followers, after the answers to clients.

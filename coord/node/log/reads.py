@@ -65,6 +65,11 @@ class Reads:
         self._new = []
         return self._context
 
+    def retry_now(self, now_ms: float) -> None:
+        """End the pause of the failed reads, because there is a new leader."""
+        if self._retry_at_ms is not None:
+            self._retry_at_ms = now_ms
+
     def indexed(self, context: int, index: LogIndex, now_ms: float) -> None:
         """Store Raft's answer for `context`; index 0 means to retry a little later."""
         group = self._asked.pop(context, None)

@@ -32,6 +32,7 @@ from coord.simulation.cluster.scenarios.absences import (
     draw_replay_run,
     with_kept_log,
 )
+from coord.simulation.cluster.scenarios.closed_links import draw_flapping_run, with_closed_links
 from coord.simulation.cluster.scenarios.filling import FillingWorld, draw_filling_run
 from coord.simulation.cluster.scenarios.gray_failures import SICKNESSES, draw_sick_run
 from coord.simulation.cluster.scenarios.large_values import scaled_large_values
@@ -52,7 +53,8 @@ from coord.simulation.cluster.violation import Violation
 from coord.simulation.cluster.world import World
 
 KINDS = {
-    "short": 68,
+    "short": 66,
+    "flapping": 2,
     "absence": 3,
     "replay": 1,
     "filling": 1,
@@ -81,6 +83,7 @@ _DRAWS = {
     "founders": draw_founders_run,
     "sick": draw_sick_run,
     "minority": draw_minority_run,
+    "flapping": draw_flapping_run,
 }
 _INLINE_BYTES = (0, 0, 4, 100)  # longer values are large; 0: the real limit
 _MINORITY_SHARE = 0.12  # of the long runs
@@ -138,6 +141,7 @@ SOMETIMES = (
     "damaged parts found",
     "snapshots not saved",
     "slow links",
+    "flaps",
     "restores",
     "computing time in ms",
     "writes refused for memory",
@@ -170,7 +174,8 @@ def draw_run(seed: int, *, sick: bool = False, kind: str = MIXED) -> Run:
     swarm, plan = (
         _draw_long_run(schedule) if kind == "long" else _DRAWS[kind](schedule.stream(kind))
     )
-    return with_kept_log(schedule.stream("kept log"), swarm), plan
+    swarm = with_kept_log(schedule.stream("kept log"), swarm)
+    return with_closed_links(schedule.stream("closed links"), (swarm, plan))
 
 
 def _draw_long_run(schedule: Schedule) -> Run:
@@ -300,6 +305,7 @@ def count(world: World) -> dict[str, int]:
         "damaged parts found": sum(host.damaged_parts_found for host in world.hosts),
         "snapshots not saved": sum(host.failed_snapshots for host in world.hosts),
         "slow links": struck["SlowLink"],
+        "flaps": struck["Flap"],
         "restores": world.counts["restores"],
         "losses of all initial disks": world.losses.last_founders,
         "second clusters": world.operator.second_clusters,

@@ -8,6 +8,7 @@ leader is determined when the fault occurs.
 
 from collections.abc import Callable, Iterable
 from enum import Enum, Flag, auto
+from itertools import permutations
 from random import Random
 
 import attrs
@@ -37,6 +38,31 @@ class Partition:
     last_ms: float
     salt: int
     clients: bool = False
+
+
+class Closure(Enum):
+    """Which connections between members end, and what new ones meet."""
+
+    RESET = "reset"  #: all of the target; new ones are not refused
+    PORT = "port"  #: those to the target are refused: a proxy in front of its port restarts
+    ONE_PEER = "one-peer"  #: those between the target and one other member are refused
+    ALL = "all"  #: all are refused: a proxy that all members share restarts
+    DISGUISE = "disguise"  #: all of the target are refused, exactly as if its process had ended
+
+
+@attrs.frozen
+class Flap:
+    """End connections between members `times` in a row, each for up to `down_ms`.
+
+    `salt` selects the other member, and how soon each connection returns.
+    """
+
+    closure: Closure
+    target: int
+    down_ms: float
+    salt: int
+    times: int = 1
+    up_ms: float = 0.0
 
 
 @attrs.frozen
@@ -187,6 +213,7 @@ class ChangeWish:
 
 FaultAction = (
     Partition
+    | Flap
     | Crash
     | Leave
     | PowerLoss
@@ -283,6 +310,8 @@ class Swarm:
     load: Load | None = None
     kept_bytes_min: int = 0  # see LogSettings
     kept_damages: float = 0.0  # rate of damages to the segments that are kept for other members
+    reports_exits: bool = False  # whether peers notice that a process has ended
+    keeps_leader: bool = False  # whether no fault of the plan may cause an election
     old_machines: tuple[int, ...] = ()  # begin as version 0.3.0; any restart may upgrade them
 
     @property
@@ -365,6 +394,12 @@ def draw_damages(rng: Random, swarm: Swarm) -> tuple[Fault, ...]:
     return _draw_faults(rng, swarm, [(per_second, _damage)])
 
 
+def draw_flaps(rng: Random, swarm: Swarm) -> tuple[Fault, ...]:
+    """Draw the ends of connections between members, for about a third of the runs."""
+    per_second = rng.uniform(0.5, 3.0) if rng.random() < 0.35 and swarm.nodes > 1 else 0.0
+    return _draw_faults(rng, swarm, [(per_second, _flap)])
+
+
 def _draw_faults(
     rng: Random, swarm: Swarm, rates: Iterable[tuple[float, Callable[[Random, Swarm], FaultAction]]]
 ) -> tuple[Fault, ...]:
@@ -390,6 +425,17 @@ def _partition(rng: Random, swarm: Swarm) -> FaultAction:
         last_ms=rng.uniform(50, 2_500),
         salt=rng.randrange(1 << 30),
         clients=rng.random() < 0.3,
+    )
+
+
+def _flap(rng: Random, swarm: Swarm) -> FaultAction:
+    return Flap(
+        closure=rng.choice(tuple(Closure)),
+        target=_target(rng, swarm),
+        down_ms=rng.uniform(5, 300),
+        salt=rng.randrange(1 << 30),
+        times=rng.randint(1, 3),
+        up_ms=rng.uniform(1, 100),
     )
 
 
@@ -495,6 +541,18 @@ def cut_links(blow: Partition, target: int, nodes: int) -> list[frozenset[tuple[
     if blow.shape is Shape.ONE_WAY:
         return [frozenset((node, other) for node in left for other in right)]
     return [_between(left, right)]
+
+
+def closed_links(flap: Flap, target: int, nodes: int) -> frozenset[tuple[int, int]]:
+    """Return the (from, to) pairs whose connections a flap ends; see `cut_links`."""
+    others = [place for place in range(nodes) if place != target]
+    if flap.closure is Closure.PORT:
+        return frozenset((other, target) for other in others)
+    if flap.closure is Closure.ONE_PEER:
+        return _between([target], [others[flap.salt % len(others)]])
+    if flap.closure is Closure.ALL:
+        return frozenset(permutations(range(nodes), 2))
+    return _between([target], others)
 
 
 def _between(left: list[int], right: list[int]) -> frozenset[tuple[int, int]]:

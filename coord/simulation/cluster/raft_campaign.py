@@ -8,6 +8,7 @@ import attrs
 from coord.simulation.cluster.campaign import Outcome
 from coord.simulation.cluster.faults import Swarm, draw_plan, draw_swarm
 from coord.simulation.cluster.raft_world import Pace, RaftWorld
+from coord.simulation.cluster.scenarios.closed_links import with_closed_links
 from coord.simulation.cluster.schedule import Schedule
 from coord.simulation.cluster.violation import Violation
 
@@ -60,10 +61,12 @@ def run_raft_seed(seed: int, *, rough: bool = False, trickle: bool = False) -> O
     rng = Schedule(seed).stream("plan")
     draw = draw_trickle if trickle else draw_rough if rough else draw_swarm
     swarm = attrs.evolve(draw(rng), spares=0, wipes=0.0, changes=0.0)  # the members do not change
+    run = (swarm, draw_plan(rng, swarm))
+    swarm, plan = with_closed_links(Schedule(seed).stream("closed links"), run)
     world = RaftWorld(seed, swarm, pace=TRICKLE if trickle else None, assassin=trickle)
     failure = ""
     try:
-        world.run(draw_plan(rng, swarm))
+        world.run(plan)
     except Violation as violation:
         failure = f"{type(violation).__name__}: {violation}"
     except Exception:  # noqa: BLE001 - whatever it is, it ended a core or a check: a finding

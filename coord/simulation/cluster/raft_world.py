@@ -124,6 +124,7 @@ class RaftProcess:
         now_ms = self._ports.clock.now_ms()
         while self._last_tick_ms + _TICK_MS <= now_ms:
             self._last_tick_ms += _TICK_MS
+            self._consensus.check_peers()
             self._consensus.step(Tick())
         while self._consensus.committed:
             self._apply(self._consensus.committed.popleft())
@@ -233,6 +234,8 @@ class RaftWorld:
         self.checks = RaftChecks()
         rng = self.schedule.stream("network")
         self.network = MemoryNetwork(self.schedule, rng, weather_of(swarm))
+        if not swarm.reports_exits:
+            self.network.hide_exits()
         self._rng = self.schedule.stream("load")
         pace_of_core = pace or draw_pace(self._rng)
         self.hosts = [

@@ -135,6 +135,8 @@ class World:
                 reconnect_ms=20,
             ),
         )
+        if not swarm.reports_exits:
+            self.network.hide_exits()
         self.hosts = [self._host(number) for number in numbers]
         for host in self.hosts:
             host.is_old = host.id in swarm.old_machines
@@ -182,6 +184,8 @@ class World:
             self._damage_kept_segments(self.schedule.stream("kept segments"))
         if self.swarm.stays_available:
             self.schedule.at(SETTLED_MS, self._expect_watches_to_move)
+        if self.swarm.keeps_leader:
+            self.schedule.at(plan[0].at_ms, self._expect_no_election)
         while self.schedule.step(self.swarm.fault_ms):
             pass
         self.heal()
@@ -195,6 +199,17 @@ class World:
             self.counts["kept segments damaged"] += damage_kept_segment(host.machine.disk, rng)
         wait_ms = rng.expovariate(self.swarm.kept_damages / 1_000)
         self.schedule.after(wait_ms, lambda: self._damage_kept_segments(rng))
+
+    def _expect_no_election(self) -> None:
+        def terms() -> set[int]:
+            return {host.process.core.term for host in self.hosts if host.process}
+
+        def check() -> None:
+            if terms() != before:
+                raise Violation(f"stability: a healthy leader was deposed in term {max(terms())}")
+
+        before = terms()
+        self.schedule.at(self.swarm.fault_ms, check)
 
     def _expect_watches_to_move(self) -> None:
         revision = max(host.process.store.revision for host in self.hosts if host.process)

@@ -12,10 +12,12 @@ from typing import Any
 from coord.simulation.cluster.faults import (
     LEADER,
     ClientCut,
+    Closure,
     Crash,
     DiskFull,
     Fault,
     FaultAction,
+    Flap,
     Freeze,
     Leave,
     Partition,
@@ -23,6 +25,7 @@ from coord.simulation.cluster.faults import (
     PowerLoss,
     SlowDisk,
     SlowLink,
+    closed_links,
     cut_links,
 )
 from coord.simulation.cluster.machines.host import Host
@@ -58,7 +61,7 @@ class Nemesis:
         self._network = network
         self._hosts = hosts
         self._clients = tuple(client_names)
-        self._more: Strikers = {SlowLink: self._throttle, **(more or {})}
+        self._more: Strikers = {SlowLink: self._throttle, Flap: self._flap, **(more or {})}
         self._cuts: Counter[tuple[str, str]] = Counter()
         self._rng: Random = schedule.stream("nemesis")
         self._over = False
@@ -179,6 +182,20 @@ class Nemesis:
                 pairs += [(client, name) for client in self._clients]
             self._later(number * each_ms, self._cutter(pairs))
             self._later((number + 1) * each_ms, self._build_healer(pairs))
+
+    def _flap(self, action: Flap, host: Host[Any, Any]) -> None:
+        links = sorted(closed_links(action, self._hosts.index(host), len(self._hosts)))
+        rng = Random(action.salt)
+        refuses = action.closure is not Closure.RESET
+
+        def close() -> None:
+            for source, destination in links:
+                down_ms = action.down_ms * rng.uniform(0.5, 1.0)
+                names = (self._name(source), self._name(destination))
+                self._network.close_peer_link(*names, down_ms, refuses=refuses)
+
+        for number in range(action.times):
+            self._later(number * (action.down_ms + action.up_ms), close)
 
     def _throttle(self, action: SlowLink, host: Host[Any, Any]) -> None:
         self._network.throttle(host.name, action.bytes_per_ms)
