@@ -537,7 +537,8 @@ class Client(NodeCalls):
             range_end: as in `get`.
             prefix: as in `get`.
             from_key: as in `get`.
-            start_revision: the first revision to report; 0 for changes from now on.
+            start_revision: the first revision to report. 0 reports changes from now on: none
+                that this client has already written or read.
             prev_kv: events include the previous key and value.
             no_put: skip puts.
             no_delete: skip deletes.

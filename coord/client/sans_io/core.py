@@ -140,6 +140,7 @@ class ClientCore:
             self.routes.took(address, len(payload))
         if type(frame) is WriteReply:
             self.routes.believe(frame.leader)
+            self.watches.note_replies(frame.replies)
             if lane := self._claimer(frame.writer):
                 lane.received(frame, now_ms)
             else:
@@ -148,6 +149,7 @@ class ClientCore:
             if lane := self._claimer(frame.writer):
                 lane.received(frame, now_ms)
         elif type(frame) is ReadReply:
+            self.watches.note_replies(frame.replies)
             self.reads.replied(frame, now_ms)
         elif type(frame) is WatchEvents:
             self.watches.events(address, frame, len(payload), now_ms)
@@ -161,6 +163,7 @@ class ClientCore:
                 if is_own:
                     self.greeting = frame
                     self.leases.on_incarnation(frame.incarnation)
+                    self.watches.on_incarnation(frame.incarnation)
                 if is_own and self.authenticator.is_due(address, frame):
                     self.routes.lock(address)
                     self.authenticator.wanted(address, now_ms)
@@ -190,7 +193,6 @@ class ClientCore:
         became_ready = self.routes.greeted(address, frame, now_ms)
         if term < self.routes.term:
             self.writes.leader_changed(now_ms)
-            self.reads.leader_changed(now_ms)
             for lane in self.claims:
                 lane.leader_changed()
         if became_ready:
@@ -224,6 +226,8 @@ class ClientCore:
         self.watches.node_ready(now_ms)
 
     def _link_lost(self, address: str, now_ms: float) -> None:
+        if self.routes.is_cut_off:  # the members may return with older data
+            self.watches.forget_revisions()
         self.authenticator.link_lost(address)
         self.writes.link_lost(address, now_ms)
         self.reads.link_lost(address, now_ms)

@@ -30,6 +30,7 @@ from coord.protocol.frames import (
     WatchProgress,
 )
 from coord.protocol.model import Event
+from coord.protocol.requests import Reply
 
 # Received bytes are reported at least this often.
 CREDIT_STEP_BYTES = limits.WATCH_WINDOW_BYTES // 8
@@ -117,6 +118,7 @@ class HeldWatch:
         backlog_bytes: size of the batches that were delivered and not consumed yet.
         is_paused: it stays cancelled on its node until the backlog is consumed.
         heard_ms: when a node that knew a leader last sent something for it.
+        seen_revision: the highest one that the client had seen when it asked for the watch.
     """
 
     wish: WatchCreate
@@ -134,6 +136,7 @@ class HeldWatch:
     backlog_bytes: int = 0
     is_paused: bool = False
     heard_ms: float = 0.0
+    seen_revision: int = 0
 
 
 class WatchTable:
@@ -155,6 +158,8 @@ class WatchTable:
         self._meters: dict[str, Meter] = {}
         self._number = 0
         self._cancelled: list[tuple[str, WatchCancel]] = []  # messages to send with the next tick
+        self._seen_revision = 0
+        self._incarnation = 0
 
     @property
     def is_waiting(self) -> bool:
@@ -174,11 +179,33 @@ class WatchTable:
         """Whether there are watches on the current connection to `address`."""
         return bool(self._held) and address in self._meters
 
+    def note_replies(self, replies: tuple[Reply, ...]) -> None:
+        """Note the revisions of answers. A later watch "from now on" starts after them."""
+        for reply in replies:
+            if (revision := getattr(reply, "revision", 0)) > self._seen_revision:
+                self._seen_revision = revision
+
+    def forget_revisions(self) -> None:
+        """Forget them, because the cluster may have gone back: a watch would skip new changes."""
+        self._seen_revision = 0
+        for held in self._all():
+            held.seen_revision = 0
+
+    def on_incarnation(self, incarnation: int) -> None:
+        """Notice from a greeting that the cluster was restored."""
+        if incarnation and self._incarnation not in (0, incarnation):
+            self.forget_revisions()
+        self._incarnation = incarnation or self._incarnation
+
+    def _all(self) -> tuple[HeldWatch, ...]:
+        return (*self._held.values(), *self._unplaced, *self._queued, *self._parked)
+
     # --- the application's requests ---
 
     def add(self, wish: WatchCreate, sink: WatchSink, now_ms: float) -> HeldWatch:
         """Create a watch; number and start revision in `wish` are replaced each time."""
         held = HeldWatch(wish, sink, wish.start_revision, heard_ms=now_ms)
+        held.seen_revision = self._seen_revision
         self._place(held, now_ms)
         return held
 
@@ -253,9 +280,12 @@ class WatchTable:
             held.attempts = held.timeouts = 0
             held.last_address = ""
             # Fix what "from now on" means, so that a reconnect skips nothing.
+            revision = frame.revision
             if held.next_revision == 0:
-                held.next_revision = frame.revision + 1
-            held.sink.stands(frame.revision)
+                # A follower may not have applied what another member has already answered.
+                revision = max(revision, held.seen_revision)
+                held.next_revision = revision + 1
+            held.sink.stands(revision)
 
     def events(
         self, address: str, frame: WatchEvents, size_bytes: int, now_ms: float = 0.0
@@ -264,6 +294,8 @@ class WatchTable:
         meter = self._meters.get(address) or Meter(address)
         arrival = Receipt(meter, size_bytes)
         is_led = self._routes.knows_leader(address)
+        if not frame.more and frame.revision > self._seen_revision:
+            self._seen_revision = frame.revision
         for number in frame.watches:
             held = self._at(address, number)
             # A full queue may have cost a watch its confirmation, which tells what "from now on"
@@ -435,7 +467,7 @@ class WatchTable:
 
     def close(self, error: CoordError) -> None:
         """End every watch."""
-        for held in (*self._held.values(), *self._unplaced, *self._queued, *self._parked):
+        for held in self._all():
             held.sink.end(error)
         self._held.clear()
         self._unconfirmed.clear()

@@ -152,6 +152,7 @@ class SimClient:
         # With many lanes, pause longer, so that one client does not dominate a run.
         self._think_ms = swarm.think_ms * max(1, self.lanes // 4)
         self._writer = 0
+        self._seen_revision = 0  # in answers, since it last had no connection
 
     def _credentials(self, network: MemoryNetwork) -> Credentials:
         """Return the credentials of some clients; the others have a certificate."""
@@ -185,6 +186,7 @@ class SimClient:
         for record in self.watches:
             record.cut_off = record.cut_off or record.compact_revision is None
         old.close()
+        self._seen_revision = 0
         for address in list(self._channels):
             self.close_channel(address)
         self._core.start(self._schedule.now_ms)
@@ -272,6 +274,7 @@ class SimClient:
                 self._workload.refused()
         else:
             self._workload.observe(request, outcome)
+            self._seen_revision = max(self._seen_revision, getattr(outcome, "revision", 0))
             if (
                 isinstance(outcome, LeaseGrantReply)
                 and self._rng.random() < self._swarm.kept_leases
@@ -322,7 +325,7 @@ class SimClient:
             no_put=rng.random() < 0.1,
             no_delete=rng.random() < 0.1,
         )
-        record = WatchRecord(watch_spec)
+        record = WatchRecord(watch_spec, seen_revision=self._seen_revision)
         self.watches.append(record)
         asked = WatchCreate(
             0,
@@ -339,6 +342,14 @@ class SimClient:
         )
         self._open_watches.append(self._core.watch(asked, sink, self._schedule.now_ms))
         self._wake()
+
+    def _excuse_watches(self) -> None:
+        """A client without any connection cannot know whether its revisions still hold."""
+        if self._core.routes.is_cut_off:
+            self._seen_revision = 0
+            for record in self.watches:
+                if record.newest_when_made is None:
+                    record.seen_revision = 0
 
     def _consume_later(self, receipt: BatchReceipt) -> None:
         delay_ms = self._rng.choice((0.0, 0.0, 5.0, 400.0)) * self._swarm.time_scale
@@ -428,6 +439,7 @@ class SimClient:
                     self._core.linked(address, now_ms)
                 else:
                     self._core.unlinked(address, now_ms)
+                    self._excuse_watches()
             for payload in channel.receive(1_000):
                 self._core.received(address, payload, now_ms)
         again_ms = self._core.flush(now_ms)
@@ -446,4 +458,5 @@ class SimClient:
 
     def _ticked(self) -> None:
         self._core.tick(self._schedule.now_ms)
+        self._excuse_watches()
         self._turn()

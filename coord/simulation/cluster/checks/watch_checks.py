@@ -42,6 +42,8 @@ class WatchRecord:
     """Set if the watch ended because of a compaction."""
     cut_off: bool = False
     """Set if its application stopped."""
+    seen_revision: int = 0
+    """The highest revision in the answers that its client had when it made the watch."""
 
     told_ms: list[float] = attrs.field(factory=list)
     """The time of each batch."""
@@ -165,6 +167,8 @@ def _first_owed(
     # From now on: the start is only known from the first event. It cannot be later than the time at
     # which the watch was known to be active.
     starts = [min(delivered)] if delivered else []
+    if starts and starts[0] <= record.seen_revision:
+        raise WatchViolation(f"from now on: told of {starts[0]}, had seen {record.seen_revision}")
     if record.newest_when_made is not None:
         starts.append(record.newest_when_made + 1)
     return min(starts) if starts else None
