@@ -1,6 +1,7 @@
 """Serves applied entries to continuous backups, and spools those that they have not saved in time.
 
-While the backups keep up, entries come from the log in memory.
+While the backups keep up, entries come from the log in memory. A backup has no position before its
+first snapshot is whole, so the member also keeps what each reader has asked for last.
 """
 
 from collections.abc import Sequence
@@ -20,6 +21,7 @@ from coord.wal.spool import Spool
 
 _POSITIONS = Range(PREFIX, PREFIX[:-1] + b"0", limit=300)
 _GRACE_MS = 24 * 3_600_000  # the mistake to be undone may have deleted the positions too
+_READER_MS = 4 * limits.SNAPSHOT_FETCH_IDLE_MS  # a reader that is silent for longer has ended
 
 
 class BackupFeed:
@@ -42,6 +44,7 @@ class BackupFeed:
         self._host_stats = host_stats
         self._started_unix_ms = 0
         self._saved_index = maxsize  # by the slowest backup
+        self._readers: dict[bytes, tuple[int, float]] = {}  # by route: its last index, and when
         self._seen_ms: float | None = None  # when there last was a position, or the start
         self._handled_index = 0  # the replica's `expiring_index` when nothing was left to spool
 
@@ -56,8 +59,10 @@ class BackupFeed:
         if self._spool is not None:
             self._spool.close()
 
-    def read(self, op: ReadLog) -> LogReply:
+    def read(self, op: ReadLog, route: bytes, now_ms: float) -> LogReply:
         """Return the applied entries from `op.first` on, as far as they fit into one answer."""
+        if op.first:
+            self._readers[route] = (op.first, now_ms)
         entries: Sequence[Entry] = ()
         if op.first >= self._core.first_index:
             entries = self._core.entries(op.first, self._applier.index, limits.LOG_READ_BYTES)
@@ -98,8 +103,15 @@ class BackupFeed:
             self._seen_ms = now_ms
         if own or now_ms - self._seen_ms > _GRACE_MS:
             self._saved_index = min(own, default=maxsize)
+        for route, (_, read_ms) in list(self._readers.items()):
+            if now_ms - read_ms > _READER_MS:
+                del self._readers[route]
         if self._spool is not None:
-            self._spool.trim(self._saved_index)
+            self._spool.trim(self._unneeded_index)
+
+    @property
+    def _unneeded_index(self) -> int:
+        return min([self._saved_index, *(first - 1 for first, _ in self._readers.values())])
 
     def spool_unsaved(self, now_ms: float) -> None:
         """Move entries to the spool that are about to leave the log, and are not saved yet."""
@@ -109,7 +121,7 @@ class BackupFeed:
             return
         self.refresh(now_ms)
         while spool.has_room():
-            first = max(self._saved_index + 1, spool.last_index + 1, self._core.first_index)
+            first = max(self._unneeded_index + 1, spool.last_index + 1, self._core.first_index)
             if first > last:
                 self._handled_index = last
                 return

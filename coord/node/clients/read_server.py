@@ -123,7 +123,7 @@ class ReadServer:
         for read in self._reads.expired(now_ms):
             self._reject(read, ErrorCode.NO_LEADER)
         for read, reply in self._members.settled(now_ms):
-            self._send(read, self._replies(read.ops, changed=reply))
+            self._send(read, self._replies(read, changed=reply))
         self._slow_ms = 0.0  # later reads belong to the next loop iteration
 
     def answer(self, read: WaitingRead) -> None:
@@ -139,7 +139,7 @@ class ReadServer:
             user = self._guard.audited(read.route)
             reply = self._members.change(read, op, self._clock.now_ms(), user)
             if reply is not None:
-                self._send(read, self._replies(read.ops, changed=reply))
+                self._send(read, self._replies(read, changed=reply))
         else:
             self._answer_soon(read)
 
@@ -158,7 +158,7 @@ class ReadServer:
                 self._reject(read, error.code, reply.detail)
                 return
         if reply is not None:
-            self._send(read, self._replies(read.ops, hashed=(op, reply)))
+            self._send(read, self._replies(read, hashed=(op, reply)))
 
     def _authorize(self, read: WaitingRead) -> None:
         """Answer what the user may read, and the rest with errors."""
@@ -176,7 +176,7 @@ class ReadServer:
             self._reject(read, ErrorCode.TOO_MANY_REQUESTS, "too many long reads are waiting")
             return
         if not is_long:
-            self._send(read, self._replies(read.ops))
+            self._send(read, self._replies(read))
 
     @property
     def busy(self) -> bool:
@@ -193,7 +193,7 @@ class ReadServer:
         answered = self._long_reads.go_on() if self._long_reads.jobs else None
         if answered is not None:
             read, replies = answered
-            self._send(read, self._replies(read.ops, read_before=replies))
+            self._send(read, self._replies(read, read_before=replies))
         if self.fetches.detaching:
             with self._applier.store.meter.pausing(self._applier.pause):
                 self.fetches.detach_step()
@@ -203,11 +203,11 @@ class ReadServer:
             done = self._hasher.go_on()
         if done is not None:
             read, reply = done
-            self._send(read, self._replies(read.ops, hashed=(first_hash_op(read.ops), reply)))
+            self._send(read, self._replies(read, hashed=(first_hash_op(read.ops), reply)))
 
     def _replies(
         self,
-        ops: tuple[ReadOp | ErrorReply, ...],
+        read: WaitingRead,
         *,
         hashed: tuple[HashOp, Reply] | None = None,
         changed: Reply | None = None,
@@ -223,7 +223,7 @@ class ReadServer:
         reply: Reply | None
         store = self._applier.store
         left_bytes = self._frame_bytes_max
-        for at, op in enumerate(ops):
+        for at, op in enumerate(read.ops):
             if left_bytes <= 0:
                 replies.append(_TOGETHER_TOO_LARGE)
                 continue
@@ -242,17 +242,17 @@ class ReadServer:
             elif type(op) is Range and not op.range_end and op.revision <= 0:
                 reply = check_read(op) or store.read(op, self._budget)
             else:
-                reply = self._answer_slow(op)
+                reply = self._answer_slow(op, read.route)
             left_bytes -= answer_bytes(reply)
             replies.append(_TOGETHER_TOO_LARGE if left_bytes < 0 and replies else reply)
         return replies
 
-    def _answer_slow(self, op: ReadOp | ErrorReply) -> Reply:
+    def _answer_slow(self, op: ReadOp | ErrorReply, route: bytes) -> Reply:
         """Answer a slow read, unless this loop iteration has already spent its time on them."""
         if self._slow_ms > _SLOW_MS_MAX:
             return _TOO_BUSY
         began_ms = self._clock.now_ms()
-        reply = self._answer_other(op)
+        reply = self._answer_other(op, route)
         self._slow_ms += self._clock.now_ms() - began_ms
         return reply
 
@@ -271,7 +271,7 @@ class ReadServer:
             payload = node_frames.encode(ReadReply(read.request, (refusal,) * len(replies)))
         self._outbox.send(read.route, payload)
 
-    def _answer_other(self, op: ReadOp | ErrorReply) -> Reply:
+    def _answer_other(self, op: ReadOp | ErrorReply, route: bytes) -> Reply:
         if isinstance(op, ErrorReply):
             return op
         if isinstance(op, Status):
@@ -282,7 +282,7 @@ class ReadServer:
             return self._members.listed(self._clock.now_ms())
         if isinstance(op, ReadLog):
             assert self._backups is not None  # every node has one
-            return self._backups.read(op)
+            return self._backups.read(op, route, self._clock.now_ms())
         if isinstance(op, SnapshotNext):
             applier = self._applier
             now_ms = self._clock.now_ms()

@@ -103,7 +103,7 @@ def test_a_delete_is_undone_to_the_millisecond_although_the_follower_was_down(ar
     use(Spool(folder, 1, pytest.fail))
     deleted_ms = delete_during_an_outage(cluster, archive)
     use(spool := Spool(folder, 1, pytest.fail))
-    for _ in range(2):
+    for _ in range(3):
         cluster.follower(archive).step()
     found = [
         replay.restore(archive, until_unix_ms=deleted_ms - before_ms).store.current(b"key")
