@@ -30,6 +30,7 @@ The condition of each finding about a member:
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
+from coord.doctor.catching_up import catch_up_text
 from coord.doctor.cluster_facts import ClockReading, ClusterFacts
 from coord.doctor.clusters import ForeignNode, foreigners, own_cluster
 from coord.doctor.finding import Finding, error, note, warning, with_scope
@@ -375,6 +376,9 @@ def _progress(
             )
             helps = f"not help, stop it, run coord member replace {status.name}, empty its data"
             yield error(about, f"{text} {helps} folder and start it again")
+        elif last.catch_up is not None:
+            is_far = behind > LAG_ENTRIES or now.applied_time_ms - last.applied_time_ms > LAG_MS
+            yield (warning if is_far else note)(about, catch_up_text(last.catch_up))
         else:
             late_ms = now.applied_time_ms - last.applied_time_ms if last.applied_time_ms else 0
             if behind > LAG_ENTRIES or late_ms > LAG_MS:

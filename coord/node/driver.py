@@ -250,6 +250,11 @@ class Node:
         return self._consensus.serves
 
     @property
+    def free_bytes_min(self) -> int:
+        """The disk space that optional files must leave free."""
+        return self._group.free_bytes_min
+
+    @property
     def departure(self) -> str:
         """Why this node must exit and never use its folder again; normally empty."""
         return self._group.members.departure

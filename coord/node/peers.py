@@ -112,6 +112,8 @@ class Introduce(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=103)
     """Whether its disk, if that is full, has room left for work that drains a backlog."""
     short_of_space: tuple[int, ...] = ()
     """The members with a space alarm; it counts if the sender leads."""
+    common_level: int = 0
+    """The feature level that all members have, as far as the sender knows first-hand."""
 
 
 class JoinRequest(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=104):

@@ -313,9 +313,7 @@ class _Process:
             lambda why: report("backup spool failed", {"reason": why}),
         )
         node.backups.use(spool)
-        node.fetches.use(
-            lambda: ScratchFile(config.data_dir, 2 * settings.disk_reserve_bytes), report
-        )
+        node.fetches.use(lambda: ScratchFile(config.data_dir, node.free_bytes_min), report)
         host_stats = node.parts.host_stats
         host_stats.unix_ms = unix_ms
         host_stats.cpu_wait_ms = cpu_wait_ms

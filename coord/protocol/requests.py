@@ -670,6 +670,15 @@ class BackupStatus(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return max(self.checked_unix_ms, self.since_unix_ms)
 
 
+class CatchUpStatus(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The progress of a member that applies the log entries that it has missed."""
+
+    done_entries: int
+    left_entries: int
+    left_ms: int = -1
+    """Estimated from the last half minute; -1 at first, and while it does not gain."""
+
+
 class StatusReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=22):
     """The current state of the answering node."""
 
@@ -727,6 +736,8 @@ class StatusReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=22
     """Estimated size of its keys and history on disk."""
     page_certificates: tuple[tuple[str, str, int], ...] = ()
     """Consoles and gateways whose certificates expire soon: name, file and expiry in Unix ms."""
+    catch_up: CatchUpStatus | None = None
+    """None unless it is catching up from the log."""
 
 
 class HashReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=23):

@@ -18,7 +18,7 @@ from coord.wal.disk import RealFile
 
 
 class ScratchFile:
-    """Created on first use, and closed with its last reference."""
+    """Created on first use, and closed with its last reference at the latest."""
 
     def __init__(self, folder: Path, free_bytes_min: int) -> None:
         self.failure = ""
@@ -26,14 +26,16 @@ class ScratchFile:
         self._folder = folder
         self._free_bytes_min = free_bytes_min
         self._file: RealFile | None = None
-        self._size_bytes = 0
+        self.size_bytes = 0
+        """The disk space that it takes."""
+        self._close: Callable[[], object] = lambda: None
 
     def put(self, data: bytes) -> Callable[[], bytes]:
         """Store data, and return a function that reads it back or raises Corruption.
 
         If the data cannot be written, it stays in memory, and `failure` is set.
         """
-        offset = self._size_bytes
+        offset = self.size_bytes
         try:
             if shutil.disk_usage(self._folder).free - len(data) < self._free_bytes_min:
                 self.failure = f"the disk of {self._folder} is nearly full"
@@ -43,14 +45,19 @@ class ScratchFile:
             self.failure = str(error)
         if self.failure:
             return lambda: data
-        self._size_bytes += len(data)
+        self.size_bytes += len(data)
         return partial(self._read, offset, len(data), zlib.crc32(data))
+
+    def close(self) -> None:
+        """Free its disk space now; it must not be used afterwards."""
+        self._close()
+        self.size_bytes = 0
 
     def _open(self) -> RealFile:
         if self._file is None:
             with tempfile.TemporaryFile(suffix=".tmp", dir=self._folder) as file:
                 self._file = RealFile(os.dup(file.fileno()))
-            weakref.finalize(self, self._file.close)
+            self._close = weakref.finalize(self, self._file.close)
         return self._file
 
     def _read(self, offset: int, size_bytes: int, checksum: int) -> bytes:

@@ -9,6 +9,7 @@ import coord
 from coord.cli.connection import with_client
 from coord.cli.exits import ExitCode
 from coord.cli.output import Format, print_json, print_table, write_out
+from coord.doctor.catching_up import catch_up_text
 from coord.doctor.clusters import foreigners, own_cluster
 from coord.doctor.links import Links
 from coord.errors import CoordError
@@ -28,7 +29,8 @@ def status(client: coord.Client, form: Format) -> int:
     """Show the state that each member reports.
 
     All members are shown, not only those in --endpoints. If a member does not answer within two
-    seconds (or --timeout), it is shown as silent, and the exit code is 4.
+    seconds (or --timeout), it is shown as silent, and the exit code is 4. For a member that is
+    catching up, the progress and the time left follow on standard error.
 
     \b
     Example:
@@ -55,6 +57,8 @@ def status(client: coord.Client, form: Format) -> int:
             description = links.describe(nodes[endpoint])
             click.echo(f"{endpoint} cannot be reached from here: {description}", err=True)
     for reply in replies.values():
+        if reply.catch_up is not None:
+            click.echo(f"{reply.name} {catch_up_text(reply.catch_up)}", err=True)
         for warning in member_warnings(reply):
             click.echo(f"warning: {reply.name} {warning}", err=True)
     members = {member.name: member for reply in replies.values() for member in reply.members}
@@ -138,10 +142,18 @@ def _as_json(endpoint: str, answer: StatusReply | CoordError) -> dict[str, Any]:
 def _machine(answer: StatusReply) -> dict[str, Any]:
     """Return the fields that members of older versions do not report."""
     machine = answer.machine
+    catch_up = answer.catch_up
     return {
         "unixMs": answer.unix_ms,
         "appliedTimeMs": answer.applied_time_ms,
         "installsSnapshot": answer.installs_snapshot,
+        "catchUp": None
+        if catch_up is None
+        else {
+            "doneEntries": catch_up.done_entries,
+            "leftEntries": catch_up.left_entries,
+            "leftMs": catch_up.left_ms,
+        },
         "diskFreeBytes": answer.disk_free_bytes,
         "diskReserveBytes": answer.disk_reserve_bytes,
         "diskShrinksBytesPerS": answer.disk_shrinks_bytes_s,

@@ -33,6 +33,7 @@ class _Fetch:
     part: int
     current: bytes
     following: bytes | None
+    scratch: ScratchFile | None = None
 
 
 class Fetches:
@@ -57,11 +58,30 @@ class Fetches:
         self._open_scratch = open_scratch
         self._report = report
 
+    def scratch_bytes(self) -> int:
+        """Return the disk space that `give_up_scratch` would free."""
+        return sum(fetch.scratch.size_bytes for fetch in self._fetches.values() if fetch.scratch)
+
+    def give_up_scratch(self) -> None:
+        """End the fetches that take disk space, because the member needs it."""
+        for number, fetch in list(self._fetches.items()):
+            if fetch.scratch is not None and fetch.scratch.size_bytes:
+                self._report("snapshot for a client ended", {"reason": "the disk is nearly full"})
+                self._drop(number)
+
+    def _drop(self, number: int) -> None:
+        self._close_scratch(number)
+        del self._fetches[number]
+
+    def _close_scratch(self, number: int) -> None:
+        self.detaching.pop(number, None)
+        if (scratch := self._fetches[number].scratch) is not None:
+            scratch.close()
+
     def detach_step(self) -> None:
         """Move a slice of the oldest attached fetch from memory to its scratch file."""
         number, scratch = next(iter(self.detaching.items()))
-        fetch = self._fetches.get(number)
-        if fetch is None or not fetch.parts.detach_step(scratch.put):
+        if not self._fetches[number].parts.detach_step(scratch.put):
             del self.detaching[number]
         elif scratch.failure:
             del self.detaching[number]
@@ -97,8 +117,10 @@ class Fetches:
             try:
                 fetch.following = next(fetch.parts, None)
             except Corruption as error:  # of the scratch file
-                del self._fetches[number]
+                self._drop(number)
                 return ErrorReply(ErrorCode.KEY_NOT_FOUND, f"snapshot {number} has ended: {error}")
+            if fetch.following is None:
+                self._close_scratch(number)
         elif op.part != fetch.part:
             detail = f"part {op.part} was requested; the last one sent is {fetch.part}"
             return ErrorReply(ErrorCode.INVALID_OPTION, detail)
@@ -111,7 +133,7 @@ class Fetches:
         parts = store.snapshot(limits.SNAPSHOT_CHUNK_BYTES)
         current = next(parts)
         following = next(parts, None)
-        self._fetches[self._last_number] = _Fetch(
+        fetch = self._fetches[self._last_number] = _Fetch(
             parts=parts,
             index=index,
             term=term,
@@ -122,16 +144,16 @@ class Fetches:
             following=following,
         )
         if self._open_scratch is not None:
-            self.detaching[self._last_number] = self._open_scratch()
+            fetch.scratch = self.detaching[self._last_number] = self._open_scratch()
         return self._last_number
 
     def _forget_finished(self) -> None:
         """Drop completely sent snapshots, to make room for a new one."""
         for number in [n for n, f in self._fetches.items() if f.following is None]:
-            del self._fetches[number]
+            self._drop(number)
 
     def give_up_idle(self, now_ms: float) -> None:
         """Drop abandoned fetches, which keep removed part files open."""
         idle_since_ms = now_ms - limits.SNAPSHOT_FETCH_IDLE_MS
         for number in [n for n, f in self._fetches.items() if f.asked_ms < idle_since_ms]:
-            del self._fetches[number]
+            self._drop(number)

@@ -130,7 +130,7 @@ class Frontend:
             claims=self._claims,
             page_notices=group.host_stats.page_notices,
         )
-        self.fetches = self._read_server.fetches
+        self.fetches = group.scratch = self._read_server.fetches
         self.probes = Probes(consensus, applier)
 
     @property

@@ -72,4 +72,5 @@ def describe(
         page_certificates=vitals.page_notices.expiring.recent(now_ms),
         backups=vitals.backups,
         certificates=vitals.certificates(),
+        catch_up=vitals.catch_up(),
     )

@@ -50,6 +50,7 @@ class Directory:
         """Returns the level that this node's data needs, and that all members therefore had."""
         self._expects_member = False
         self._levels = {self._own: self.own_level}
+        self._common_levels: dict[int, int] = {}  # see Introduce
         self._versions = {self._own: VERSION}
         self.troubles: dict[int, Degradation] = {}
         """What the other members report."""
@@ -134,6 +135,7 @@ class Directory:
         self.connectivity.record(introduce, now_ms)
         self.endings.pop(node, None)
         self._levels[node] = introduce.level
+        self._common_levels[node] = introduce.common_level
         self._versions[node] = introduce.version
         self.troubles[node] = Degradation(introduce.troubles)
         alarm = AlarmLevel(min(max(introduce.memory_alarm, 0), max(AlarmLevel)))
@@ -185,13 +187,25 @@ class Directory:
         )
 
     def all_support(self, level: int) -> bool | None:
-        """Whether all members support an edition; None if that depends on some not heard yet."""
+        """Whether all members support an edition; None if that depends on some not heard yet.
+
+        For those, the word of another member counts. Otherwise a member that returns while one is
+        down would keep data in memory that the leader keeps on disk.
+        """
         if any(self._levels.get(node, level) < level for node in self._members):
             return False
         # During an upgrade, a member that is being replaced may return with the old version.
         may_be_old = self._expects_member and self.used_level() < BUDGET_LEVEL <= level
         is_known = (self.all_introduced and not may_be_old) or level <= self.used_level()
-        return is_known or None
+        reported = (self._common_levels.get(node, 0) for node in self._members)
+        return is_known or level <= max(reported, default=0) or None
+
+    @property
+    def common_level(self) -> int:
+        """See Introduce. Reports are not passed on, so none outlives what it was based on."""
+        lowest = min(self._levels.get(node, FEATURE_LEVEL) for node in (self._own, *self._members))
+        is_heard = self.all_introduced and not self._expects_member
+        return lowest if is_heard else min(lowest, self.used_level())
 
     def explain_outdated(self, names: Collection[str]) -> str:
         """Return what to do about the members in `outdated`; empty for none."""

@@ -1,6 +1,7 @@
 """The members part of a node: who belongs to the cluster, how each is, and what this one tells."""
 
 from collections.abc import Callable
+from typing import Protocol
 
 from coord.node.log.consensus import Consensus
 from coord.node.membership.degradation import DegradationDetector
@@ -33,7 +34,17 @@ from coord.wal.interfaces import LogRetention, Storage
 _INTRODUCE_TICKS = 50
 _MEET_TICKS = 5  # while a member has not been heard from yet
 _CHECK_SHARE = 16  # of the reserve: when the log has grown by this, the disk is checked out of turn
-_UNUSED_RESERVES = 3  # the log that is kept for others leaves so many free, and so causes no alarm
+_UNUSED_RESERVES = 3  # an alarm for low space ends with so many free
+
+
+class ScratchSpace(Protocol):
+    """Temporary files that the member can delete whenever it needs their space."""
+
+    def scratch_bytes(self) -> int:
+        """Return their size."""
+
+    def give_up_scratch(self) -> None:
+        """Delete them."""
 
 
 class Group:
@@ -58,9 +69,12 @@ class Group:
         self.members = Members(settings, consensus, replica.applier, directory, peers, report)
         self.memory = MemoryPolicy(settings, consensus, replica.applier, directory, report)
         self.host_stats = HostStats(self.memory)
+        self.host_stats.catch_up = lambda: replica.catch_up.status
         self.loop_latency = LoopLatency()
         self.is_watched = False
         """Whether clients of this node wait for changes; set before tick() and follow()."""
+        self.scratch: ScratchSpace | None = None
+        """Set by the part that serves clients."""
         self._settings = settings
         self._storage = storage
         self._peers = peers
@@ -77,6 +91,12 @@ class Group:
         self._announced_alarm = self.memory.own_alarm
         self._checked_log_bytes = 0
         self._checked_term = 0
+
+    @property
+    def free_bytes_min(self) -> int:
+        """The disk space that optional files leave free, so that they cause no alarm."""
+        reserves_bytes = _UNUSED_RESERVES * self._settings.disk_reserve_bytes
+        return reserves_bytes + self.host_stats.next_snapshot_bytes
 
     def follow(self, now_ms: float) -> None:
         """Act on a new member list or leadership, and tell the others what they must know."""
@@ -190,21 +210,21 @@ class Group:
         others = [node for node in nodes if node != self._settings.node]
         if not others or Degradation.LOW_SPACE in self._degradation.now:
             return None
-        reserves_bytes = _UNUSED_RESERVES * self._settings.disk_reserve_bytes
         return LogRetention(
             first_index=min(map(self.directory.connectivity.reached_index, others)),
-            free_bytes_min=reserves_bytes + self.host_stats.next_snapshot_bytes,
+            free_bytes_min=self.free_bytes_min,
         )
 
     def _check_space(self) -> int:
         """Judge the disk, on which the next snapshot counts as written; return its free space."""
         snapshotter = self._replica.snapshotter
         troubles = self._degradation
-        self._checked_log_bytes, free_bytes = self._storage.log_bytes, self._storage.free_bytes()
+        self._checked_log_bytes = self._storage.log_bytes
         self.host_stats.next_snapshot_bytes = snapshotter.next_bytes(self._replica.applier.store)
+        free_bytes, scratch_bytes = self._make_room()
         # An arriving snapshot is known to fit, and will free the old one. If it made the disk count
         # as full, the leader would stop sending it.
-        usable_bytes = free_bytes + self._storage.incoming_bytes
+        usable_bytes = free_bytes + scratch_bytes + self._storage.incoming_bytes
         spare_bytes = max(usable_bytes - self.host_stats.next_snapshot_bytes, 0)
         troubles.check_space(
             spare_bytes,
@@ -215,7 +235,21 @@ class Group:
         snapshotter.disk.free_bytes = free_bytes
         snapshotter.disk.is_nearly_full = Degradation.LOW_SPACE in troubles.now
         snapshotter.disk.is_full = Degradation.NO_SPACE in troubles.now
-        return free_bytes
+        return free_bytes + scratch_bytes
+
+    def _make_room(self) -> tuple[int, int]:
+        """Return the free space, and the size of the scratch files.
+
+        Those count as free, because they are deleted before they would cause an alarm.
+        """
+        free_bytes = self._storage.free_bytes()
+        if self.scratch is None or not (scratch_bytes := self.scratch.scratch_bytes()):
+            return free_bytes, 0
+        needed_bytes = self._settings.disk_reserve_bytes + self.host_stats.next_snapshot_bytes
+        if free_bytes >= needed_bytes and not self._storage.has_used_reserve:
+            return free_bytes, scratch_bytes
+        self.scratch.give_up_scratch()
+        return free_bytes + scratch_bytes, 0
 
     def _follow_space_alarms(self) -> None:
         """Publish the leader's alarms, and any that version 0.6.0 left in the store."""
@@ -263,5 +297,6 @@ class Group:
                     memory_alarm=self.memory.own_alarm,
                     has_disk_reserve=self._degradation.has_disk_reserve,
                     short_of_space=tuple(sorted(self.health_policy.short_of_space)),
+                    common_level=self.directory.common_level,
                 )
                 self._peers.send(peer, peer_frames.encode(frame))

@@ -16,7 +16,7 @@ from coord.node.membership.page_notices import PageNotices
 from coord.node.membership.peer_links import PeerLinks
 from coord.node.peers import Degradation
 from coord.protocol import limits
-from coord.protocol.requests import BackupStatus, MachineStatus
+from coord.protocol.requests import BackupStatus, CatchUpStatus, MachineStatus
 from coord.store.state_machine import Store
 
 _SAMPLE_MS = 60_000.0
@@ -38,6 +38,8 @@ class HostStats:
         self.backups: tuple[BackupStatus, ...] = ()
         """See StatusReply."""
         self.certificates: Callable[[], tuple[tuple[str, int], ...]] = tuple
+        """See StatusReply."""
+        self.catch_up: Callable[[], CatchUpStatus | None] = lambda: None
         """See StatusReply."""
         self.syncs: Histogram | None = None
         """Durations of log writes in seconds."""

@@ -11,6 +11,7 @@ from coord.node.peers import BUDGET_LEVEL, LARGE_LEVEL, LEAN_LEVEL, PARTS_LEVEL
 from coord.node.report import Report
 from coord.node.settings import NodeSettings
 from coord.node.state.applier import Applier
+from coord.node.state.catch_up import CatchUp
 from coord.node.state.maintenance import Maintenance
 from coord.node.state.packing_pace import PackingPace
 from coord.node.state.snapshotter import Snapshotter
@@ -51,6 +52,7 @@ class Replica:
         self.snapshotter = Snapshotter(settings, storage, storage.recovered.snapshot)
         self.snapshotter.note_size(applier.store)
         self.maintenance = Maintenance(settings)
+        self.catch_up = CatchUp()
         self.time = ClusterTime(_TIMED_TICKS * settings.tick_ms)
         self.time.restart(applier.store.time_ms, clock.now_ms())
         self.is_overrun = False
@@ -167,11 +169,12 @@ class Replica:
         return max(bisect_left(totals, self.plan.full_bytes // _CATCH_UP_PARTS), 1)
 
     def _awaits_format(self) -> bool:
-        """Whether it has yet to learn that it may move data to disk with an incremental snapshot.
+        """Whether it has yet to learn that it may move keys and large values to disk.
 
         That depends on the feature levels of all members. The wait is limited: one may be down.
         """
-        is_unknown = self.snapshotter.readable.incremental is None
+        readable = self.snapshotter.readable
+        is_unknown = readable.incremental is None or readable.large is None
         return is_unknown and self._format_wait_ticks > 0 and not self._consensus.serves
 
     def _is_tight(self) -> bool:
@@ -215,6 +218,7 @@ class Replica:
         footprint = applier.store.footprint
         if is_slow or is_catching_up:
             self._check_backlog()
+            self._record_catch_up(now_ms)
         self._check_large_values()
         held_bytes = footprint.held_bytes
         is_tight = held_bytes > _TIGHT_SHARE * self.plan.full_bytes
@@ -280,6 +284,18 @@ class Replica:
             bytes_max = min(bytes_max, _UNAPPLIED_BYTES_MAX) // divisor
             is_long = len(committed) > _UNAPPLIED_ENTRIES_MAX // divisor
         self.is_overrun = is_long or sum([len(entry.payload) for entry in committed]) > bytes_max
+
+    def _record_catch_up(self, now_ms: float) -> None:
+        applier = self.applier
+        core = self._consensus.core
+        is_restarting = applier.index < min(self._replayed_index, core.commit)
+        is_behind = applier.is_catching_up or is_restarting
+        # Entries that have arrived meanwhile belong to it too.
+        is_behind |= self._has_replay_backlog
+        if is_behind and not applier.is_loading:
+            self.catch_up.record(applier.index, max(core.commit, core.missed_index), now_ms)
+        else:
+            self.catch_up.end()
 
     def _check_large_values(self) -> None:
         """Decide whether large values could return to memory, and report it if they should."""

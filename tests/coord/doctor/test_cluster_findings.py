@@ -9,6 +9,7 @@ from coord.doctor.cluster_findings import cluster_findings
 from coord.doctor.members import Member
 from coord.protocol.requests import (
     Caller,
+    CatchUpStatus,
     HashReply,
     MachineStatus,
     MemberState,
@@ -160,6 +161,13 @@ def test_a_member_that_answers_and_applies_nothing_is_stuck() -> None:
 def test_a_member_that_is_behind_for_seconds_lags() -> None:
     (told,) = _told(*_three(applied_index=60), later=_later(70, applied_time_ms=50_000))
     assert told == "warning member n3: is 830 log entries behind, about 10 s"
+
+
+def test_a_member_that_catches_up_has_its_progress_and_the_time_left() -> None:
+    later = _later(70, applied_time_ms=50_000, catch_up=CatchUpStatus(270, 830, 12_000))
+    assert _told(*_three(applied_index=60), later=later) == [
+        "warning member n3: is catching up: 24% of 1,100 log entries, about 12 s left"
+    ]
 
 
 def test_a_busy_member_that_has_what_there_was_is_fine() -> None:

@@ -3,6 +3,7 @@
 import pytest
 
 from coord.errors import Refused
+from coord.protocol.limits import DISK_RESERVE_BYTES
 from coord.protocol.requests import Compact, Put
 from coord.wal.scratch_file import ScratchFile
 from tests.coord.backup.one_node import Cluster
@@ -44,3 +45,35 @@ def test_a_damaged_scratch_file_ends_only_the_fetch(tmp_path):
     with pytest.raises(Refused, match="is damaged"):
         finish_fetch(cluster, first)
     assert cluster.get(b"1").kvs
+
+
+def check_disk(cluster, free_bytes):
+    cluster.lone.storage.free = free_bytes
+    cluster.lone.pass_ms(1_100)
+    return cluster.status()
+
+
+def test_a_scratch_file_counts_as_free_space(tmp_path):
+    scratch = ScratchFile(tmp_path, 0)
+    cluster, first = start_fetch(scratch)
+    scratch.size_bytes += 5 * DISK_RESERVE_BYTES
+    free_bytes = 3 * DISK_RESERVE_BYTES // 2
+    status = check_disk(cluster, free_bytes)
+    assert status.disk_free_bytes == free_bytes + scratch.size_bytes
+    assert status.machine.troubles == ()
+    assert finish_fetch(cluster, first).count(b"old") == 600
+    assert scratch.size_bytes == 0
+
+
+def test_a_scratch_file_is_given_up_before_writes_are_refused(tmp_path):
+    scratch = ScratchFile(tmp_path, 0)
+    cluster, first = start_fetch(scratch)
+    scratch.size_bytes += 5 * DISK_RESERVE_BYTES
+    cluster.lone.storage.free = DISK_RESERVE_BYTES // 2
+    while scratch.size_bytes:
+        assert cluster.lone.clock.now_ms() < 10_000
+        cluster.lone.pass_ms(10)
+    assert cluster.put(b"new", b"value")
+    assert cluster.events == ["snapshot for a client ended"]
+    with pytest.raises(Refused, match="no snapshot"):
+        finish_fetch(cluster, first)
