@@ -124,6 +124,11 @@ RUNS = (
         "alert check: # ms.* equal checksum.* quiet day: # KB",
     ),
     Run(
+        "cluster.failover --trials 1 --no-etcd", r"killed, idle \| # s, # s",
+        {"FAULTS": {"killed, idle": (9, 0)}},
+    ),
+    Run("cluster.long_absence --jobs 20", "replayed: # jobs per second"),
+    Run(
         "cluster.disk_cost --port PORT values --values 100",
         "at rest: # bytes written .* start after kill -9: # s", {"PACK_IDLE_MS": 0},
     ),
@@ -278,6 +283,7 @@ NOT_RUN = {
 
 STARTED_BY = {
     "releases.checkout_loads": "releases.compare_checkouts",
+    "cluster.failover_client": "cluster.failover",
     "workers.fleet_run": "workers.fleet",
     "durable.flows_dbos": "durable.flows",
     "durable.flows_releases_app": "durable.flows_releases",
