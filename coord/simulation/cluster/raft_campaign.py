@@ -61,8 +61,9 @@ def run_raft_seed(seed: int, *, rough: bool = False, trickle: bool = False) -> O
     rng = Schedule(seed).stream("plan")
     draw = draw_trickle if trickle else draw_rough if rough else draw_swarm
     swarm = attrs.evolve(draw(rng), spares=0, wipes=0.0, changes=0.0)  # the members do not change
-    run = (swarm, draw_plan(rng, swarm))
-    swarm, plan = with_closed_links(Schedule(seed).stream("closed links"), run)
+    plan = draw_plan(rng, swarm)
+    if not trickle:  # those runs need one rare order of crashes, which more faults would dilute
+        swarm, plan = with_closed_links(Schedule(seed).stream("closed links"), (swarm, plan))
     world = RaftWorld(seed, swarm, pace=TRICKLE if trickle else None, assassin=trickle)
     failure = ""
     try:
