@@ -26,7 +26,10 @@ import coord.store.mvcc.leases
 from coord.protocol.ids import LogIndex
 from coord.raft.messages import Membership, Message, Written
 from coord.simulation.cluster.campaign import Outcome, run_seed
+from coord.simulation.cluster.faults import LEADER, Closure, Fault, Flap, Requests, Swarm
 from coord.simulation.cluster.raft_campaign import run_raft_seed
+from coord.simulation.cluster.violation import Violation
+from coord.simulation.cluster.world import World
 from tests.seeds import find_seed
 
 
@@ -169,8 +172,6 @@ def test_commit_by_counting_entries_of_older_terms_is_noticed(
     _notices(lambda seed: run_raft_seed(seed, trickle=True), 1_500, said)
 
 
-@pytest.mark.long
-@pytest.mark.timeout(1200)
 def test_reads_without_a_proof_of_leadership_are_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -181,4 +182,14 @@ def test_reads_without_a_proof_of_leadership_are_noticed(
         return (self._index, askers) if askers else (0, [])
 
     monkeypatch.setattr(coord.raft.reads.ReadRounds, "take_proven", proven)
-    _notices(_whole, 200, "real time")
+    find_seed(range(20), lambda seed: "real time" in _failure_with_two_leaders(seed))
+
+
+def _failure_with_two_leaders(seed: int) -> str:
+    """A leader that looks dead is replaced long before it steps down, and still has clients."""
+    swarm = Swarm(fault_ms=1_400.0, keys=2, requests=Requests.REGISTERS, reports_exits=True)
+    try:
+        World(seed, swarm).run((Fault(800.0, Flap(Closure.DISGUISE, LEADER, 800.0, seed)),))
+    except Violation as violation:
+        return str(violation)
+    return ""
