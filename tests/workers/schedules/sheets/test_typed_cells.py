@@ -30,7 +30,7 @@ pytestmark = pytest.mark.quick
         ("montags und freitags", "Mon Fri"),
     ],
 )
-def test_days(typed, days):
+def test_days_are_read_as_people_type_them(typed, days):
     assert read_days(typed) == days
 
 
@@ -51,7 +51,7 @@ def test_unclear_days_are_rejected(typed):
         ("9.30 Uhr", "09:30"),
     ],
 )
-def test_times(typed, clock):
+def test_a_time_may_have_a_full_stop(typed, clock):
     assert read_time(typed) == clock
 
 
