@@ -414,6 +414,10 @@ class _ScheduleInputs:
         run = _CheckedRun(records.info, self._pipeline, records.openings)
         last_success = await find_last_success(self._job_space, self._schedule, runs)
         success_revision = _start_revision(last_success) if last_success else 0
+        if last_success and last_success.job_id != runs[-1].job_id:
+            success_kv = await self._read_outcome_kv(last_success)
+            if success_kv and success_kv.mod_revision > _start_revision(runs[-1]):
+                return f"the replaced run {last_success.job_id} has succeeded in its place"
         for stage in self._gated_stages.values():
             names = self._find_opening_names(stage, records.openings, runs[-1])
             for name in names:
