@@ -32,7 +32,7 @@ NOT_STORED = (
     "gates.condition_reads", "schedules.queries.due_times", "pipelines.gating.outdated",
     "pipelines.retries", "gates.run_reads", "pipelines.dependents",
     "schedules.edits.long_waits", "pipelines.gating.incomplete_upstream",
-    "pipelines.added_periods", "pipelines.unchanged_runs",
+    "pipelines.added_periods", "pipelines.unchanged_runs", "pipelines.gating.gate_history",
 )  # fmt: skip
 """Packages, modules and structs below `coord.workers`."""
 RECORDED_IN = {

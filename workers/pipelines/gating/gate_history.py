@@ -57,11 +57,12 @@ class GateHistory:
 
     async def find_added_gate(self, stage: Stage, started_revision: int) -> AddedGate | None:
         """Return the edit that added a stage's input after a run had started, if there is one."""
-        definitions = await self._read_definitions()
+        inputs = _list_inputs(stage.gate)
+        definitions = await self._read_definitions() if inputs else []
         earlier = [old for old in definitions if old.revision < started_revision]
         if not earlier:
             return None
-        added_inputs = _list_inputs(stage.gate) - earlier[-1].inputs
+        added_inputs = inputs - earlier[-1].inputs
         for later in definitions[len(earlier) :]:
             if added_inputs & later.inputs:
                 return AddedGate(later.revision, later.unix_ms, stage.name in earlier[-1].stages)
