@@ -287,9 +287,11 @@ def _unpack_as_vague_type(packed: bytes, kind: Any) -> Any:
     if typing.get_origin(kind) not in UNIONS:
         if checkable(kind) is not Any:
             return decode_value(packed, kind)
-        if any(map(field_names, classes_in(kind))):
+        plain = _unpack(packed)
+        is_empty = type(plain) is typing.get_origin(kind) and not plain
+        if not is_empty and any(map(field_names, classes_in(kind))):
             raise BadValue(f"its fields do not identify the classes in {kind}")
-        return _unpack(packed)
+        return plain
     return decode_value(packed, _find_only_matching_type(packed, typing.get_args(kind), kind))
 
 
@@ -299,6 +301,9 @@ def _find_only_matching_type(packed: bytes, members: Iterable[Any], kind: Any) -
     for member in map(checkable, members):
         with suppress(BadValue):
             matches.append((member, decode_value(packed, member)))
+    # A class that cannot be checked matches anything, although it is never stored as a scalar.
+    if len(matches) > 1 and type(_unpack(packed)) in SCALARS:
+        matches = [match for match in matches if match[0] is not Any]
     if len(matches) > 1:
         matches = [match for match in matches if _unpack(pack_value(match[1])) == _unpack(packed)]
     if len(matches) != 1:

@@ -242,6 +242,8 @@ VALUES = {
     "date or datetime": (date | datetime, MOMENT),
     "UUID or number": (UUID | int, UUID(int=1)),
     "Decimal or float": (Decimal | float, Decimal("0.1")),
+    "number beside a class with a union": (Entry | Opened | int, 7),
+    "empty list of a union": (list[Change], []),
     "bytes in a union": (list[Change | bytes], [b"\xff", Closed("a")]),
 }
 QUICK_WAYS = ("argument", "durable argument", "result", "child", "stage item", "signal")
