@@ -203,10 +203,10 @@ class History:
         self.log.append((function, error, count))
         self.add_failures(function, await self.site.fail_jobs(function, error, count), error)
 
-    async def fail_without_grouping(self):
+    async def fail_without_grouping(self, count=None):
         """Fail jobs whose errors quote their input, which each occurs once or twice."""
         function = self.dice.choice(FUNCTIONS)
-        count = self.dice.choice((1, 2))
+        count = count or self.dice.choice((1, 2))
         known = len(self.site.messages)
         for _ in range(8):
             await self.fail_jobs(function, f"address {next(self.words)} is bad", count)

@@ -12,7 +12,6 @@ from coord.testing.local import in_loop
 from coord.workers.alerts import monitor, tracking
 from coord.workers.alerts.check import build_alerts, run_check
 from coord.workers.alerts.election import SenderElection
-from tests.seeds import find_seed
 from tests.violations import Violation
 from tests.workers.alerts.faulty_site import DAY_MS, open_site
 from tests.workers.alerts.histories import ERRORS, History, play_history, topic_of
@@ -24,6 +23,13 @@ CASES = {
         ("repair_jobs", {"function": "send", "keep": 1}),
         ("fail_jobs", {"function": "send", "error": REVOKED, "count": 30}),
     ],
+    "growth_after_repair": [
+        ("fail_jobs", {"function": "send", "error": DOWN, "count": 2}),
+        ("repair_jobs", {"function": "send", "keep": 1}),
+        ("fail_jobs", {"function": "send", "error": DOWN, "count": 1}),
+    ],
+    "single_errors": [("fail_without_grouping", {"count": 1})],
+    "paired_errors": [("fail_without_grouping", {"count": 2})],
     "old_failure_and_deadline": [
         ("fail_runs", {"error": DOWN, "count": 1}),
         ("hang_run", {}),
@@ -41,14 +47,18 @@ CASES = {
 }
 
 
-@pytest.mark.parametrize("is_pager", [False, True])
-@pytest.mark.parametrize("case", CASES)
-@in_loop
-async def test_a_recorded_history_keeps_the_rules(case, is_pager):
+async def play_case(case, is_pager):
     async with open_site(2, is_pager) as site:
         history = History(site, random.Random(0))
         for step, arguments in [*CASES[case], ("repair_everything", {})]:
             await history.play(step, **arguments)
+
+
+@pytest.mark.parametrize("is_pager", [False, True])
+@pytest.mark.parametrize("case", CASES)
+@in_loop
+async def test_a_recorded_history_keeps_the_rules(case, is_pager):
+    await play_case(case, is_pager)
 
 
 @pytest.mark.parametrize(
@@ -83,33 +93,23 @@ def ignore_series(found, *_):
     return build_alerts(found)
 
 
-BUGS = {
-    "repairs are forgotten": ("prompt", "alerts.monitor.follow", forget_repairs),
-    "all errors are alike": ("prompt", "alerts.errors.hash_of", lambda *parts: "same"),
-    "each message is a kind": ("once", "alerts.errors.UNGROUPED_MAX", 1000),
-    "nothing is throttled": ("once", "alerts.changes.TROUBLES_AT_ONCE", 1000),
-    "each run is an alert": ("once", "alerts.check.build_alerts", ignore_series),
-    "any run is a cause": ("cause", "doctor.causes._CauseIndex._explains", lambda *args: True),
-    "no line": ("prompt", "alerts.election.SenderElection._stand_in_line", skip_the_line),
-    "failures are forgotten": ("heartbeat", "alerts.monitor._Channel.notify", forget_failures),
-}
-
-
-@pytest.mark.campaign
-@pytest.mark.timeout(900)
-@pytest.mark.parametrize("bug", BUGS)
-def test_the_model_finds_a_planted_bug(bug):
-    rule, target, replacement = BUGS[bug]
-
-    def shows(seed):
-        try:
-            asyncio.run(play_history(seed))
-        except Violation as violation:
-            return str(violation).startswith(rule)
-        return False
-
-    with mock.patch(f"coord.workers.{target}", replacement):
-        find_seed(range(300), shows)
+@pytest.mark.parametrize(
+    ("case", "rule", "target", "bug"),
+    [
+        ("growth_after_repair", "prompt", "alerts.monitor.follow", forget_repairs),
+        ("full_disk", "prompt", "alerts.errors.hash_of", lambda *parts: "same"),
+        ("single_errors", "once", "alerts.errors.UNGROUPED_MAX", 1000),
+        ("paired_errors", "once", "alerts.changes.TROUBLES_AT_ONCE", 1000),
+        ("identical_runs", "once", "alerts.check.build_alerts", ignore_series),
+        ("old_failure_and_deadline", "cause", "doctor.causes._CauseIndex._explains", lambda *_: 1),
+        ("broken_sender", "prompt", "alerts.election.SenderElection._stand_in_line", skip_the_line),
+        ("broken_sender", "heartbeat", "alerts.monitor._Channel.notify", forget_failures),
+    ],
+)
+@in_loop
+async def test_the_model_finds_a_planted_bug(case, rule, target, bug):
+    with mock.patch(f"coord.workers.{target}", bug), pytest.raises(Violation, match=f"^{rule}:"):
+        await play_case(case, is_pager=True)
 
 
 @pytest.mark.parametrize("is_pager", [False, True])
