@@ -71,6 +71,7 @@ class History:
         self.dice = dice
         self.topics = defaultdict(Topic)
         self.unresolved = {}  # the topics of the IDs that a chat has heard
+        self.missed_runs = set()  # those that were repaired before anybody had heard of them
         self.acknowledged_runs = []
         self.has_acknowledged_runs = False
         self.words = ("".join(letters) for letters in product("abcdefgh", repeat=3))
@@ -125,6 +126,11 @@ class History:
         if item.status in ("resolved", "missed"):
             self.require(not topic.is_open, "resolved", f"{name} is not over")
             self.unresolved.pop(item.id, None)
+            return
+        if (
+            item.about in self.missed_runs
+        ):  # a pager opens and closes an incident for what it missed
+            self.missed_runs.remove(item.about)
             return
         # The effects of acknowledged runs are reported when they grow, or after a day.
         is_effect = name in ("overdue", "failing", "dead") and self.has_acknowledged_runs
@@ -231,7 +237,10 @@ class History:
             self.add_failures("runs", [await self.site.fail_run(error)], error)
 
     async def repair_runs(self, keep=None):
+        is_unheard = self.topics["runs"].due_unix_ms is not None
         runs = self.choose_repairs("runs", keep)
+        if is_unheard and not self.topics["runs"].failures:
+            self.missed_runs.update(f"pipeline {run}" for run in runs)
         if keep == 0:
             runs += self.acknowledged_runs
             self.acknowledged_runs = []
