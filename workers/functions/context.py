@@ -650,7 +650,7 @@ class DurableContext(Context):
     Each kind of flow has either the blocking or the awaitable methods.
     """
 
-    _plumbing = (
+    _plumbing: ClassVar[tuple[str, ...]] = (
         "once",
         "conduct",
         "endings_recorded",
