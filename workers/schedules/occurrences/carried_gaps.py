@@ -95,13 +95,18 @@ def skip_excluded_moves(series: Series, new: Schedule) -> Schedule:
 
 
 def gets_new_date(series: Series, occurrence: Occurrence, new_rule: Rule) -> bool:
-    """Tell whether a one-time schedule gets a new date, which is a request to run on that date."""
+    """Tell whether a one-time schedule gets a new date, which is a request to run on that date.
+
+    The day on which it has run is not new, even if it was sent early or moved there.
+    """
     old_rule = series.schedule.rule
+    if not (isinstance(old_rule, Once) and isinstance(new_rule, Once)):
+        return False
+    known_days = {local_day(old_rule.at_unix_ms, old_rule.zone)}
+    if series.has_started(occurrence.due_unix_ms):
+        known_days.add(local_day(occurrence.due_unix_ms, new_rule.zone))
     return (
-        isinstance(old_rule, Once)
-        and isinstance(new_rule, Once)
-        and local_day(old_rule.at_unix_ms, old_rule.zone)
-        != local_day(new_rule.at_unix_ms, new_rule.zone)
+        local_day(new_rule.at_unix_ms, new_rule.zone) not in known_days
         and new_rule.at_unix_ms not in series.ledger.former_times[occurrence.id]
     )
 
