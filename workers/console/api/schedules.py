@@ -217,7 +217,7 @@ class NewRun(Body, frozen=True):
     `again` starts the run from the beginning, repeating its finished jobs and steps. Otherwise a
     failed pipeline continues, and `removed` has the same meaning as in a pipeline retry.
     `dry_run` returns the plan and starts nothing. With `repair` and no `due`, the request runs
-    the last occurrence instead, if that failed or was missed.
+    an overdue occurrence instead, or the last one if that failed or was missed.
     """
 
     overlap: bool = False

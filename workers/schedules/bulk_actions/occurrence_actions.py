@@ -29,6 +29,7 @@ from coord.workers.schedules.edits.occurrence_status import (
 )
 from coord.workers.schedules.manual_runs import single_run
 from coord.workers.schedules.manual_runs.lookup import known_schedule
+from coord.workers.schedules.manual_runs.overdue import is_overdue
 from coord.workers.schedules.manual_runs.run_arguments import Day, span
 from coord.workers.schedules.manual_runs.single_run import RunOptions
 from coord.workers.schedules.message import text_of
@@ -293,7 +294,9 @@ class OccurrenceWork:
         status = await read_status(self._job_space, series, due)
         again = self._request.again and status.may_have_succeeded
         self._update_outcome(name, identity, needs_again=status.may_have_succeeded and not again)
-        status.check_open(again=again)
+        is_late = is_overdue(series, due)
+        if not is_late:
+            status.check_open(again=again)
         if (has_sent or snapshot.standing) and snapshot.schedule.overlap is not Overlap.ALLOW:
             raise Refused("its schedule allows one run at a time; send it after the other run")
         if status.state == "upcoming":
@@ -311,7 +314,7 @@ class OccurrenceWork:
                 revision=None if self._request.until_revision is None else revision,
             )
             self._update_outcome(name, identity, run=str(run))
-        elif status.state != "upcoming":
+        elif status.state != "upcoming" and not (is_late and has_sent):  # see `take_over`
             options = RunOptions(occurrence_unix_ms=due, again=again)
             _, *warnings = await single_run.plan_run(self._context, name, options)
         self._warnings += [f"{name}: {warning}" for warning in warnings]

@@ -1,6 +1,7 @@
 """Runs that a person asks for: a single run, or a backfill of a past period.
 
 single_run          starts a single run on request
+overdue             a run in place of an overdue one
 backfill_plan       selects the scheduled times of a backfill
 backfills           starts, pauses and cancels backfills
 covered_holes       keeps a repair from repeating an occurrence that runs at another time

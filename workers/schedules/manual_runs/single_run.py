@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from coord.client import ops
 from coord.errors import Refused
-from coord.protocol.requests import Compare, PutReply, RangeReply
+from coord.protocol.requests import Compare, PutReply, RangeReply, TxnOp
 from coord.recipes.errors import Contended
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
@@ -44,6 +44,7 @@ from coord.workers.schedules.manual_runs.lookup import (
     read_timeline,
     waits_for_itself,
 )
+from coord.workers.schedules.manual_runs.overdue import find_overdue, is_overdue, take_over
 from coord.workers.schedules.manual_runs.run_arguments import (
     Day,
     invalid_option_error,
@@ -111,6 +112,11 @@ class RunOptions:
     repair: bool = False
     occurrence_unix_ms: int = 0
 
+    def check(self) -> None:
+        """Raise Misuse if the options do not fit together."""
+        if self.stage and self.due is None:
+            raise invalid_option_error("a run of one stage needs the due time; pass --due (due=)")
+
 
 @frozen
 class _RunDecision:
@@ -124,6 +130,7 @@ class _RunDecision:
         warnings: messages to show once the run has started.
         guards: further conditions for the transaction that starts the run.
         old_children: the child jobs of earlier runs that the transaction stops.
+        takeover_ops: if the run is for an overdue time, the steward's records to write with it.
     """
 
     known: ScheduleSnapshot
@@ -133,6 +140,7 @@ class _RunDecision:
     warnings: Sequence[str] = ()
     guards: Sequence[Compare] = ()
     old_children: Sequence[OldChild] = ()
+    takeover_ops: Sequence[TxnOp] | None = None
 
 
 class RepairLine(str):
@@ -153,7 +161,8 @@ async def plan_run(context: EditContext, name: str, options: RunOptions) -> list
         return [f"run {decision.fire.continues} continues", *decision.warnings]
     if options.due is None and decision.fire and (due := decision.fire.occurrence_unix_ms):
         when = iso(due, decision.known.schedule.rule.zone)
-        line = RepairLine(f"the run is for the occurrence of {when}, which did not succeed")
+        why = "did not succeed" if decision.takeover_ops is None else "is overdue, and is sent once"
+        line = RepairLine(f"the run is for the occurrence of {when}, which {why}")
         line.due = when if decision.fire.is_decisive else ""
         return [line, *decision.warnings]
     if options.repair and options.due is None:
@@ -189,8 +198,7 @@ async def _decide_run(context: EditContext, name: str, options: RunOptions) -> _
         Refused: the run is not allowed, for example because it would repeat work.
         Misuse: the options are invalid.
     """
-    if options.stage and options.due is None:
-        raise invalid_option_error("a run of one stage needs the due time; pass --due (due=)")
+    options.check()
     snapshot = await known_schedule(context, name, options.revision)
     job_space = job_space_of(context)
     schedule = snapshot.schedule
@@ -203,6 +211,8 @@ async def _decide_run(context: EditContext, name: str, options: RunOptions) -> _
         )
     series = await read_series(job_space, schedule, snapshot.state, all_runs=True)
     options = _bind_to_occurrence(options, series)
+    if options.due is None and is_overdue(series, options.occurrence_unix_ms):
+        return _decide_overdue(context, snapshot, series, options, params)
     firings = series.firings
     guards: Sequence[Compare] = ()
     may_overlap = overlap or schedule.overlap is Overlap.ALLOW
@@ -267,9 +277,31 @@ def _bind_to_occurrence(options: RunOptions, series: Series) -> RunOptions:
     if options.repair and options.due is not None:
         due_unix_ms, _ = span(options.due, series.schedule.rule.zone)
         # Without a run or a recorded edit, nothing can have sent the occurrence.
-        if series.runs_of(due_unix_ms) or series.ledger.mentions(due_unix_ms):
+        may_be_sent = series.runs_of(due_unix_ms) or series.ledger.mentions(due_unix_ms)
+        if may_be_sent or (is_overdue(series, due_unix_ms) and not options.stage):
             return evolve(options, due=None, occurrence_unix_ms=due_unix_ms)
     return options
+
+
+def _decide_overdue(
+    context: EditContext,
+    snapshot: ScheduleSnapshot,
+    series: Series,
+    options: RunOptions,
+    params: dict[str, object],
+) -> _RunDecision:
+    """Decide a request for an overdue occurrence, which the steward then does not start."""
+    if is_in_backfill(snapshot, options.occurrence_unix_ms):
+        raise Refused("a backfill will run this occurrence; wait, or cancel the backfill")
+    takeover = take_over(context.places, series, options.occurrence_unix_ms)
+    return _RunDecision(
+        known=evolve(snapshot, state=takeover.state),
+        fire=replace(takeover.interval, params=params),
+        retry=None,
+        overlap=options.overlap,
+        warnings=takeover.warnings,
+        takeover_ops=takeover.ops,
+    )
 
 
 async def _decide_for_now(
@@ -278,12 +310,17 @@ async def _decide_for_now(
     """Decide a run request that names no scheduled time.
 
     The run is normally an additional one. If the latest occurrence failed or was missed, a job
-    without extra parameters counts as that occurrence's run.
+    without extra parameters counts as that occurrence's run. A `repair` also replaces an overdue
+    occurrence.
     """
     job_space = job_space_of(context)
     schedule = snapshot.schedule
     additional_run = _RunDecision(snapshot, interval, None, options.overlap)
     series = await read_series(job_space, schedule, snapshot.state)
+    if options.repair and not interval.params and (overdue := find_overdue(series)):
+        return await _decide_run(
+            context, schedule.name, evolve(options, occurrence_unix_ms=overdue)
+        )
     if (due := series.latest_due()) is None:
         return additional_run
     status = await read_status(job_space, series, due)
@@ -365,11 +402,15 @@ async def _start(
             # The guards fail if the steward, another request, a new backfill or a retry of the dead
             # job gets there first. Any of those could run the same occurrence twice.
             guards = [*move.compare, *backfill_guards, *decision.guards, *conditions_of(purge)]
-            reply = await context.client.txn(
-                [*guards, *stopping.compare], [*move.ops, *stopping.ops, *purge], [read_active_run]
-            )
+            steps = [*move.ops, *stopping.ops, *purge, *(decision.takeover_ops or ())]
+            reply = await context.client.txn([*guards, *stopping.compare], steps, [read_active_run])
     if reply is None:  # the role may edit the schedule, but not write to its queues
         _check_no_active_run(snapshot, overlap=overlap)
+        if decision.takeover_ops is not None:  # the steward would start both runs
+            raise Refused(
+                "this role needs a worker to start a run, and nothing was started. The overdue "
+                "run starts when a worker is back; if it is missed by then, send it again"
+            )
         return await request_run(
             job_space, snapshot, interval, overlap=overlap, conditions=decision.guards
         )

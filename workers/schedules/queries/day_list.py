@@ -139,6 +139,7 @@ class TimeGroup:
         note: the most frequent of their notes, such as an error; "" without totals.
         texts: the 20 most frequent messages of the first 200 lines, each with its count.
             Paused, skipped and moved lines are omitted, unless there are no others.
+        overdue: how many of them are overdue; see `DueTime.is_overdue`.
     """
 
     at_unix_ms: int
@@ -147,6 +148,7 @@ class TimeGroup:
     outcomes: Mapping[Outcome, int] | None
     note: str
     texts: Mapping[str, int] = Factory(dict)
+    overdue: int = 0
 
 
 @frozen
@@ -285,7 +287,9 @@ class DayList:
             day_totals={key: _order_by_outcome(day_counts) for key, day_counts in counts.items()}
             if totals
             else None,
-            groups=tuple(_summarize(group, has_outcomes=totals) for group in page_groups),
+            groups=tuple(
+                _summarize(group, now_unix_ms, has_outcomes=totals) for group in page_groups
+            ),
             day_samples={key: build_lines(chosen) for key, chosen in samples.items()} or None,
         )
 
@@ -423,7 +427,7 @@ def _fold(lines: Sequence[Entry]) -> tuple[list[Entry], dict[int, list[Entry]]]:
     return single_lines + [max(group, key=_sort_key) for group in groups.values()], groups
 
 
-def _summarize(group: Sequence[Entry], *, has_outcomes: bool) -> TimeGroup:
+def _summarize(group: Sequence[Entry], now_unix_ms: int, *, has_outcomes: bool) -> TimeGroup:
     """Fold the lines that have the same time into their counts."""
     timings = (line.settings.timing for line in group)
     notes = Counter(line.note for line in group if line.note and has_outcomes)
@@ -436,7 +440,12 @@ def _summarize(group: Sequence[Entry], *, has_outcomes: bool) -> TimeGroup:
         else None,
         note=notes.most_common(1)[0][0] if notes else "",
         texts=count_texts(group),
+        overdue=sum(_is_overdue(line, now_unix_ms) for line in group),
     )
+
+
+def _is_overdue(entry: Entry, now_unix_ms: int) -> bool:
+    return entry.outcome == "planned" and entry.due_unix_ms <= now_unix_ms
 
 
 def _order_by_outcome(counts: Counter[Outcome]) -> dict[Outcome, int]:
@@ -453,7 +462,7 @@ def _build_line(entry: Entry, past: ScheduleHistory, now_unix_ms: int) -> DueTim
     edit = (
         None if run else _find_deciding_edit(entry, past, identity, ledger.former_times[identity])
     )
-    is_overdue = entry.outcome == "planned" and due <= now_unix_ms
+    is_overdue = _is_overdue(entry, now_unix_ms)
     return DueTime(
         name=entry.name,
         title=schedule.title,

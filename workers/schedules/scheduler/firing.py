@@ -244,11 +244,7 @@ def take(
     elif known.standing is not None and schedule.overlap is not Overlap.ALLOW:
         # The cache may be behind. No run must be skipped or delayed for a job that has ended.
         compare.append(_still_active_guard(places, schedule, known.standing))
-    for deadline in new_deadlines(schedule, known.state or plan.state, plan.state):
-        key = places.deadline(
-            schedule.name, deadline.kind, deadline.due_unix_ms, deadline.at_unix_ms
-        )
-        steps.append(ops.put(key, encode(deadline)))
+    steps += build_deadline_ops(places, schedule, known.state or plan.state, plan.state)
     state = plan.state
     retry_by_pipeline = {retry.pipeline: retry for retry in retries}
     for interval in plan.fires:
@@ -264,13 +260,28 @@ def take(
         steps += move.ops
     steps += _build_trim_history_ops(places, schedule, state) if plan.fires else []
     steps += build_catch_up_ops(places, schedule.name, plan.fires)
-    steps += _build_miss_ops(places, schedule, known.state or state, plan)
+    steps += build_miss_ops(places, schedule, known.state or state, plan)
     steps += build_trim_expired_ops(places, schedule, now_unix_ms) if plan.fires else []
     steps.append(ops.put(places.state(schedule.name), encode_state(state)))
     return PendingTxn(tuple(compare), tuple(steps)), state
 
 
-def _build_miss_ops(
+def build_deadline_ops(
+    places: SchedulePlaces, schedule: Schedule, old_state: ScheduleState, new_state: ScheduleState
+) -> list[TxnOp]:
+    """Return the operations that store the deadlines of the times which a step decides."""
+    return [
+        ops.put(
+            places.deadline(
+                schedule.name, deadline.kind, deadline.due_unix_ms, deadline.at_unix_ms
+            ),
+            encode(deadline),
+        )
+        for deadline in new_deadlines(schedule, old_state, new_state)
+    ]
+
+
+def build_miss_ops(
     places: SchedulePlaces, schedule: Schedule, old_state: ScheduleState, plan: Plan
 ) -> list[TxnOp]:
     """Return the operations that record the scheduled times which a plan misses.

@@ -88,8 +88,8 @@ class ScheduleRuns(ScheduleReads):
                 all return its id.
             stage: run only this stage for `due`, by the current definition.
             repair: if the run replaces a failed or missed occurrence, give it that occurrence's
-                scheduled time and interval. With an exact time as `due`, refuse to run if its
-                occurrence has succeeded.
+                scheduled time and interval. An overdue occurrence is replaced in the same way.
+                With an exact time as `due`, refuse to run if its occurrence has succeeded.
             warn: gets the warnings, which are otherwise logged.
 
         Returns:

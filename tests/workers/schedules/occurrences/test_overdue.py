@@ -1,11 +1,18 @@
-"""Skips occurrences whose time has come while no worker ran, as during the hold of a restore."""
+"""Skips or sends occurrences whose time has come while no worker ran."""
+
+import random
 
 import pytest
 
 from coord.cli.jobs.schedules.schedule_day import read_day
+from coord.errors import Refused
 from coord.simulation.jobs.harness.schedule_world import in_world, minutely
+from coord.workers.jobs.job import Job
 from coord.workers.schedules.edits.edits import EditContext
-from coord.workers.schedules.schedule import Overlap
+from coord.workers.schedules.manual_runs import single_run
+from coord.workers.schedules.schedule import CatchUp, Once, Overlap, Schedule
+from coord.workers.timetable.times import parse_time
+from tests.tiers import sampled
 
 
 def at(minute):
@@ -92,5 +99,106 @@ def test_a_skip_is_rejected_if_a_worker_was_faster(monkeypatch):
         monkeypatch.setattr(EditContext, "edit", edit_late)
         assert (await act(world, "skip", 2)).rejected
         assert await world.dues() == [at(2)]
+
+    check()
+
+
+@pytest.mark.parametrize("overlap", list(Overlap))
+def test_a_repair_replaces_the_overdue_run_and_a_plain_run_adds_one(overlap):
+    @in_world
+    async def check(world):
+        await hold_until(world, 2, overlap)
+        await world.schedules.run("s")
+        await world.complete()
+        assert await overdue(world) == [at(2)]
+        assert "is overdue" in (await world.schedules.plan_run("s", repair=True))[0]
+        await world.schedules.run("s", repair=True, due=at(2))
+        assert await overdue(world) == []
+        assert await world.dues() == [at(2)]
+        await world.complete()
+        with pytest.raises(Refused, match="already succeeded"):  # a colleague's open dialog
+            await world.schedules.run("s", repair=True, due=at(2))
+        await world.steward()
+        assert await world.dues() == []
+        await world.advance_to(at(3))
+        assert await world.dues() == [at(3)]
+
+    check()
+
+
+@in_world
+async def test_overdue_occurrences_are_sent_in_order_and_older_ones_are_missed(world):
+    await hold_until(world, 70)
+    (rejected,) = (await act(world, "send", 70)).rejected
+    assert "earlier occurrence" in rejected.reason
+    await world.schedules.run("s", repair=True)
+    assert await world.dues() == [at(10)]
+    missed = await world.schedules.day(name="s", outcomes=["missed"])
+    assert missed.count == (await world.schedules.find("s")).state.missed == 8
+    assert not (await act(world, "send", 11, 12)).rejected
+    assert (await overdue(world))[0] == at(13)
+
+
+def test_a_send_is_rejected_if_a_worker_was_faster(monkeypatch):
+    @in_world
+    async def check(world):
+        async def start_late(*args):
+            monkeypatch.undo()
+            await world.steward()
+            return await single_run._start(*args)
+
+        await hold_until(world, 2)
+        monkeypatch.setattr(single_run, "_start", start_late)
+        assert (await act(world, "send", 2)).rejected
+        assert await world.dues() == [at(2)]
+
+    check()
+
+
+@pytest.mark.parametrize("seed", sampled(range(100)))
+def test_no_occurrence_runs_twice_whatever_people_do_in_an_outage(seed):
+    @in_world
+    async def check(world):
+        chance = random.Random(seed)
+        policies = {
+            "overlap": chance.choice(list(Overlap)),
+            "catch_up": chance.choice(list(CatchUp)),
+        }
+        await world.schedules.set(minutely(**policies, catch_up_ms=150_000))
+        sent = set()
+        minute = 0
+        for _ in range(10):
+            minute += chance.randrange(3)
+            await world.advance_to(at(minute))
+            action = chance.choice(["send", "send", "skip", "steward"])
+            if action == "steward":
+                await world.kill(await world.steward())
+            else:
+                result = await act(world, action, chance.randint(max(0, minute - 3), minute))
+                sent |= {done.before_unix_ms for done in result.done if action == "send"}
+            while await world.dues():
+                await world.complete()
+        await world.steward()
+        runs = await world.schedules.runs("s")
+        delivered = [run.due_unix_ms for run in runs if run.state != "cancelled"]
+        assert len(delivered) == len(set(delivered)), runs
+        assert sent <= set(delivered)
+
+    check()
+
+
+@pytest.mark.parametrize(("day", "runs"), [("2026-11-22", 1), ("2026-11-23", 2)])
+def test_a_single_push_that_was_sent_early_repeats_only_on_another_day(day, runs):
+    @in_world
+    async def check(world):
+        planned = "2026-11-27T09:00:00Z"
+        await world.schedules.set(Schedule("s", Job("push"), Once(parse_time(planned, "UTC"))))
+        await world.steward()
+        await world.advance_to(at(1))
+        assert not (await world.schedules.act_on_occurrences("send", [f"s/{planned}"])).rejected
+        await world.complete()
+        await world.schedules.edit("s", at=f"{day}T12:00:00Z", next_period=True)
+        await world.advance_to("2026-11-23T13:00:00Z")
+        assert len(await world.schedules.runs("s")) == runs
 
     check()
