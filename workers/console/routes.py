@@ -25,6 +25,7 @@ from coord.workers.console.api import (
     pipelines,
     problems,
     queues,
+    readiness,
     runs,
     schedule_actions,
     schedules,
@@ -43,7 +44,7 @@ from coord.workers.console.responses import error_response, get, post
 _RESOURCES = (
     enqueue, job_results, jobs, flows, errors, pipelines, stages, schedules, schedule_actions, runs,
     calendar, gates, queues, celery, workers, statistics, overview, activity, live, coordination,
-    session, sheets, problems, builds, settings,
+    session, sheets, problems, builds, settings, readiness,
 )  # fmt: skip
 
 

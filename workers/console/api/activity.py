@@ -17,7 +17,6 @@ from coord.workers.schedules.bulk_actions.action_records import find_action, rea
 from coord.workers.schedules.edits.history import pauses_in_force
 
 PAGE_RECORDS = 100
-MARKS_MAX = 200
 _RECORD = {name: kind for name, kind in get_type_hints(Activity).items() if name != "more_names"}
 _RECORD |= {"pipeline": RunLabel | None, "action_text": str}
 _OPPOSITES = {
@@ -78,36 +77,6 @@ async def _matches_filters(console: Console, record: Activity, name: str | None,
         return False
     names = await read_names(console.jobs.client, console.schedules.places, record.action_id)
     return passes_filters(msgspec.structs.replace(record, more_names=[*names]))
-
-
-async def read_activity_marks(
-    console: Console, unix_ms: int, queue: str = ""
-) -> list[dict[str, Any]]:
-    """Return chart markers for the activity since `unix_ms`, newest first.
-
-    If `queue` is given, changes to other queues and their jobs are excluded.
-    """
-    marks: list[dict[str, Any]] = []
-    async for _, record in console.jobs.activity.newest():
-        if not record.unix_ms:
-            continue  # unreadable; the list shows it
-        if record.unix_ms < unix_ms or len(marks) == MARKS_MAX:
-            break
-        queues = {name.partition(":")[0] for name in record.names}
-        if not queue or record.kind not in ("queue", "job") or queue in queues:
-            subject = (
-                f"{record.kind} {record.names[0]}"
-                if record.count == 1
-                else f"{record.count} {record.kind}s"
-            )
-            marks.append(
-                {
-                    "unix_ms": record.unix_ms,
-                    "kind": "act",
-                    "text": f"{record.by}: {record.action} {subject}",
-                }
-            )
-    return marks
 
 
 async def _build_undo_offer(console: Console, record: Activity) -> Offer | None:

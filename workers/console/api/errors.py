@@ -14,6 +14,7 @@ from coord.workers.flows.suspensions import suspended_groups
 from coord.workers.jobs.fields.encoded import describe_encoded_values
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.error_kinds import last_failure
+from coord.workers.jobs.queries.error_details import count_messages, find_first_failures
 from coord.workers.jobs.queries.error_groups import (
     KINDS_MAX,
     ErrorGroup,
@@ -27,6 +28,7 @@ from coord.workers.jobs.states import State
 
 BARS = 24
 _MINUTE_MS = 60_000
+_FIRST_FAILURE = {"first_failure_unix_ms": int, "is_first_failure_exact": bool}
 
 
 class GroupBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -47,7 +49,7 @@ class GroupBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     "GET /errors",
     released=True,
     answer={
-        "groups": [get_type_hints(ErrorGroup) | {"counts": list[int]}],
+        "groups": [get_type_hints(ErrorGroup) | {"counts": list[int], **_FIRST_FAILURE}],
         "more": int,
         "times": list[int],
         "suspended": list[JsonObject],
@@ -57,7 +59,11 @@ class GroupBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 async def list_errors(
     request: Request, queue: tuple[str, ...] = (), name: str | None = None
 ) -> dict[str, Any]:
-    """Return the 200 largest error groups, each with job counts for the intervals in `times`."""
+    """Return the 200 largest error groups, each with job counts for the intervals in `times`.
+
+    `counts` and `first_unix_ms` consider only the last failure of each job. `first_failure_unix_ms`
+    considers their earlier attempts too. It is estimated for a large group, or after many attempts.
+    """
     jobs = console_of(request).jobs
     queues = queue or await jobs.queues()
     groups = [
@@ -73,10 +79,12 @@ async def list_errors(
     )
     step_ms = max(1, -((first_unix_ms - end_unix_ms) // (BARS * _MINUTE_MS))) * _MINUTE_MS
     times = range(end_unix_ms - BARS * step_ms, end_unix_ms + 1, step_ms)
+    first_failures = await find_first_failures(jobs.job_space, groups)
     rows = [
         msgspec.structs.asdict(group)
         | {"counts": await counts_between(jobs.job_space, group.id, times)}
-        for group in groups
+        | {"first_failure_unix_ms": first.unix_ms, "is_first_failure_exact": first.is_exact}
+        for group, first in zip(groups, first_failures, strict=True)
     ]
     suspended = [
         group
@@ -90,6 +98,12 @@ async def list_errors(
         "suspended": msgspec.to_builtins(suspended),
         "failed_pushes": await find_failed_pushes(jobs.job_space, groups),
     }
+
+
+@operation("GET /errors/{id}/messages", answer=dict[str, int])
+async def list_messages(request: Request, id: str, until_unix_ms: int = 0) -> dict[str, int]:
+    """Count the error messages of a group's first 256 dead jobs, the most frequent first."""
+    return await count_messages(console_of(request).jobs.job_space, id, max(until_unix_ms, 0))
 
 
 @operation("GET /jobs/{id}/cause", released=True, answer={"cause": str})

@@ -1,5 +1,6 @@
 """Signal, wake, redo, answer and resolve a durable function."""
 
+from collections import defaultdict
 from typing import Any, Literal
 
 import msgspec
@@ -14,6 +15,7 @@ from coord.workers.console.idempotency import IdempotencyKey, receipts_of
 from coord.workers.console.operation import Body, Done, JsonObject, adapter, operation
 from coord.workers.console.responses import rounding_warnings
 from coord.workers.console.step_attempts import read_attempts
+from coord.workers.flows.foreseen_waits import foreseen_waits
 from coord.workers.flows.plaintext import find_if_allowed, refuse_plaintext
 from coord.workers.flows.records import short_name
 from coord.workers.flows.store import FlowStore, FlowView
@@ -86,6 +88,22 @@ async def read_journal_json(
         "wait_lines": msgspec.to_builtins(wait_lines(view)),
         "diverged_step": _find_diverged_step(view),
     }
+
+
+def find_signal_types(request: Request, function: str) -> dict[str, str]:
+    """Return "boolean" or "text" for the signals that a function awaits with only that type.
+
+    The result is empty unless the console has the application.
+    """
+    app = request.app.state.application
+    runnable = app.find(function) if app else None
+    if runnable is None or not runnable.version:
+        return {}
+    body = app.job_type(function).function
+    types = defaultdict[str, set[str]](set)
+    for name, kind, _ in foreseen_waits(body, body.__module__):
+        types[name].add("boolean" if kind is bool else "text" if kind is str else "")
+    return {name: min(kinds) for name, kinds in types.items() if len(kinds) == 1 and all(kinds)}
 
 
 def _find_diverged_step(view: FlowView) -> str:

@@ -1,5 +1,6 @@
 """Search, show, retry, wake, cancel and delete jobs, by id or all that match."""
 
+from collections import Counter
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing, suppress
 from typing import Annotated, Any, Literal, get_args, get_type_hints
@@ -11,7 +12,7 @@ from starlette.responses import Response
 from coord.errors import CoordError, ErrorCode, Misuse, Refused
 from coord.recipes.parts.paging import read_keys
 from coord.workers.child_protocol import SNOOZE_LOG_CHARS_MAX
-from coord.workers.console.api.flows import read_journal_json
+from coord.workers.console.api.flows import find_signal_types, read_journal_json
 from coord.workers.console.api.job_results import Id, JobState
 from coord.workers.console.api.pipelines import PIPELINE_ROW
 from coord.workers.console.console import Console, console_of
@@ -70,6 +71,8 @@ APPLIES = {
     "wake": frozenset({State.LATER}),
 }
 """The states of jobs that each action applies to."""
+_NOT_FILTERS = ("after", "limit", "order", "by_function")
+_REPEATED = ("queue", "state", "argument")
 _ACTIONS_THAT_END_JOBS = ("cancel", "delete")
 COUNTED = frozenset({State.HELD, State.DEAD, *WAITING})
 """States that the store counts. Done, cancelled and expired jobs of a queue are not separated."""
@@ -86,6 +89,7 @@ _DETAILS = {
     **{"attempts": [ATTEMPT], "progress": JsonObject | None, "started_unix_ms": int},
     "error": str,
     "progressed_unix_ms": int,
+    "signal_types": dict[str, str],
     "failed_push_unix_ms": int | None,
     **{"waits_for": list[JsonObject], "journal": JsonObject | None, "is_cut": bool},
     **{"stage": str, "pipeline": (PIPELINE_ROW, None), "can": list[Action], "objection": str},
@@ -144,7 +148,10 @@ ActionBody = JobsToChange
 
 
 @operation(
-    "GET /jobs", released=True, query=Match, answer={"jobs": [JOB_ROW], "after": str, "left?": int}
+    "GET /jobs",
+    released=True,
+    query=Match,
+    answer={"jobs": [JOB_ROW], "after": str, "left?": int, "searched?": int},
 )
 async def list_jobs(
     request: Request,
@@ -154,14 +161,16 @@ async def list_jobs(
 ) -> JsonObject:
     """Return a page of the matching jobs, sorted by queue and state, or newest first.
 
-    A page may be short; the list ends when `after` is empty.
+    A page may be short; the list ends when `after` is empty. With `order`, `searched` is the number
+    of jobs that this request has looked at, and `left` that of the older ones.
     """
     console = console_of(request)
     match = _parse_match(request)
     if order:
         newest_page = await _search_newest_first(console, match, limit, after)
         rows = await _build_rows(console, Page(newest_page.jobs, newest_page.after))
-        return {"jobs": rows, "after": newest_page.after, "left": newest_page.left}
+        progress = {"searched": newest_page.searched, "left": newest_page.left}
+        return {"jobs": rows, "after": newest_page.after, **progress}
     page = await _search(console, match, frozenset(State), limit, after)
     return {"jobs": await _build_rows(console, page), "after": page.after}
 
@@ -170,23 +179,27 @@ async def list_jobs(
     "GET /bulk/jobs/count",
     released="/jobs/count",
     query=Match,
-    answer={"count": int, "after": str, "revision": int},
+    answer={"count": int, "after": str, "revision": int, "functions?": dict[str, int]},
 )
-async def count_jobs(request: Request, after: After = "") -> dict[str, Any]:
+async def count_jobs(
+    request: Request, after: After = "", by_function: bool = False
+) -> dict[str, Any]:
     """Return how many of the next 2,000 jobs match, and where to continue counting.
 
     To change only the counted jobs, pass the first response's `revision` as `until_revision`.
+    `by_function` adds the count of each function as `functions`.
     """
     console = console_of(request)
     match = _parse_match(request)
     revision = (await console.jobs.client.txn()).revision
-    if match.state and COUNTED.issuperset(match.state) and match.is_plain:
+    if match.state and COUNTED.issuperset(match.state) and match.is_plain and not by_function:
         queues = match.queue or await console.jobs.queues()
         counts = [await console.jobs.counts(name) for name in queues]
         count = sum(queue_counts[state] for queue_counts in counts for state in match.state)
         return {"count": count, "after": "", "revision": revision}
     page = await _search(console, match, frozenset(State), COUNT_JOBS, after)
-    return {"count": len(page.jobs), "after": page.after, "revision": revision}
+    functions = {"functions": Counter(status.name for status in page.jobs)} if by_function else {}
+    return {"count": len(page.jobs), "after": page.after, "revision": revision, **functions}
 
 
 @operation("GET /jobs/{id}/details", released="/jobs/{id}", answer=_DETAILS)
@@ -225,6 +238,7 @@ async def show_job(request: Request, id: Id, full: bool = False) -> dict[str, An
         "progressed_unix_ms": running_job.progressed_unix_ms if running_job else 0,
         "waits_for": as_json(waits.reasons),
         "journal": await read_journal_json(console, job_id, full=full),
+        "signal_types": find_signal_types(request, status.name),
         "is_cut": is_cut,
         "stage": waits.stage,
         "pipeline": waits.pipeline and redacted_pipeline(explanation_json(waits.pipeline)),
@@ -524,7 +538,7 @@ def _parse_match(request: Request) -> Match:
     """
     query = request.query_params
     fields: dict[str, Any] = {
-        name: query[name].strip() for name in query if name not in ("after", "limit", "order")
+        name: query[name].strip() for name in query if name not in _NOT_FILTERS
     }
     known_states = {state.label for state in State} | {State.HELD.value}
     unknown = set(query.getlist("state")) - known_states
@@ -534,7 +548,7 @@ def _parse_match(request: Request) -> Match:
         raise Misuse(
             f"{detail}. A permanently failed job has the state dead", ErrorCode.INVALID_OPTION
         )
-    fields |= {name: query.getlist(name) for name in ("queue", "state") if name in query}
+    fields |= {name: query.getlist(name) for name in _REPEATED if name in query}
     try:
         return msgspec.convert(fields, Match, strict=False)
     except msgspec.ValidationError as error:

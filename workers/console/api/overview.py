@@ -4,8 +4,8 @@ from typing import Any
 
 from starlette.requests import Request
 
-from coord.workers.console.api.activity import read_activity_marks
 from coord.workers.console.api.statistics import read_last_hour
+from coord.workers.console.chart_marks import read_activity_marks
 from coord.workers.console.console import console_of
 from coord.workers.console.needs import ACKNOWLEDGED, Need, find_needs
 from coord.workers.console.operation import JsonObject, operation

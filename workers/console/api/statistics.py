@@ -4,7 +4,7 @@ from typing import Any
 
 from starlette.requests import Request
 
-from coord.workers.console.api.activity import read_activity_marks
+from coord.workers.console.chart_marks import ChartSubject, read_activity_marks
 from coord.workers.console.console import Console, console_of
 from coord.workers.console.operation import JsonObject, operation
 from coord.workers.statistics.counts import (
@@ -71,11 +71,18 @@ async def show_statistics(request: Request, queue: str = "", name: str = "") -> 
         if (not queue or registration.worker.runs(queue))
         and (not registration.known or name in ("", *registration.known.functions))
     ]
-    declared_limits = (
-        registration.known.functions[name].limits
+    limits = {
+        limit
         for registration in eligible_workers
         if name and registration.known
-    )
+        for limit in registration.known.functions[name].limits
+    }
+    queues = {
+        function_counts.queue
+        for period in periods.values()
+        for function_counts in period.of(queue, name)
+    }
+    subject = ChartSubject(name, {queue} if queue else queues, limits) if queue or name else None
     releases = [
         {"unix_ms": start_unix_ms, "kind": "release", "text": f"new release {tags}".strip()}
         for start_unix_ms, tags in deployments(periods)
@@ -90,16 +97,10 @@ async def show_statistics(request: Request, queue: str = "", name: str = "") -> 
         ],
         "waits": _build_histogram(totals.waits),
         "runs": _build_histogram(totals.runs),
-        "queues": sorted(
-            {
-                function_counts.queue
-                for period in periods.values()
-                for function_counts in period.of(queue, name)
-            }
-        ),
+        "queues": sorted(queues),
         "workers": [registration.worker.name for registration in eligible_workers],
-        "limits": sorted({limit for limits in declared_limits for limit in limits}),
-        "marks": [*releases, *await read_activity_marks(console, now_unix_ms - KEPT_MS, queue)],
+        "limits": sorted(limits),
+        "marks": [*releases, *await read_activity_marks(console, now_unix_ms - KEPT_MS, subject)],
     }
 
 

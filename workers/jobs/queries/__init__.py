@@ -6,6 +6,7 @@ listing, search, newest  the jobs of one queue or of several, in bounded pages
 waits                    waits for jobs to finish, using watches
 queues, queue_patterns   queues as a whole, and those that match a pattern
 error_groups             dead and retrying jobs by their kind of error
+error_details            a group's first failure and messages
 child_progress           how many children of a durable function have ended
 restarts                 child jobs that were replaced when their parent or stage restarted
 newer_jobs               whether a newer job of its partition supersedes a job

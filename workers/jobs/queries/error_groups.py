@@ -59,7 +59,7 @@ class ErrorGroup(msgspec.Struct, frozen=True):
         queue, name: the queue and the job function.
         text: the line of the error, with "#" in place of what varies.
         dead, retrying: the number of dead jobs, and of those that wait for their next attempt.
-        first_unix_ms, last_unix_ms: when the first and the last of them failed.
+        first_unix_ms, last_unix_ms: the earliest and the latest of their last failures.
         sample: the id of the job that failed last.
         origin: the file, function and statement that raised the error; "" if unknown.
         suspended: the number of durable jobs that wait for a fix; such a group has no others.

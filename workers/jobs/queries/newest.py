@@ -35,11 +35,12 @@ _NEWEST = "8" + "0" * (_DIGITS - 1)
 
 @frozen
 class SearchPage:
-    """A page of jobs, the next cursor ("" at the end), and the number of unscanned jobs."""
+    """A page of jobs, the next cursor ("" at the end), and how many are unscanned and scanned."""
 
     jobs: tuple[JobStatus, ...]
     after: str
     left: int
+    searched: int = 0
 
 
 def _sequence_of(kv: KeyValue) -> bytes:
@@ -159,15 +160,15 @@ async def _merge_ranges(
             if len(jobs) == limit:
                 cursor = _sequence_of(jobs[-1].kv)
                 scanned_count += sum(_sequence_of(other) >= cursor for other, _ in taken)
-                return SearchPage(tuple(jobs), cursor.decode(), remaining_count - scanned_count)
+                left = remaining_count - scanned_count
+                return SearchPage(tuple(jobs), cursor.decode(), left, scanned_count)
             status = found_at(key_range.queue, key_range.states, key_range.place, kv)
             if status is not None and wanted(status):
                 jobs.append(status)
         scanned_count += len(taken)
         if not oldest or len(jobs) == limit or scanned_count >= SCANNED_MAX:
-            return SearchPage(
-                tuple(jobs), oldest.decode(), remaining_count - scanned_count if oldest else 0
-            )
+            left = remaining_count - scanned_count if oldest else 0
+            return SearchPage(tuple(jobs), oldest.decode(), left, scanned_count)
 
 
 async def _find_ranges(

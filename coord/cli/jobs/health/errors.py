@@ -12,6 +12,7 @@ from coord.errors import NotDone, Refused
 from coord.workers.flows.suspensions import as_error_group, suspended_groups
 from coord.workers.formatting.job_text import when
 from coord.workers.jobs.job import JobId
+from coord.workers.jobs.queries.error_details import find_first_failures
 from coord.workers.jobs.queries.error_groups import (
     checked_groups,
     group_json,
@@ -63,10 +64,13 @@ async def errors(
     groups = await checked_groups(store.job_space, queues)
     if not chosen:
         groups = await with_messages(store.job_space, groups)
+        firsts = await find_first_failures(store.job_space, groups)
+        first_times = {group.id: first.unix_ms for group, first in zip(groups, firsts, strict=True)}
         groups += map(as_error_group, await suspended_groups(store.job_space, queues))
         rows = [
             (group.id, group.dead, group.retrying, group.suspended, group.name, group.message,
-             when(group.first_unix_ms), when(group.last_unix_ms), group.sample)
+             when(first_times.get(group.id, group.first_unix_ms)), when(group.last_unix_ms),
+             group.sample)
             for group in groups
         ]  # fmt: skip
         if form is Format.JSON:
