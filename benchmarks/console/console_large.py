@@ -29,9 +29,11 @@ from tests.workers.console.chromium import Page, chromium
 
 KINDS = 40
 PAGES = {
-    "first content of the overview": ("", ".need", "jobs are dead"),
+    "first content of the overview": ("", ".need", "failed"),
     "the errors": ("errors", "#main", f"{KINDS} kinds of error"),
     "a search for the argument of the oldest job": ("jobs?text=customer-0@", "td", "customer-0@"),
+    "the same search by name": ("jobs?text=to=customer-0@example.org", "td", "customer-0@"),
+    "its first answer": ("jobs?text=to=customer-0@example.org", "td, .searching", ""),
 }
 
 
@@ -45,7 +47,15 @@ def endings(ended: int) -> Iterator[list[TxnOp]]:
         job = job.with_attempt(Attempt(1, cause, "w", at_ms, at_ms)) if is_dead else job
         state = State.DEAD if is_dead else State.DONE
         ending = JobOutcome(
-            state, "send", 1, 1, "w", cause=cause, created_unix_ms=at_ms, ended_unix_ms=at_ms
+            state,
+            "send",
+            1,
+            1,
+            "w",
+            cause=cause,
+            created_unix_ms=at_ms,
+            ended_unix_ms=at_ms,
+            args=job.args,
         )
         steps += end_steps(
             Places(), JobId(f"q{number % 11 // 6}", f"5{number + 1:016x}0000"), job, ending
@@ -67,7 +77,7 @@ async def fill(endpoints: str, ended: int) -> None:
 
 
 def history(folder: Path, page: Page, ended: int) -> None:
-    """Time three pages, from the URL to their content."""
+    """Time the pages, from the URL to their content."""
     with started_cluster(folder, nodes=1) as cluster:
         asyncio.run(fill(cluster.endpoints, ended))
         with served(cluster.endpoints) as (address, pid):

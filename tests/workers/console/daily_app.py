@@ -1,8 +1,8 @@
-"""The application of the people in test_daily_tasks.py."""
+"""The application of the people in test_daily_tasks.py and test_outage_tasks.py."""
 
 import asyncio
 
-from coord.workers import App, Context
+from coord.workers import App, Context, Flow
 
 APP = f"{__name__}:app"
 app = App()
@@ -33,3 +33,15 @@ def import_prices(ctx: Context, rows: int) -> None:
 @app.job(name="hang", queue="ops")
 async def hang() -> None:
     await asyncio.Event().wait()
+
+
+@app.job(name="flaky_push", queue="push")
+async def flaky_push(text: str) -> str:
+    if "closed" in text:
+        raise ConnectionError("the provider answered 503")
+    return text
+
+
+@app.job(name="refund", queue="ops")
+def refund(flow: Flow, order: int) -> str:
+    return "refunded" if flow.wait("approved", bool) else "declined"

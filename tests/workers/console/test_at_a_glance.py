@@ -94,7 +94,7 @@ def test_a_day_has_totals_that_filter_it_and_the_time_of_a_late_push(shop, page)
 def test_a_miss_is_shown_until_the_next_run_and_no_longer(shop, page):
     page.open(f"{shop[0]}/schedules")
     page.wait_for("td .tags", "spring")
-    assert page.run(TEXTS, "td .badge") == ["missed", "done", "done"]
+    assert page.run(TEXTS, "[data-label='last run'] .badge") == ["missed", "done", "done"]
     assert not page.shows("td .bad")
     for name, shown in (("lost", "missed"), ("mended", "done")):
         page.open(f"{shop[0]}/schedules/{name}")

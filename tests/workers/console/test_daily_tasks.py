@@ -255,12 +255,13 @@ def see_what_is_wrong(user):
     for customer in ("ann", "bob", "zoe"):
         user.enqueue("receipt", customer=customer)
     user.open("")
-    user.see(".needs", "3 x KeyError: 'currency'")
+    user.see(".needs", "KeyError: 'currency'")
 
 
 def retry_one_kind_of_error(user):
     user.open("errors?queue=ops")
     user.see("h2", "KeyError: 'currency'")
+    user.page.click("summary", "KeyError")
     assert user.page.shows(".ends", ":")
     user.page.confirm("button", "Retry these 3")
     user.page.wait_for("#message", "done for receipt")

@@ -52,8 +52,9 @@ def test_missed_pushes_are_acknowledged_together_and_one_is_caught_up(served, pa
     page.click("dialog button", "Acknowledge all 2")
     page.click("summary", "2 acknowledged")
     page.click(".known summary", "2 schedules")
+    page.click(".known .need .need summary")
     page.wait_for(".known .need", "the sale is over")
-    page.confirm(".known .need button", "Unacknowledge")
+    page.confirm(".known .need .need button", "Unacknowledge")
     page.click("section > .needs button", "Send now")
     page.wait_for("dialog tr", "Half price")
     page.click("dialog button", "Send now")
@@ -108,6 +109,8 @@ def test_the_dialog_about_suspended_jobs_shows_both_amounts(served, page):
     page.wait_for("td .badge", "suspended")
     for path in ("errors", f"jobs/{job}"):
         page.open(f"{served.address}/{path}")
+        if path == "errors":
+            page.click(".error summary")
         page.click("button", "Use new code")
         page.wait_for("dialog tr", "Cents of pay#1\t1000\t1190")
         assert not page.shows("dialog", "ann")
@@ -141,6 +144,7 @@ def test_a_job_is_given_up_and_a_stage_and_a_day_are_marked_as_done(served, page
         page.wait_for("h1 .badge", "done")
     due = datetime.fromtimestamp(served.do(lambda jobs: miss(jobs, "morning")) / 1000, UTC)
     page.open(f"{served.address}/schedules/morning")
+    page.click("summary", "Run past days again")
     page.choose("[name=first]", f"{due:%Y-%m-%d}")
     decide("Mark as done", "Marked as done for")
     (run,) = served.do(lambda jobs: ScheduleStore(jobs.client, jobs.places).runs("morning"))

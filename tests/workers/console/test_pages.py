@@ -47,7 +47,7 @@ def test_a_dead_job_is_found_from_the_overview_and_retried(served: Served, page:
     page.open(served.address)
     page.wait_for("#main", "no live worker runs this queue")
     served.do(lambda jobs: bury(jobs, "ConnectionError: the provider is down"))
-    page.wait_for(".need", "1 job is dead")  # the page updates itself
+    page.wait_for(".need", "job failed")  # the page updates itself
     page.click(".totals a", "Dead")
     page.click("td a", "send")
     page.wait_for("h2", "Why the job failed")
@@ -117,6 +117,7 @@ def test_a_schedule_is_changed_and_the_change_is_undone(served: Served, page: Pa
 
     served.do(make)
     page.open(f"{served.address}/schedules/report")
+    page.click("summary", "cron expression")
     page.type("input[name=line]", "0 3 * *")
     page.wait_for("aside", "cron line")
     page.type("input[name=line]", "45 6 * * *")

@@ -161,6 +161,7 @@ def test_run_again_starts_from_the_beginning_only_if_selected(
             return real(path, options);
         };""")
     page.click("button", "Run again")
+    page.click("dialog summary", "More options")
     page.click("dialog label", "Start from the beginning")
     if not anew:
         page.click("dialog button", "Go back")
@@ -183,6 +184,7 @@ def test_the_page_repeats_the_steps_of_a_good_day_only_on_request(
     page.open(f"{served.address}/schedules/nightly")
     page.confirm("button", "Run again")
     page.wait_for("body", "would repeat steps")
+    page.click("summary", "Run past days again")
     page.choose("[name=first]", "2020-01-01")
     page.click("button", "Backfill these days")
     page.wait_for("body", "Nothing was started")
@@ -193,6 +195,7 @@ def test_the_page_repeats_the_steps_of_a_good_day_only_on_request(
     page.click("dialog button", "Start the backfill")
     page.wait_for("button", "Pause the backfill")
     page.click("button", "Run again")
+    page.click("dialog summary", "More options")
     page.click("dialog label", "Start from the beginning")
     page.click("dialog button", "Run again")
     page.wait_for("td .badge", "waiting")
@@ -208,6 +211,7 @@ def test_the_page_runs_a_day_again_and_steers_a_backfill(served: Served, page: P
     page.click("button", "Run again")
     page.click("dialog button", "Run again")
     page.wait_for("td .badge", "waiting")
+    page.click("summary", "Run past days again")
     page.choose("[name=first]", "2021-01-01")
     page.click("button", "Backfill these days")
     page.wait_for("dialog", "Thu 1 Jul 2021, 00:30 CEST\nFri 1 Jul 2022")
@@ -215,5 +219,5 @@ def test_the_page_runs_a_day_again_and_steers_a_backfill(served: Served, page: P
     page.click("button", "Pause the backfill")
     page.confirm("button", "Resume the backfill")
     page.confirm("button", "Cancel the backfill")
-    page.wait_for("h3", "Backfill past days")
+    page.wait_for("summary", "Run past days again")
     assert page.complaints() == []

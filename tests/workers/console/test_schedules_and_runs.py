@@ -75,6 +75,7 @@ def test_typing_requests_only_the_scheduled_times_and_rounds_no_number(served, p
     page.open(f"{served.address}/schedules/s")
     page.wait_for("#live", "live")
     page.wait_for("aside", "At 09:30")
+    page.click("summary", "cron expression")
     for hour in range(10, 14):
         page.type("[name=line]", f"0 {hour} * * *")
         page.wait_for("aside", f"At {hour}:00")

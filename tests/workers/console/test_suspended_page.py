@@ -18,7 +18,7 @@ def test_the_overview_leads_to_the_causes_and_one_is_decided(served: Served, pag
     page.open(served.address)
     page.wait_for(".need", "3 jobs are suspended")
     page.click(".need a", "Show the errors")
-    page.wait_for(".need", "2 suspended: order")
+    page.wait_for(".need", "2 suspended")
     assert not page.shows("button", "Keep recorded result")
     page.click(".need button", "Use new code")
     page.wait_for("dialog", "in all queues")

@@ -155,7 +155,7 @@ async def test_a_quiet_stream_sends_comments_and_ends_its_source(monkeypatch):
 def test_errors_are_retried_and_a_pause_is_undone_with_the_keyboard_alone(served, page):
     served.do(lambda jobs: fail_orders(jobs, 3, 2))
     page.open(f"{served.address}/errors")
-    page.tab_to("summary", "Traceback")
+    page.tab_to(".error summary")
     page.press("Enter")
     page.wait_for("pre", "order 2")
     page.tab_to(".plot")
@@ -198,11 +198,11 @@ def test_a_search_continues_automatically_and_can_be_saved(served, page):
     page.wait_for("td", "to=ann@example.org")
     page.click("nav a", "Jobs")
     page.wait_for("caption", "50 jobs shown")
-    page.run("scrollTo(0, 1500); document.querySelectorAll('tbody a')[35].click()")
+    page.run("scrollTo(0, 600); document.querySelectorAll('tbody a')[35].click()")
     page.wait_for(".timeline")
     page.run("history.back()")
     page.wait_for("caption", "50 jobs shown")
-    assert page.run("return scrollY") == 1500
+    assert page.run("return scrollY") == 600
     page.click(".saved a", "Ann's jobs")
     page.wait_for("td", "to=ann@example.org")
     page.click(".saved button")
@@ -213,6 +213,7 @@ def test_an_unsaved_edit_survives_navigation_and_undo_restores_run_times(served,
     schedule = Schedule("report", Job("send"), Cron("30 4 * * *", "UTC"))
     served.do(lambda jobs: ScheduleStore(jobs.client, jobs.places).set(schedule))
     page.open(f"{served.address}/schedules/report")
+    page.click("summary", "cron expression")
     page.type("[name=line]", "45 6 * * *")
     page.wait_for(".due li", "06:45")
     page.click("nav a", "Queues")

@@ -49,7 +49,14 @@ export function view({ records, after, unfinished }, { query }, { go, refresh })
       ),
       h("button", null, "Filter"),
     ),
-    records.length ? activityTable(records, refresh) : emptyText("No matching changes in the last 30 days."),
+    records.length
+      ? activityTable(records, refresh)
+      : emptyText(
+          "No matching changes in the last 30 days. ",
+          query.size
+            ? link("/activity", "Show all changes")
+            : "Edits, pauses and retries appear here when somebody makes them.",
+        ),
     after
       ? h("p", null, link(`/activity?${new URLSearchParams({ ...Object.fromEntries(query), after })}`, "Older →"))
       : null,

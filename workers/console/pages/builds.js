@@ -25,7 +25,11 @@ export const view = (data, _route, { refresh }) => [
   partialNote(data),
   data.builds.length
     ? data.builds.map((build) => buildSection(build, refresh))
-    : emptyText("There are no builds. A build computes one result for all servers, such as a search index."),
+    : emptyText(
+        "There are no builds. A build computes one result for all servers, such as a search index. See ",
+        h("code", null, "coord build --help"),
+        ".",
+      ),
 ];
 
 /** The state of a build. */

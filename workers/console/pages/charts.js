@@ -1,15 +1,55 @@
 // Charts with axes and marks. The pointer and the arrow keys show single values.
 
 import { h } from "./dom.js";
+import { formatDay, wallTime } from "./dates.js";
 import { formatClock, formatShortDuration, formatTime, zone } from "./format.js";
 
 const WIDTH = 240,
   HEIGHT = 60;
 const OUTCOMES = ["done", "retried", "dead"];
 const MARKS = { act: "▲", release: "◆" };
+const MARK_PLACES = 24; // across a chart; closer signs would overlap
+const TICKS_MAX = 5;
+const DAY_S = 86_400;
+const TICK_STEPS_S = [1, 5, 15, 30, 60, 120, 300, 900, 1800, 3600, 7200, 10_800, 21_600, 43_200, DAY_S];
 
 const rounded = (value) =>
   value >= 10 || Number.isInteger(value) ? Math.round(value).toLocaleString("en") : value.toFixed(value < 0.1 ? 2 : 1);
+
+/** Round times within a period as [x, label], in the chosen zone. */
+function timeTicks(first, last) {
+  const leastS = (last - first) / 1000 / TICKS_MAX;
+  const stepMs = 1000 * (TICK_STEPS_S.find((step) => step >= leastS) ?? Math.ceil(leastS / DAY_S) * DAY_S);
+  const offsetMs = Date.parse(`${wallTime(first, zone)}Z`) - Math.floor(first / 1000) * 1000;
+  const ticks = [];
+  for (let at = Math.ceil((first + offsetMs) / stepMs) * stepMs - offsetMs; at <= last && last > first; at += stepMs) {
+    const time = wallTime(at, zone);
+    const isDay = stepMs >= 1000 * DAY_S || time.endsWith("00:00:00");
+    const label = isDay
+      ? formatDay(time.slice(0, 10), { day: "numeric", month: "short" })
+      : time.slice(11, stepMs < 60_000 ? 19 : 16);
+    ticks.push([((at - first) / (last - first)) * WIDTH, label]);
+  }
+  return ticks;
+}
+
+const timeAxis = (first, last) => ({
+  ticks: timeTicks(first, last),
+  range: `${formatTime(first)} to ${formatTime(last)}`,
+});
+
+/** One mark of each kind for each stretch of time; it is the earliest, and says how many follow. */
+function mergedMarks(marks, first, stretchMs) {
+  const byPlace = new Map();
+  for (const mark of marks.filter(({ unix_ms: at }) => at >= first).sort((a, b) => a.unix_ms - b.unix_ms)) {
+    const place = `${mark.kind} ${Math.floor((mark.unix_ms - first) / stretchMs)}`;
+    byPlace.set(place, { ...(byPlace.get(place) ?? mark), count: (byPlace.get(place)?.count ?? 0) + 1 });
+  }
+  return [...byPlace.values()].map((mark) => ({
+    ...mark,
+    text: mark.text + (mark.count > 1 ? `, and ${mark.count - 1} more` : ""),
+  }));
+}
 
 /** Values over time, to scale. `lines` are [name, point => value or null, state for a colour]; a second is dashed.
  *
@@ -20,7 +60,7 @@ export function timeChart(title, points, lines, { format = rounded, marks = [], 
   const x = (unixMs) => (last > first ? ((unixMs - first) / (last - first)) * WIDTH : WIDTH);
   const most = ceiling(points.flatMap((point) => lines.map(([, valueAt]) => valueAt(point) ?? 0)));
   const text = (value) => (value == null ? "–" : format(value));
-  const shown = marks.filter((mark) => mark.unix_ms >= first);
+  const shown = mergedMarks(marks, first, Math.max(1, (last - first) / Math.min(MARK_PLACES, points.length || 1)));
   const clock = (unixMs) => (last - first < 1_800_000 ? formatTime(unixMs) : formatClock(unixMs, zone));
   const stops = [
     ...points.map((point) => ({
@@ -40,7 +80,9 @@ export function timeChart(title, points, lines, { format = rounded, marks = [], 
     ),
   );
   const drawn = [
-    shown.map((mark) => h("path", { class: `marker ${mark.kind}`, d: `M${x(mark.unix_ms)},0V${HEIGHT}` })),
+    shown
+      .filter(({ kind }) => kind === "release")
+      .map((mark) => h("path", { class: "marker release", d: `M${x(mark.unix_ms)},0V${HEIGHT}` })),
     h("path", { class: "area", "data-state": lines[0][2], d: areaBelow(paths[0]) }),
     paths.map((d, index) => h("path", { class: index ? "line dashed" : "line", "data-state": lines[index][2], d })),
   ];
@@ -55,7 +97,7 @@ export function timeChart(title, points, lines, { format = rounded, marks = [], 
     title,
     summary ?? text(points.length ? lines[0][1](points.at(-1)) : 0),
     format(most),
-    [clock(first), clock(last)],
+    timeAxis(first, last),
     drawn,
     stops,
     legend.join("  "),
@@ -71,12 +113,13 @@ export function distribution(title, buckets, summary) {
     x: (at + 0.5) * step,
     text: () => `${rounded(each.count)} took about ${formatShortDuration(each.ms)}`,
   }));
-  const [first, last] = [buckets[0], buckets.at(-1)].map((each) => (each ? formatShortDuration(each.ms) : ""));
+  const labels = buckets.map((each, at) => [(at + 0.5) * step, formatShortDuration(each.ms)]);
+  const ticks = labels.filter((_, at) => at % Math.ceil(labels.length / (TICKS_MAX - 1)) === 0);
   return frame(
     title,
     summary,
     rounded(most),
-    [first, last],
+    { ticks, range: `${labels[0]?.[1] ?? 0} to ${labels.at(-1)?.[1] ?? 0}` },
     bars(
       buckets.map((each) => each.count),
       most,
@@ -94,15 +137,7 @@ export function countChart(title, times, counts) {
     x: (at + 0.5) * step,
     text: () => `from ${formatTime(times[at])}: ${rounded(count)}`,
   }));
-  return frame(
-    title,
-    "",
-    rounded(most),
-    [formatTime(times[0]), formatTime(times.at(-1))],
-    bars(counts, most),
-    stops,
-    "",
-  );
+  return frame(title, "", rounded(most), timeAxis(times[0], times.at(-1)), bars(counts, most), stops, "");
 }
 
 /** The attempts of each period as a bar, stacked by outcome. The last period is not over. */
@@ -131,7 +166,9 @@ export function outcomeChart(title, periods) {
       `${rounded(periods.reduce((sum, each) => sum + each[outcome], 0))} ${outcome}`,
     ),
   );
-  return frame(title, totals, rounded(most), [clock(periods[0]), "now"], periods.map(stack), stops, "");
+  const [first, second] = periods.map((period) => period.unix_ms);
+  const axis = timeAxis(first, first + periods.length * (second - first));
+  return frame(title, totals, rounded(most), axis, periods.map(stack), stops, "");
 }
 
 function bars(counts, most) {
@@ -164,7 +201,7 @@ function ceiling(values) {
   return [1, 2, 3, 4, 5, 6, 8, 10].map((each) => each * power).find((each) => each >= most);
 }
 
-function frame(title, summary, top, [left, right], drawn, stops, legend, signs = []) {
+function frame(title, summary, top, { ticks, range }, drawn, stops, legend, signs = []) {
   // While a value is shown, the figure is `busy`, so that updates leave it as it is.
   const show = (plot, at) => {
     const figure = plot.closest("figure"),
@@ -201,7 +238,7 @@ function frame(title, summary, top, [left, right], drawn, stops, legend, signs =
         class: "plot",
         tabindex: 0,
         role: "img",
-        "aria-label": `${title}, from ${left} to ${right}; use the arrow keys to read the values`,
+        "aria-label": `${title}, from ${range}; use the arrow keys to read the values`,
         onpointermove: point,
         onpointerleave: leave,
         onkeydown: step,
@@ -211,12 +248,17 @@ function frame(title, summary, top, [left, right], drawn, stops, legend, signs =
         "svg",
         { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none" },
         h("path", { class: "grid", d: [0, HEIGHT / 2, HEIGHT].map((y) => `M0,${y}H${WIDTH}`).join("") }),
+        h("path", { class: "grid", d: ticks.map(([x]) => `M${x},0V${HEIGHT + 2}`).join("") }),
         drawn,
         h("path", { class: "cursor", d: "" }),
       ),
       h("svg", { class: "signs" }, signs),
     ),
-    h("p", { class: "ends", "aria-hidden": "true" }, h("span", null, left), h("span", null, right)),
+    h(
+      "p",
+      { class: "ends", "aria-hidden": "true" },
+      ticks.map(([x, label]) => h("span", { style: { "--at": x / WIDTH } }, label)),
+    ),
     h("p", { class: "readout" }, legend),
   );
 }

@@ -3,9 +3,19 @@
 import { isAllowed, post, withoutEffect } from "./api.js";
 import { h } from "./dom.js";
 import { formatElapsed, formatNumber, formatRelative, formatTime, plural } from "./format.js";
+import { icon } from "./icons.js";
 import { displayJson } from "./json.js";
 
 const SLOW_MS = 3_000; // a change without an answer is reported after this time
+
+const DESTRUCTIVE = /^(Cancel|Delete|Drop|Redo|Reject|Remove|Stop|Skip job|Skip cleanup)\b/;
+let remindOf = () => "";
+
+/** The class that makes a button red if its label names an action that deletes or stops something. */
+export const dangerClass = (label) => (DESTRUCTIVE.test(label) ? "danger" : "");
+
+/** Let every question end with the text that a function returns, such as a warning about an unsaved form. */
+export const remindInQuestions = (textOf = () => "") => (remindOf = textOf);
 
 /** A link to a page of the console. */
 export const link = (path, ...children) => h("a", { href: path }, ...children);
@@ -109,6 +119,15 @@ export const section = (title, ...children) => h("section", null, h("h2", null, 
 /** A text in place of an empty list. */
 export const emptyText = (...text) => h("p", { class: "empty" }, ...text);
 
+/** One line of a list of problems. It opens to show `details`; `beside` has its links and its main action. */
+export const foldedLine = (attributes, sign, title, beside, ...details) =>
+  h(
+    "li",
+    attributes,
+    h("details", null, h("summary", null, icon("right"), sign, title), h("div", { class: "opened" }, details)),
+    h("div", { class: "acts" }, beside),
+  );
+
 /** Labelled values in a row, from [label, value]; those without a value are left out. */
 export const facts = (...pairs) =>
   h(
@@ -158,7 +177,7 @@ export function actionButton(
     "button",
     {
       type: "button",
-      class: style,
+      class: `${style} ${dangerClass(label)}`.trim(),
       onclick: async (event) => {
         if (isSecondClick(event)) return;
         const pressed = event.currentTarget;
@@ -294,12 +313,17 @@ function openDialog(question, label, details, isForm) {
       box.remove();
       resolve(isAgreed ? Object.fromEntries(answers) : null);
     };
-    const confirmButton = h("button", { type: "button", class: "strong", onclick: end(true) }, label);
+    const confirmButton = h(
+      "button",
+      { type: "button", class: `strong ${dangerClass(label)}`, onclick: end(true) },
+      label,
+    );
     const box = h(
       "dialog",
       { "aria-label": question },
       h("p", null, question),
       details,
+      remindOf() && h("p", { class: "bad" }, remindOf()),
       h(
         "div",
         { class: "acts" },

@@ -45,7 +45,8 @@ export function formValues(form) {
 
 /** Change the children of `old` to those of `fresh`, and keep existing elements where possible.
  *
- * `data-key` identifies the elements of a list. Fields with `data-own` keep what the user typed or ticked. */
+ * `data-key` identifies the elements of a list. Fields with `data-own` keep what the user typed or ticked.
+ * A `details` element stays as the user left it, but opens when it gets `data-opens`. */
 export function morph(old, fresh) {
   const wanted = isAimedAt(old) ? inOldOrder(old, fresh) : [...fresh.childNodes];
   wanted.forEach((next, at) => {
@@ -108,6 +109,7 @@ function isSameElement(now, next) {
 function update(now, next) {
   if (now.busy) return; // a button whose request is running, or a chart that is being read
   if (now.matches(".tail") && hasSelectedText(now)) return; // a log that goes on would move away under it
+  if ("opens" in next.dataset && !("opens" in now.dataset)) now.open = true;
   for (const { name } of [...now.attributes]) {
     if (!next.hasAttribute(name) && name !== "open") now.removeAttribute(name);
   }

@@ -3,14 +3,14 @@
 import { get } from "./api.js";
 import { h } from "./dom.js";
 import { countChart } from "./charts.js";
-import { actionButton, emptyText, facts, link, notify, pageHeader, relativeTime, table } from "./components.js";
+import { actionButton, emptyText, foldedLine, link, notify, pageHeader, relativeTime, table } from "./components.js";
 import { formatNumber, plural } from "./format.js";
 import { icon } from "./icons.js";
 import { coloured } from "./terminal_text.js";
-import { decisionChange, decisionLabel, checkedJobChange, jobChange } from "./questions.js";
+import { decisionChange, decisionLabel, checkedJobChange, countList, jobChange } from "./questions.js";
 import { unsentLink } from "./schedule_parts.js";
 
-const causes = new Map(); // the opened tracebacks, by group
+const causes = new Map(); // the tracebacks and messages of the opened groups
 
 export const topic = "jobs";
 export const title = () => "Errors";
@@ -23,31 +23,42 @@ export function view({ groups, times, suspended, failed_pushes: pushes }, { quer
   const only = [...query.values()].join(", ");
   return [
     pageHeader(only ? `Errors of ${only}` : "Errors", only ? link("/errors", "Show all") : null),
-    suspended.length
+    groups.length > 0 &&
+      h(
+        "p",
+        { class: "quiet" },
+        `${["dead", "retrying"]
+          .filter(sum)
+          .map((state) => plural(sum(state), `${state} job`))
+          .join(" and ")}, in ${plural(groups.length, "kind")} of error`,
+      ),
+    groups.length + suspended.length > 0
       ? h(
           "ul",
-          { class: "needs card" },
-          suspended.map((group) => suspendedCard(group, tools)),
+          { class: "needs card", "data-key": "errors" },
+          suspended.map((group) => suspendedLine(group, tools)),
+          groups.map((group) => errorLine(group, times, pushes[group.id], tools)),
         )
-      : null,
-    groups.length
-      ? [
-          facts(
-            ["Dead jobs", formatNumber(sum("dead"))],
-            ["Retrying jobs", formatNumber(sum("retrying"))],
-            ["Grouped into", `${plural(groups.length, "kind")} of error`],
-          ),
-          h(
-            "ul",
-            { class: "needs card" },
-            groups.map((group) => card(group, times, pushes[group.id], tools)),
-          ),
-        ]
-      : emptyText("There are no dead or retrying jobs."),
+      : emptyText("There are no dead or retrying jobs. ", link("/functions", "Show the failures of the last day"), "."),
   ];
 }
 
-function suspendedCard(group, { refresh }) {
+const sign = (state, name) => h("span", { class: "sign", "data-state": state }, icon(name));
+const heading = (name, ...error) => h("h2", null, name, " ", h("code", null, error));
+const placeOf = ({ name, queue }) =>
+  h(
+    "p",
+    null,
+    "Function ",
+    link(`/functions/${encodeURIComponent(name)}`, name),
+    " in queue ",
+    link(`/queues/${queue}`, queue),
+  );
+
+/** Whether the jobs of a group may have other messages than its latest one. */
+export const hasVariants = (group) => group.message !== group.text && group.dead + group.retrying > 1;
+
+function suspendedLine(group, { refresh }) {
   const decide = (choice) =>
     actionButton(
       decisionLabel(choice),
@@ -57,9 +68,15 @@ function suspendedCard(group, { refresh }) {
         question: `${decisionLabel(choice)} for all ${group.name} jobs with this cause, in all queues?`,
         details: async () => {
           const { journal } = await get(`/api/v1/jobs/${group.sample}/details`);
-          const subject = `${plural(group.count, "job")} in ${group.queue}`;
+          const { suspended } = await get(`/api/v1/errors?${new URLSearchParams({ name: group.name })}`);
+          const alike = suspended.filter(({ cause }) => cause === group.cause);
+          const subject = plural(
+            alike.reduce((sum, { count }) => sum + count, 0),
+            "job",
+          );
           return [
             h("p", { class: "quiet" }, group.cause),
+            countList(alike.map(({ name, queue, count }) => [`${name} in queue ${queue}`, count])),
             decisionChange(
               choice,
               subject,
@@ -78,34 +95,31 @@ function suspendedCard(group, { refresh }) {
         rights: "/api/v1/jobs/resolve",
       },
     );
-  return h(
-    "li",
+  // Of several choices, none is safe without reading the details.
+  const [main, others] =
+    group.choices.length === 1 ? [decide(group.choices[0]), []] : [null, group.choices.map(decide)];
+  return foldedLine(
     { class: "need error", "data-key": group.sample },
-    h("span", { class: "sign", "data-state": "warning" }, icon("alert")),
-    h(
-      "div",
-      null,
-      h("h2", null, group.cause),
-      h(
-        "p",
-        null,
-        `${formatNumber(group.count)} suspended: `,
-        link(`/functions/${encodeURIComponent(group.name)}`, group.name),
-        " in ",
-        link(`/queues/${group.queue}`, group.queue),
-      ),
-      h("p", { class: "quiet" }, "first seen ", relativeTime(group.first_unix_ms)),
-      h("div", { class: "acts" }, group.choices.map(decide), link(`/jobs/${group.sample}`, "Show an example job")),
-    ),
+    sign("warning", "alert"),
+    heading(group.name, group.cause),
+    [
+      h("span", null, `${formatNumber(group.count)} suspended`),
+      h("small", null, "since ", relativeTime(group.first_unix_ms)),
+      main ?? h("a", { class: "button", href: `/jobs/${group.sample}` }, "Decide…"),
+    ],
+    h("p", null, group.cause),
+    placeOf(group),
+    h("div", { class: "acts" }, others, link(`/jobs/${group.sample}`, "Show an example job")),
   );
 }
 
 /** @param {Loaded<typeof load>["groups"][number]} group */
-function card(group, times, unsent, { refresh, draw }) {
+function errorLine(group, times, unsent, { refresh, draw }) {
   const jobs = (state, text) =>
     link(`/jobs?${new URLSearchParams({ queue: group.queue, state, error: group.id })}`, text);
+  const readMessages = () => get(`/api/v1/errors/${group.id}/messages?until_unix_ms=${group.last_unix_ms}`);
   const these = group.dead === 1 ? "this one" : `these ${formatNumber(group.dead)}`;
-  const act = (verb, action, style, rights) =>
+  const act = (verb, action, rights) =>
     actionButton(
       `${verb} ${these}`,
       `/api/v1/errors/${group.id}/${action}`,
@@ -113,15 +127,16 @@ function card(group, times, unsent, { refresh, draw }) {
       {
         subject: group.name,
         question: `${verb} ${plural(group.dead, `dead ${group.name} job`)}?`,
-        details: () =>
-          checkedJobChange(
+        details: async () => [
+          messageList(await readMessages(), group.dead),
+          await checkedJobChange(
             action === "discard" ? "delete" : "retry",
             `/api/v1/errors/${group.id}/retry`,
             { until_unix_ms: group.last_unix_ms },
             plural(group.dead, "job"),
-            `dead: ${group.message}`,
+            "dead",
           ),
-        style,
+        ],
         onDone: refresh,
         queue: group.queue,
         rights,
@@ -139,73 +154,75 @@ function card(group, times, unsent, { refresh, draw }) {
       subject: group.name,
     },
   );
-  const open = async (event) => {
+  const ontoggle = async (event) => {
     if (!event.currentTarget.open) return;
-    const found = await get(`/api/v1/jobs/${group.sample}/cause`).catch((error) => ({ cause: error.message }));
-    causes.set(group.id, { job: group.sample, cause: found.cause || "This job has changed in the meantime." });
+    const [found, messages] = await Promise.all([
+      get(`/api/v1/jobs/${group.sample}/cause`).catch((error) => ({ cause: error.message })),
+      hasVariants(group) ? readMessages().catch(() => ({})) : {},
+    ]);
+    causes.set(group.id, {
+      job: group.sample,
+      cause: found.cause || "This job has changed in the meantime.",
+      messages,
+    });
     draw();
   };
   const sample = causes.get(group.id);
-  return h(
-    "li",
+  const [main, ...others] = [
+    group.dead > 0 && (unsent ? unsentLink([unsent]) : act("Retry", "retry", "/api/v1/jobs/retry")),
+    group.retrying > 0 && wake,
+  ].filter(Boolean);
+  const line = foldedLine(
     { class: "need error", "data-key": group.id },
-    h("span", { class: "sign", "data-state": group.dead ? "error" : "warning" }, icon(group.dead ? "alert" : "clock")),
+    group.dead ? sign("error", "alert") : sign("warning", "clock"),
+    heading(group.name, hasVariants(group) && h("small", null, "latest: "), group.message || "(no error message)"),
+    [
+      group.dead > 0 && jobs("dead", `${formatNumber(group.dead)} dead`),
+      group.retrying > 0 && jobs("later", `${formatNumber(group.retrying)} retrying`),
+      group.first_failure_unix_ms > 0 &&
+        h(
+          "small",
+          null,
+          `first seen ${group.is_first_failure_exact ? "" : "about "}`,
+          relativeTime(group.first_failure_unix_ms),
+        ),
+      main,
+    ],
     h(
       "div",
-      null,
-      h("h2", null, group.message || "(no error message)"),
-      group.message !== group.text &&
-        group.dead + group.retrying > 1 &&
-        h(
-          "p",
-          { class: "quiet" },
-          "This is the latest message. Numbers, paths and quoted names can differ in the others.",
-        ),
-      group.origin ? h("p", { class: "quiet cause" }, group.origin) : null,
-      h(
-        "p",
-        null,
-        [
-          group.dead ? jobs("dead", `${formatNumber(group.dead)} dead`) : null,
-          group.dead && group.retrying ? " and " : "",
-          group.retrying ? jobs("later", `${formatNumber(group.retrying)} retrying`) : null,
-        ],
-        ": ",
-        link(`/functions/${encodeURIComponent(group.name)}`, group.name),
-        " in ",
-        link(`/queues/${group.queue}`, group.queue),
-      ),
-      group.last_unix_ms
-        ? h(
-            "p",
-            { class: "quiet" },
-            "first seen ",
-            relativeTime(group.first_unix_ms),
-            ", last seen ",
-            relativeTime(group.last_unix_ms),
-          )
-        : null,
+      { class: "beside" },
       h(
         "div",
-        { class: "acts" },
-        group.dead
-          ? [
-              unsent ? unsentLink([unsent]) : act("Retry", "retry", "strong", "/api/v1/jobs/retry"),
-              act("Delete", "discard", "", "/api/v1/jobs/delete"),
-            ]
-          : null,
-        group.retrying ? wake : null,
+        { class: "part" },
+        placeOf(group),
+        group.origin && h("p", { class: "quiet" }, group.origin),
+        hasVariants(group) && [
+          h("p", { class: "quiet" }, "Numbers, paths and quoted names can differ between these jobs."),
+          sample && messageList(sample.messages, group.dead),
+        ],
+        h("h3", null, "Traceback of the latest failure ", h("small", null, relativeTime(group.last_unix_ms))),
+        sample ? h("pre", { tabindex: 0 }, coloured(sample.cause)) : h("p", { class: "quiet" }, "Loading…"),
       ),
-      h(
-        "details",
-        { ontoggle: open },
-        h("summary", null, "Traceback of the latest failure"),
-        sample
-          ? [h("pre", { tabindex: 0 }, coloured(sample.cause)), link(`/jobs/${sample.job}`, "Show this job")]
-          : h("p", { class: "quiet" }, "Loading…"),
-      ),
+      countChart("Jobs by the time of their last failure", times, group.counts),
     ),
-    countChart("Failures", times, group.counts),
+    h(
+      "div",
+      { class: "acts" },
+      link(`/jobs/${sample?.job ?? group.sample}`, "Show this job"),
+      others,
+      group.dead > 0 && act("Delete", "discard", "/api/v1/jobs/delete"),
+    ),
+  );
+  line.querySelector("details").ontoggle = ontoggle;
+  return line;
+}
+
+/** The messages of `total` dead jobs, from the counts for some or all of them. */
+function messageList(messages, total) {
+  const counts = Object.entries(messages);
+  return countList(
+    counts,
+    counts.reduce((rest, [, count]) => rest - count, total),
   );
 }
 
@@ -215,7 +232,7 @@ export function errorTable(groups) {
     "Dead and retrying jobs, grouped by error",
     [
       [
-        "error",
+        "latest error",
         (group) =>
           link(
             `/errors?${new URLSearchParams({ queue: group.queue, name: group.name })}`,

@@ -40,7 +40,10 @@ export function view(gates, _route, { refresh }) {
             ),
           ),
         )
-      : emptyText("There are no gates. A gate keeps a queue closed until its conditions are met."),
+      : emptyText(
+          "There are no gates. A gate keeps a queue closed until its conditions are met.",
+          isAllowed("/api/v1/gates") && [" ", link("/gates/new", "Create one"), "."],
+        ),
   ];
 }
 

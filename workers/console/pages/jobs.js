@@ -1,14 +1,13 @@
 // Searches jobs by the query in the URL, and changes one, several or all of them.
 
-import { get, isAllowed, post } from "./api.js";
+import { get, isAllowed } from "./api.js";
+import { ACTIONS, actOnAll, COUNTED, STATES, statesText, verbOf } from "./bulk_jobs.js";
 import { h } from "./dom.js";
 import {
   actionButton,
-  askToConfirm,
   badge,
+  dangerClass,
   emptyText,
-  errorText,
-  keepFocus,
   link,
   notify,
   pageHeader,
@@ -18,17 +17,11 @@ import {
   table,
   tabs,
 } from "./components.js";
-import { formatNumber, formatShortDuration, plural } from "./format.js";
-import { checkedJobChange, RETRY } from "./questions.js";
+import { formatNumber, formatRelative, formatShortDuration, plural } from "./format.js";
+import { apiQuery, filterRows } from "./job_search.js";
+import { checkedJobChange, functionList, RETRY } from "./questions.js";
 import { savedFilters } from "./saved_filters.js";
 
-const COUNTED = ["held", "ready", "later", "parked", "dead"];
-const STATES = [...COUNTED, "done", "cancelled", "expired"];
-const ACTIONS = {
-  retry: ["dead"],
-  cancel: ["held", "ready", "later", "parked"],
-  delete: STATES.filter((state) => state !== "held"),
-};
 const FIELDS = [
   ["name", "Function"],
   ["tag", "Tag"],
@@ -44,12 +37,14 @@ const PAGE_JOBS = 50;
 
 const selected = new Set();
 const earlier = new Map(); // for the `after` parameter of a page, that of the page before it
+let isTyping = false; // a filter has been typed, and is applied before any button acts
 
 export const topic = "jobs";
 export const title = () => "Jobs";
 export const enter = () => {
   selected.clear();
   earlier.clear();
+  isTyping = false;
 };
 
 /** Search until a page is full or no job is left. A search that needs several requests is not repeated by itself. */
@@ -57,7 +52,7 @@ export async function load({ query }, show) {
   const wanted = apiQuery(query);
   wanted.set("order", "newest");
   let [found, { queues, count }] = await Promise.all([get(`/api/v1/jobs?${wanted}`), get("/api/v1/queues")]);
-  const all = found.left;
+  const all = found.left + found.searched;
   let isSettled = false;
   while (found.after && found.jobs.length < PAGE_JOBS) {
     if (!show({ ...found, queues, searching: { all, left: found.left }, isSettled: true })) break;
@@ -67,19 +62,8 @@ export async function load({ query }, show) {
     found = { ...more, jobs: [...found.jobs, ...more.jobs] };
     isSettled = true;
   }
+  if (!document.activeElement.matches("main input")) isTyping = false;
   return { ...found, queues, isSettled, hasAllQueues: queues.length === count };
-}
-
-/** The query as the API expects it: "the last hour" becomes a time. */
-function apiQuery(query) {
-  const wanted = new URLSearchParams(
-    [...query].filter(([, value]) => value).map(([name, value]) => [name, String(value)]),
-  );
-  if (wanted.has("last")) {
-    wanted.set("since_unix_ms", String(Math.floor((Date.now() - Number(wanted.get("last"))) / 60000) * 60000));
-    wanted.delete("last");
-  }
-  return wanted;
 }
 
 /** @param {Loaded<typeof load> & {searching?: {all: number, left: number}}} data */
@@ -88,17 +72,18 @@ export function view(data, { query }, tools) {
   for (const id of selected) if (!shown.has(id)) selected.delete(id);
   const states = query.getAll("state").filter(Boolean);
   const back = earlier.get(query.get("after"));
-  return [
-    pageHeader("Jobs"),
+  return h(
+    "div",
+    { class: "job-list" },
+    pageHeader("Jobs", savedFilters(query, tools.draw)),
     stateTabs(data, query),
     filters(data, query, tools),
-    savedFilters(query, tools.draw),
     query.get("error")
       ? h("p", null, "Showing only jobs with the selected kind of error. ", link("/errors", "Back to the errors"))
       : null,
     actionBar(data, query, states, tools),
     data.searching ? progress(data.searching) : null,
-    data.jobs.length ? list(data.jobs, tools) : data.searching ? null : emptyText("No matching jobs."),
+    data.jobs.length ? list(data.jobs, tools) : data.searching ? null : nothingFound(query),
     h(
       "div",
       { class: "acts" },
@@ -120,20 +105,43 @@ export function view(data, { query }, tools) {
         ? h("button", { type: "button", onclick: () => tools.refresh() }, "Search again")
         : null,
     ),
-  ];
+  );
+}
+
+/** What was searched for, and what to try next. */
+function nothingFound(query) {
+  const wanted = apiQuery(query);
+  const rows = filterRows(wanted);
+  if (!rows.length)
+    return emptyText(
+      "There are no jobs yet. Start one from ",
+      link("/functions", "a function's page"),
+      ", or with ",
+      h("code", null, "coord job submit"),
+      ".",
+    );
+  return emptyText(
+    `No matching jobs (${rows.map((row) => row.join(" ")).join("; ")}). `,
+    wanted.has("argument") &&
+      "End a value with * to match its beginning, or put the search in quotes to find it in errors and tags. ",
+    link("/jobs", "Show all jobs"),
+  );
 }
 
 /** A tab for each state, with its number of jobs if the queues know it. */
 function stateTabs({ queues, hasAllQueues }, query) {
   const chosen = queues.filter(({ name }) => !query.get("queue") || query.getAll("queue").includes(name));
   const isCounted = hasAllQueues && [...query.keys()].every((name) => ["queue", "state", "after"].includes(name));
+  // The count of a queue's `done` jobs includes the cancelled and expired ones.
+  const countOf = (states) =>
+    chosen.flatMap(({ counts }) => states.map((state) => counts[state])).reduce((a, b) => a + b, 0);
   const tab = (state) => {
     const others = [...query].filter(([name]) => name !== "state" && name !== "after");
     return {
       title: stateLabel(state) || "all",
       path: `/jobs?${new URLSearchParams(state ? [...others, ["state", state]] : others)}`,
       isCurrent: (query.get("state") ?? "") === state,
-      count: isCounted && COUNTED.includes(state) ? chosen.reduce((sum, queue) => sum + queue.counts[state], 0) : null,
+      count: isCounted && (!state || COUNTED.includes(state)) ? countOf(state ? [state] : [...COUNTED, "done"]) : null,
     };
   };
   return tabs("States", ["", ...STATES].map(tab));
@@ -145,7 +153,10 @@ const progress = ({ all, left }) =>
     { class: "quiet searching" },
     "Searching… ",
     all
-      ? [h("progress", { value: all - left, max: all, "aria-label": "Searched" }), ` ${plural(left, "job")} remaining`]
+      ? [
+          h("progress", { value: all - left, max: all, "aria-label": "Searched" }),
+          ` ${formatNumber(all - left)} of ${plural(all, "job")} searched, newest first`,
+        ]
       : null,
   );
 
@@ -156,7 +167,12 @@ function turn(query, tools, after) {
   tools.go(`/jobs?${next}`);
 }
 
-function filters(data, query, { go }) {
+function filters(data, query, { go, draw }) {
+  const oninput = ({ target }) => {
+    if (isTyping || !target.value) return;
+    isTyping = true;
+    draw();
+  };
   const change = (event) => {
     const fields = new FormData(event.currentTarget.form ?? event.currentTarget);
     const wanted = new URLSearchParams(
@@ -172,7 +188,7 @@ function filters(data, query, { go }) {
     h(
       "label",
       null,
-      label,
+      name === "queue" ? h("span", { class: "hidden" }, label) : label,
       h(
         "select",
         { name, onchange: change },
@@ -183,26 +199,26 @@ function filters(data, query, { go }) {
   const more = FIELDS.some(([name]) => query.get(name)) || query.get("last");
   return h(
     "form",
-    { class: "filters", role: "search", onsubmit: submit },
+    { class: "filters", role: "search", onsubmit: submit, oninput },
     h(
       "label",
       { class: "wide" },
-      "Search",
+      h("span", { class: "hidden" }, "Search"),
       h("input", {
         type: "search",
         name: "text",
         value: query.get("text") ?? "",
-        placeholder: "id, name, tag, argument, error",
+        placeholder: "customer=42, or any text in a function, argument, tag or error",
         onchange: change,
       }),
     ),
     query.get("error") ? h("input", { type: "hidden", name: "error", value: query.get("error") }) : null,
     query.getAll("state").map((value) => h("input", { type: "hidden", name: "state", value })),
-    choice("queue", "Queue", [["", "all"], ...queues.map((name) => [name, name])]),
+    choice("queue", "Queue", [["", "All queues"], ...queues.map((name) => [name, name])]),
     h(
       "details",
       { open: Boolean(more) },
-      h("summary", null, "More"),
+      h("summary", null, "More filters"),
       FIELDS.map(([name, label]) =>
         h("label", null, label, h("input", { name, value: query.get(name) ?? "", onchange: change })),
       ),
@@ -223,11 +239,43 @@ function actionBar(data, query, states, tools) {
       else selected.add(job.id);
     tools.draw();
   };
-  const name = (act) => act[0].toUpperCase() + act.slice(1);
+  const chosen = data.jobs.filter((job) => selected.has(job.id));
+  const ofSelected = (act) => {
+    const ids = chosen.map((job) => job.id);
+    const subject = plural(ids.length, "job");
+    const functions = new Map();
+    for (const { name } of chosen) functions.set(name, (functions.get(name) ?? 0) + 1);
+    return actionButton(
+      `${verbOf(act)} ${ids.length}`,
+      `/api/v1/bulk/jobs/${act}`,
+      { ids, only_dead: areDead },
+      {
+        question: `${verbOf(act)} ${subject}?`,
+        details: async () => [
+          functionList(functions),
+          await checkedJobChange(act, RETRY, { ids }, subject, statesText(chosen.map(stateOf))),
+        ],
+        onDone: () => {
+          selected.clear();
+          return tools.refresh();
+        },
+      },
+    );
+  };
+  const wanted = apiQuery(query);
+  const isFiltered = filterRows(wanted).length > 0;
+  const ofMatching = (act) => {
+    const onclick = ({ currentTarget }) =>
+      act !== "delete" || isFiltered
+        ? actOnAll(currentTarget, act, wanted, tools.refresh)
+        : notify("Choose a filter first. The console does not delete all jobs at once.", "bad");
+    const label = `${verbOf(act)} all that match…`;
+    return h("button", { type: "button", class: dangerClass(label), onclick, "data-key": act }, label);
+  };
   if (!data.jobs.length) return null;
   return h(
     "div",
-    { class: "acts bar" },
+    { class: "acts bar", "data-key": "bar" },
     h(
       "label",
       null,
@@ -235,101 +283,37 @@ function actionBar(data, query, states, tools) {
       selected.size ? `${selected.size} selected` : "Select all shown",
     ),
     selected.size
-      ? possible.map((act) =>
-          actionButton(
-            `${name(act)} ${selected.size}`,
-            `/api/v1/bulk/jobs/${act}`,
-            { ids: [...selected], only_dead: areDead },
-            {
-              question: `${name(act)} ${plural(selected.size, "job")}?`,
-              details: () =>
-                checkedJobChange(
-                  act,
-                  RETRY,
-                  { ids: [...selected] },
-                  plural(selected.size, "job"),
-                  statesText(data.jobs.filter((job) => selected.has(job.id)).map(stateOf)),
-                ),
-              onDone: () => {
-                selected.clear();
-                return tools.refresh();
-              },
-            },
-          ),
-        )
-      : possible.map((act) =>
-          h(
-            "button",
-            { type: "button", onclick: (event) => actOnAll(event.currentTarget, act, query, tools) },
-            `${name(act)} all that match…`,
-          ),
-        ),
+      ? possible.map(ofSelected)
+      : possible.filter((act) => act !== "delete" || isFiltered || isTyping).map(ofMatching),
   );
 }
 
-/** Count the jobs, ask, and then change those that are still as they were counted.
- * @param {"retry" | "cancel" | "delete"} act */
-async function actOnAll(pressed, act, query, tools) {
-  const wanted = apiQuery(query);
-  const states = ACTIONS[act].filter((state) => !wanted.has("state") || wanted.getAll("state").includes(state));
-  wanted.delete("after");
-  wanted.delete("state");
-  for (const state of states) wanted.append("state", state);
-  /** @type {Record<string, unknown>} */
-  const match = { ...Object.fromEntries(wanted), state: states, queue: wanted.getAll("queue") };
-  if (match.since_unix_ms) match.since_unix_ms = Number(match.since_unix_ms);
-  const label = pressed.textContent;
-  pressed.busy = pressed.disabled = true;
-  try {
-    let total = 0,
-      after = "";
-    do {
-      const part = await get(`/api/v1/bulk/jobs/count?${new URLSearchParams([...wanted, ["after", after]])}`);
-      match.until_revision ??= part.revision;
-      total += part.count;
-      after = part.after;
-      pressed.textContent = `Counting… ${plural(total, "job")}`;
-    } while (after);
-    const verb = act[0].toUpperCase() + act.slice(1);
-    if (!total) return notify(`There are no jobs to ${act}.`);
-    const label = `${verb} ${plural(total, "job")}`;
-    const details = await checkedJobChange(act, RETRY, { match }, plural(total, "job"), statesText(states));
-    if (!(await askToConfirm(`${label}?`, label, details))) return undefined;
-    let done = 0,
-      refused = 0,
-      why = "";
-    do {
-      const response = await post(`/api/v1/bulk/jobs/${act}`, { match, after });
-      done += response.done;
-      refused += response.refused.length;
-      why ||= response.refused[0]?.error ?? "";
-      after = response.after;
-      pressed.textContent = `${plural(done, "job")}…`;
-    } while (after);
-    const changed = total - done - refused;
-    const parts = [
-      plural(done, "job"),
-      refused > 0 && `${formatNumber(refused)} rejected (${why})`,
-      changed > 0 && `${formatNumber(changed)} skipped because they changed after they were counted`,
-    ];
-    notify(`${verb}: ${parts.filter(Boolean).join(", ")}`, done < total ? "bad" : "good");
-  } catch (error) {
-    notify(errorText(error), "bad");
-  } finally {
-    pressed.busy = pressed.disabled = false;
-    pressed.textContent = label;
-    keepFocus(pressed);
-    tools.refresh();
-  }
-  return undefined;
-}
-
 const stateOf = (job) => (job.is_suspended ? "suspended" : job.state);
-const statesText = (states) => [...new Set(states)].map(stateLabel).join(", ");
 const ofOne = (action, job) =>
   checkedJobChange(action, RETRY, { ids: [job.id] }, job.name, stateLabel(stateOf(job)), {
     rows: [job.args && ["Arguments", job.args]],
   });
+
+/** What a job is doing, or its last error. */
+function remarkOf(job) {
+  if (job.state === "held") return `on ${job.worker}`;
+  if (job.signals.length) return `waiting for signal ${job.signals.join(" or ")}`;
+  if (job.due_unix_ms && !job.is_suspended) return `due ${formatRelative(job.due_unix_ms)}`;
+  return job.why;
+}
+
+/** A job on one line. What does not fit is in the tooltips, and on its page. */
+function describe(job) {
+  const tags = job.tags.filter((tag) => !tag.startsWith("due:")).map((tag) => [" ", pill(tag)]);
+  const remark = remarkOf(job);
+  return h(
+    "div",
+    null,
+    link(`/jobs/${job.id}`, job.name || "(unknown function)"),
+    h("small", { title: job.args }, h("bdi", null, job.args), tags),
+    remark && h("small", { class: job.state === "dead" ? "remark bad" : "remark", title: remark }, remark),
+  );
+}
 
 /** @param {Loaded<typeof load>["jobs"]} jobs */
 function list(jobs, { draw, refresh }) {
@@ -344,6 +328,8 @@ function list(jobs, { draw, refresh }) {
         draw();
       },
     });
+  const answerLink = (job) =>
+    isAllowed("/api/v1/jobs/signal") && h("a", { class: "button", href: `/jobs/${job.id}` }, "Answer…");
   const act = (job) =>
     job.state === "dead"
       ? actionButton(
@@ -364,39 +350,21 @@ function list(jobs, { draw, refresh }) {
     `${plural(jobs.length, "job")} shown`,
     [
       [h("span", { class: "hidden" }, "selected"), checkbox, "mark"],
-      [
-        "job",
-        (job) => [
-          link(`/jobs/${job.id}`, job.name || "(unknown function)"),
-          h(
-            "small",
-            null,
-            job.args,
-            job.tags.map((tag) => [" ", pill(tag)]),
-          ),
-        ],
-      ],
-      ["state", (job) => badge(stateOf(job))],
-      ["queue", (job) => job.queue],
+      ["job", describe, "job"],
+      ["state", (job) => badge(stateOf(job)), "state"],
+      ["queue", (job) => job.queue, "queue"],
       [
         "attempt",
         (job) => (job.attempt && job.attempts_max ? `${job.attempt} of ${job.attempts_max}` : job.attempt || ""),
         "number",
       ],
       ["duration", (job) => job.duration_ms !== null && formatShortDuration(job.duration_ms), "number"],
-      ["enqueued", (job) => relativeTime(job.created_unix_ms)],
+      ["enqueued", (job) => relativeTime(job.created_unix_ms), "when"],
       [
-        "",
-        (job) =>
-          job.state === "held"
-            ? `on ${job.worker}`
-            : job.signals.length
-              ? `waiting for signal ${job.signals.join(" or ")}`
-              : job.due_unix_ms && !job.is_suspended
-                ? ["due ", relativeTime(job.due_unix_ms)]
-                : h("span", { class: "cause" }, job.why),
+        h("span", { class: "hidden" }, "actions"),
+        (job) => [job.signals.length > 0 && answerLink(job), act(job)],
+        "acts",
       ],
-      [h("span", { class: "hidden" }, "actions"), act, "acts"],
     ],
     jobs,
     (job) => job.id,

@@ -1,12 +1,11 @@
 // The calls of a durable function on a time axis, with what a person can do about each.
 
-import { valueText } from "./argument_fields.js";
 import { absoluteTime, actionButton, badge, beforeAndAfter, facts, jsonText, link, section } from "./components.js";
 import { h } from "./dom.js";
 import { formatTime } from "./format.js";
-import { parseTyped } from "./json.js";
 import { logText, searchableLog } from "./log.js";
 import { argumentRows, decisionChange, decisionLabel } from "./questions.js";
+import { signalForm, typedText, valueField } from "./signal_form.js";
 import { detail, timeAxis } from "./time_axis.js";
 
 const WAITS = {
@@ -66,6 +65,11 @@ export function journal(job, query, refresh) {
   });
   return section(
     "Journal",
+    rows
+      .filter((row) => row.signal)
+      .map((row) =>
+        signalForm(row, Object.hasOwn(job.signal_types, row.signal) ? job.signal_types[row.signal] : "", act),
+      ),
     h(
       "div",
       { class: "head" },
@@ -185,42 +189,26 @@ function details(job, row, act) {
 function actions(job, row, act) {
   const step = { step: row.name, last_change: job.journal.last_change };
   const isIdle = ["later", "dead"].includes(job.state);
-  const id = `value of ${row.name}`.replaceAll(" ", "-");
-  const value = () => {
-    const field = document.getElementById(id);
-    if (!(field instanceof HTMLInputElement)) throw new Error("the call is no longer waiting");
-    return parsed(field.value);
-  };
-  const send = row.signal
-    ? act(
-        "Send",
-        "signals",
-        () => ({ name: row.signal, value: value() }),
-        `Send the signal ${row.signal}?`,
-        () =>
-          beforeAndAfter([[row.signal, "not received", valueText(value())]], "The function continues with this value."),
-        "The signal was sent. If the function rejects the value, the journal shows why.",
-      )
-    : isIdle &&
-      row.can_answer &&
-      act(
-        "Set result",
-        "answer",
-        () => ({ ...step, value: value() }),
-        `Set the result of ${row.name}?`,
-        () =>
-          beforeAndAfter(
-            [[row.name, row.status, valueText(value())]],
-            "The step does not run. The function continues with this result.",
-          ),
-      );
+  const { field, read } = valueField(row.name);
+  const answer =
+    !row.signal &&
+    isIdle &&
+    row.can_answer &&
+    act(
+      "Set result",
+      "answer",
+      () => ({ ...step, value: read() }),
+      `Set the result of ${row.name}?`,
+      () =>
+        beforeAndAfter(
+          [[row.name, row.status, typedText(read())]],
+          "The step does not run. The function continues with this result.",
+        ),
+    );
   return h(
     "div",
     { class: "acts" },
-    send && [
-      h("input", { id, "aria-label": `Value for ${row.name}`, placeholder: "JSON or text", "data-own": true }),
-      send,
-    ],
+    answer && [field, answer],
     (isIdle || job.state === "done") &&
       row.source &&
       act("Redo", "redo", step, `Delete ${row.name} and all later records, and run those steps again?`, () =>
@@ -239,14 +227,4 @@ function redone({ journal }, row) {
     ]),
     "Side effects of these steps, such as payments or messages, happen a second time. Nothing is undone.",
   );
-}
-
-/** A value as typed: JSON, or else the text itself. */
-function parsed(text) {
-  try {
-    return parseTyped(text || "null");
-  } catch (error) {
-    if (error instanceof RangeError) throw error;
-    return text;
-  }
 }

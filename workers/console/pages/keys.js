@@ -83,7 +83,11 @@ function folder({ prefix, entries, count, after }, route) {
   return [
     entries.length
       ? table(`${plural(count, "key")} in total`, columns, entries, (each) => each.key ?? each.prefix)
-      : emptyText("There are no keys here."),
+      : emptyText(
+          "There are no keys here. Try a shorter prefix, or store a key with ",
+          h("code", null, "coord put KEY VALUE"),
+          ".",
+        ),
     pager(route, after),
   ];
 }

@@ -39,7 +39,12 @@ export const view = (data, route, { go, refresh }) => [
   data.isSearching
     ? emptyText("Searching…")
     : [
-        !count(data) && emptyText("Nobody holds a lock or leads an election."),
+        !count(data) &&
+          emptyText(
+            "Nobody holds a lock or leads an election. To try a lock, see ",
+            h("code", null, "coord lock --help"),
+            ".",
+          ),
         data.isSettled &&
           h(
             "p",

@@ -5,6 +5,7 @@ import { errorText, link, notify } from "./components.js";
 import { h, morph } from "./dom.js";
 import { hasUnkeptDrafts } from "./drafts.js";
 import { formatClock, zone } from "./format.js";
+import { dropClick, holdEarlyClicks, releaseClick } from "./held_clicks.js";
 import { logInPage } from "./log_in.js";
 import { backLink, closeMenu, drawNav, drawSettings, hasOnlySomeSchedules, startShell, TITLES } from "./shell.js";
 import { drawStatus, status } from "./status.js";
@@ -25,6 +26,7 @@ const PRELOAD_MS = 2_000; // then all pages are loaded, so that they can be open
 const main = document.getElementById("main");
 let shown = null; // {page, route, data, news, loadedAt}
 let latestRoute = null; // of the last call of open()
+let loadedRoute = null; // of the data on the page
 let wasLoggedIn = false; // so a request to log in means that the login has expired
 let loading = false,
   isOutdated = false;
@@ -75,6 +77,7 @@ async function open({ anew = false } = {}) {
     return;
   }
   if (!isSamePage) {
+    dropClick();
     before?.page?.leave?.();
     main.replaceChildren(h("p", { class: "quiet" }, "Loading…"));
     scrollTo(0, 0);
@@ -86,7 +89,7 @@ async function open({ anew = false } = {}) {
 
 /** Load the data of the page again; once at a time, and once more if something changed meanwhile. */
 async function refresh({ isNews = false } = {}) {
-  if (isNews && shown?.data?.isSettled && !status.failure) {
+  if (isNews && shown?.data?.isSettled && shown.route === loadedRoute && !status.failure) {
     shown.loadedAt = Date.now();
     draw(); // its times; loading is too costly to repeat for each change
     return;
@@ -104,7 +107,9 @@ async function refresh({ isNews = false } = {}) {
       const show = (data) => {
         if (current !== shown) return false;
         current.data = data;
+        loadedRoute = current.route;
         draw();
+        if (loadedRoute === latestRoute) releaseClick();
         return true;
       };
       const [data] = await Promise.all([current.page.load(current.route, show), loadRights()]);
@@ -127,6 +132,7 @@ async function refresh({ isNews = false } = {}) {
 
 /** A refusal replaces the page. After any other failure its content stays, under a warning. */
 function showFailure(current, error) {
+  dropClick();
   const isRefusal = [400, 403, 404, 422].includes(error.status);
   status.failure = isRefusal ? "" : error.message.replace(/\.?$/, ".");
   if (current.data && !isRefusal) return;
@@ -257,6 +263,7 @@ addEventListener("popstate", () => open());
 history.scrollRestoration = "manual";
 setInterval(drawStatus, ASK_MS);
 startShell(go);
+holdEarlyClicks(main, () => loadedRoute !== latestRoute);
 openFirstPage();
 follow();
 setTimeout(

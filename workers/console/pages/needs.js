@@ -2,13 +2,14 @@
 
 import { isAllowed } from "./api.js";
 import { h } from "./dom.js";
-import { askInForm, beforeAndAfter, change, emptyText, errorText, link, notify } from "./components.js";
+import { askInForm, beforeAndAfter, change, emptyText, errorText, foldedLine, notify } from "./components.js";
+import { hasVariants } from "./errors.js";
 import { formatNumber, plural, runTitle } from "./format.js";
 import { icon } from "./icons.js";
 import { offerButton, reasonField } from "./questions.js";
 import { unsentLink } from "./schedule_parts.js";
 
-const ROWS = 5; // more would not fit on a screen
+const ROWS = 6; // further problems are folded, unless they wait for an approval or a resend
 const SEVERITIES = {
   error: ["error", "alert"],
   warning: ["warning", "errors"],
@@ -51,46 +52,63 @@ const rowOf = (group, all, refresh) =>
 export function needList(needs, refresh) {
   if (!needs.length) return emptyText("Nothing has failed, is stalled or is waiting for approval.");
   const groups = grouped(causes(needs));
-  const rows = groups.map((group) => rowOf(group, needs, refresh));
-  const more = counted(groups.slice(ROWS).flat());
+  const isWaiting = (need) => need.severity === "waits" || unsentOf([need]).length > 0;
+  const shown = new Set([...groups.slice(0, ROWS), ...groups.filter((group) => isWaiting(group[0])).slice(0, ROWS)]);
+  const hidden = groups.filter((group) => !shown.has(group));
+  const rows = (some) => some.map((group) => rowOf(group, needs, refresh));
+  const more = h("summary", { class: "more" }, icon("right"), `${formatNumber(counted(hidden.flat()))} more`);
   return h(
     "ul",
     { class: "needs card" },
-    rows.slice(0, ROWS),
-    more > 0 &&
-      folded("more", h("summary", { class: "more" }, `${formatNumber(more)} more`, icon("right")), rows.slice(ROWS)),
+    rows([...shown]),
+    hidden.length > 0 && h("li", { "data-key": "more" }, h("details", null, more, h("ul", null, rows(hidden)))),
   );
 }
 
 const aboutOf = ({ kind, name }) => `${kind} ${name}`.trim();
 const effectsOf = (need, all) => (need.cause ? [] : all.filter(({ cause }) => cause === aboutOf(need)));
-const folded = (key, summary, rows) => h("li", { "data-key": key }, h("details", null, summary, h("ul", null, rows)));
-const sign = ({ severity }) => h("span", { class: "sign", "data-state": severity }, icon(SEVERITIES[severity][1]));
-const heading = (title, { severity }) => h("h3", null, title, " ", h("small", null, SEVERITIES[severity][0]));
+const unsentOf = (needs) => needs.flatMap((need) => need.missed ?? need.unsent ?? []);
+const sign = ({ severity }) =>
+  h(
+    "span",
+    { class: "sign", "data-state": severity, role: "img", "aria-label": SEVERITIES[severity][0] },
+    icon(SEVERITIES[severity][1]),
+  );
+const heading = (subject, text) => h("h3", null, subject, text && h("span", null, `: ${text}`));
+
+/** What has failed, and how: [subject, text]. Dead jobs are named by their function and error. */
+function headline(need) {
+  const { errors = [], dead, problems, texts } = need;
+  if (!errors.length || problems.length !== texts.length || problems.some(({ problem }) => problem !== "dead"))
+    return [titleOf(need), texts.join("; ").replace(/^waits: /, "")];
+  const [largest] = errors;
+  const isOneFunction = errors.every(({ name }) => name === largest.name);
+  const isComplete = errors.reduce((sum, group) => sum + group.dead, 0) === dead;
+  const jobs =
+    isOneFunction && isComplete ? plural(dead, `${largest.name} job`) : `${plural(dead, "job")} in queue ${need.name}`;
+  const isUniform = largest.dead === dead && !hasVariants(largest);
+  return [`${jobs} failed`, `${isUniform ? "" : "for example "}${largest.message}`];
+}
 
 function equalRows(group, all, refresh) {
   const [first] = group;
-  const unsent = group.flatMap((need) => need.missed ?? []);
-  const example = `${nameOf(first)}: ${first.texts[0]}; and ${formatNumber(counted(group) - 1)} more like it`;
-  return folded(
-    first.pattern,
+  const unsent = unsentOf(group);
+  const acknowledge = acknowledgeButton(group, all, refresh);
+  const [main, ...others] = [unsent.length > 0 && unsentLink(unsent), acknowledge].filter(Boolean);
+  const subject = plural(counted(group), first.kind);
+  return foldedLine(
+    { class: "need", "data-key": first.pattern },
+    sign(first),
+    first.severity === "waits"
+      ? heading(`${subject} are waiting for approval`, `${nameOf(first)} and ${formatNumber(counted(group) - 1)} more`)
+      : heading(subject, `for example ${nameOf(first)}: ${first.texts[0]}`),
+    main,
+    h("div", { class: "acts" }, others),
     h(
-      "summary",
-      { class: "need" },
-      sign(first),
-      h("div", null, heading(plural(counted(group), first.kind), first), h("p", null, example)),
-      icon("right"),
-    ),
-    [
-      h(
-        "li",
-        { class: "all", "data-key": "all" },
-        unsent.length > 0 && unsentLink(unsent),
-        " ",
-        acknowledgeButton(group, all, refresh),
-      ),
+      "ul",
+      null,
       group.map((need) => row(need, all, refresh)),
-    ],
+    ),
   );
 }
 
@@ -152,39 +170,33 @@ function acknowledgeButton(needs, all, refresh) {
 function row(need, all, refresh) {
   const effects = effectsOf(need, all);
   const queue = new URLSearchParams({ queue: need.name });
-  return h(
-    "li",
+  const hasErrors = need.dead > 0 || need.suspended > 0;
+  const page = pageOf(need);
+  const open = (href, label) => h("a", { class: "button", href }, label);
+  const acknowledge = acknowledgeButton([need], all, refresh);
+  const [main, ...others] = [
+    need.severity === "acknowledged" && acknowledge,
+    need.unsent?.length > 0 && unsentLink(need.unsent),
+    ...need.offers.map((offer) => offerButton(offer, refresh)),
+    need.kind === "queue" &&
+      (hasErrors ? open(`/errors?${queue}`, "Show the errors") : open(`/jobs?${queue}`, "Show the jobs")),
+    page && open(page, `Show the ${need.kind === "steward" ? "workers" : need.kind}`),
+    need.severity !== "acknowledged" && acknowledge,
+  ].filter(Boolean);
+  return foldedLine(
     { class: "need", "data-key": `${need.kind} ${need.name} ${need.severity}` },
     sign(need),
-    h(
-      "div",
-      null,
-      heading(subject(need), need),
-      need.texts.map((text) => h("p", null, text)),
-      need.details.map((text) => (need.dead ? text.split("\n").map(detail) : detail(text))),
-      effects.length > 0 &&
-        h(
-          "details",
-          { class: "effects" },
-          h("summary", null, `Also affected: ${effectsText(effects)}`),
-          h(
-            "ul",
-            null,
-            grouped(effects).map((group) => rowOf(group, all, refresh)),
-          ),
-        ),
-    ),
-    h(
-      "div",
-      { class: "acts" },
-      need.kind === "queue" &&
-        (need.dead || need.suspended
-          ? link(`/errors?${queue}`, "Show the errors")
-          : link(`/jobs?${queue}`, "Show the jobs")),
-      need.unsent?.length > 0 && unsentLink(need.unsent),
-      need.offers.map((offer) => offerButton(offer, refresh)),
-      acknowledgeButton([need], all, refresh),
-    ),
+    [heading(...headline(need)), effects.length > 0 && h("small", null, `Also affected: ${effectsText(effects)}`)],
+    main,
+    need.texts.map((text) => h("p", null, text)),
+    need.details.map((text) => (need.dead ? text.split("\n").map(detail) : detail(text))),
+    h("div", { class: "acts" }, others),
+    effects.length > 0 &&
+      h(
+        "ul",
+        { class: "effects" },
+        grouped(effects).map((group) => rowOf(group, all, refresh)),
+      ),
   );
 }
 
@@ -193,20 +205,15 @@ const effectsText = (effects) =>
     .map((group) => (group.length > 1 ? plural(counted(group), group[0].kind) : titleOf(group[0])))
     .join(", ");
 
-/** Details of a need; if they have several lines, only the first is shown until it is opened. */
-function detail(text) {
-  const lines = text.trim().split("\n");
-  if (lines.length === 1) return h("p", { class: "cause", title: text }, text);
-  return h("details", null, h("summary", null, lines[0]), h("pre", null, text));
-}
+const detail = (text) =>
+  text.trim().includes("\n") ? h("pre", { tabindex: 0 }, text) : h("p", { class: "quiet" }, text);
 
 const nameOf = ({ name, title, run }) => (run ? runTitle(run) : title || name);
 const titleOf = (need) => (need.name ? `${need.kind} ${nameOf(need)}` : need.kind);
 
-/** What a need is about, with a link to its page. */
-function subject(need) {
-  const [{ kind, name }, title] = [need, titleOf(need)];
-  const page = {
+/** The page of what a need is about, if it has one. */
+function pageOf({ kind, name }) {
+  return {
     queue: `/queues/${name}`,
     schedule: `/schedules/${name}`,
     gate: `/gates/${name}`,
@@ -214,7 +221,7 @@ function subject(need) {
     setting: `/keys?${new URLSearchParams({ key: name })}`,
     build: "/builds",
     worker: "/workers",
+    steward: "/workers",
     member: "/members",
   }[kind];
-  return page ? link(page, title) : title;
 }

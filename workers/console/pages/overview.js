@@ -9,7 +9,7 @@ import { countNeeds, countProblems, needList } from "./needs.js";
 import { RETRY } from "./questions.js";
 
 const QUEUES_SHOWN = 5;
-const UPCOMING_SHOWN = 2;
+const UPCOMING_SHOWN = 3;
 
 export const topic = "all";
 export const hasSamples = true;
@@ -18,45 +18,42 @@ export const load = () => get("/api/v1/overview");
 
 /** @param {Loaded<typeof load>} data */
 export function view(data, _route, { refresh }) {
-  const needs = data.needs.map((need) => withUnsentRuns(need, data));
+  const needs = data.needs.map((need) => withFailures(need, data));
   return [
     pageHeader(needs.length ? plural(countProblems(needs), "problem") : "No problems", health(data)),
     totals(data),
+    section(
+      "Needs attention",
+      needList(needs, refresh),
+      data.acknowledged.length > 0 &&
+        h(
+          "details",
+          { class: "known" },
+          h("summary", null, `${formatNumber(countNeeds(data.acknowledged))} acknowledged`),
+          needList(data.acknowledged, refresh),
+        ),
+    ),
     h(
       "div",
       { class: "two overview" },
-      section(
-        "Needs attention",
-        needList(needs, refresh),
-        data.acknowledged.length > 0 &&
-          h(
-            "details",
-            { class: "known" },
-            h("summary", null, `${formatNumber(countNeeds(data.acknowledged))} acknowledged`),
-            needList(data.acknowledged, refresh),
-          ),
-      ),
-      h(
-        "div",
-        null,
-        section("Busiest queues", busiestQueues(data.queues)),
-        section("Running and upcoming", nowAndNext(data)),
-      ),
+      section("Busiest queues", busiestQueues(data.queues)),
+      section("Running and upcoming", nowAndNext(data)),
     ),
     lastHour(data.last_hour),
     liveCharts(data),
   ];
 }
 
-/** Add the periods of a need's failed or missed pushes. They are sent from the calendar, and are not retried. */
-function withUnsentRuns(need, { errors, failed_pushes: pushes }) {
+/** Add a need's kinds of error, and the periods of its unsent pushes. Those are sent from the calendar, not retried. */
+function withFailures(need, { errors, failed_pushes: pushes }) {
   if (need.kind === "schedule") {
     const times = need.offers.map((offer) => Date.parse(offer.body.due)).filter(Boolean);
     return { ...need, missed: times.map((due) => ({ first_unix_ms: due, last_unix_ms: due })) };
   }
-  const groups = errors.filter((group) => need.kind === "queue" && group.queue === need.name && pushes[group.id]);
+  const dead = errors.filter((group) => need.kind === "queue" && group.queue === need.name && group.dead);
+  const groups = dead.filter((group) => pushes[group.id]);
   const offers = need.offers.filter((offer) => offer.path !== RETRY || sum(groups, "dead") < need.dead);
-  return { ...need, offers, unsent: groups.map((group) => pushes[group.id]) };
+  return { ...need, offers, errors: dead, unsent: groups.map((group) => pushes[group.id]) };
 }
 
 const sum = (items, field) => items.reduce((all, item) => all + item[field], 0);
@@ -164,12 +161,17 @@ function nowAndNext({ workers, schedules, progress }) {
       ),
     ),
     ...earliest(schedules, "next_unix_ms").map((each) =>
-      row("later", link(`/schedules/${each.name}`, each.name), "schedule", relativeTime(each.next_unix_ms)),
+      row(
+        each.next_unix_ms < Date.now() && !workers.length ? "warning" : "later",
+        link(`/schedules/${each.name}`, each.name),
+        each.next_unix_ms < Date.now() && !workers.length ? "overdue: no worker is running" : "schedule",
+        relativeTime(each.next_unix_ms),
+      ),
     ),
   ];
   return rows.length
     ? h("ul", { class: "upcoming card" }, rows)
-    : emptyText("No jobs are running, and there are no upcoming runs.");
+    : emptyText("No jobs are running, and there are no upcoming runs. ", link("/schedules", "Create a schedule"), ".");
 }
 
 function liveCharts({ samples, marks }) {

@@ -37,7 +37,15 @@ export function view({ running, ended, text }, _route, { go }) {
     pageHeader("Pipelines"),
     section(
       "Running",
-      running.pipelines.length ? list("Oldest first", running.pipelines) : emptyText("No pipeline is running."),
+      running.pipelines.length
+        ? list("Oldest first", running.pipelines)
+        : emptyText(
+            "No pipeline is running. Start one from ",
+            link("/schedules", "its schedule"),
+            ", or see ",
+            h("code", null, "coord pipeline --help"),
+            ".",
+          ),
     ),
     running.after ? link(`/pipelines?running=${running.after}`, "More running pipelines →") : null,
     section(
@@ -50,7 +58,13 @@ export function view({ running, ended, text }, _route, { go }) {
       ),
       ended.pipelines.length
         ? list("Newest first", ended.pipelines)
-        : emptyText(ended.after ? "None found so far." : "None found."),
+        : emptyText(
+            ended.after
+              ? "None found so far. Continue with the link below."
+              : text
+                ? ["None found. ", link("/pipelines", "Clear the filter"), "."]
+                : "None found. A pipeline appears here when it has finished.",
+          ),
     ),
     ended.after
       ? link(`/pipelines?${new URLSearchParams({ ended: ended.after, text })}`, "More finished pipelines →")

@@ -1,12 +1,13 @@
 // What the questions about jobs say, wherever they are asked.
 
-import { post, withoutEffect } from "./api.js";
+import { get, post, withoutEffect } from "./api.js";
 import { labelOf, valueText } from "./argument_fields.js";
 import { actionButton, beforeAndAfter } from "./components.js";
 import { h } from "./dom.js";
-import { plural } from "./format.js";
+import { formatNumber, plural } from "./format.js";
 import { toJson } from "./json.js";
 import { approvalDetails, recomputationPlan } from "./run_questions.js";
+import { sendWarning } from "./schedule_readiness.js";
 
 /** For each action, the state afterwards and what follows from it. */
 const ACTIONS = {
@@ -19,11 +20,16 @@ const ACTIONS = {
     "cancelled",
     "Waiting jobs will not run. Running jobs are asked to stop, but may already have had side effects.",
   ],
-  delete: ["deleted", "Each job is deleted permanently, with its arguments, result and logs."],
+  delete: [
+    "deleted",
+    "A job that has ended is deleted permanently, with its arguments, result and logs. A waiting job never runs, and is then listed as cancelled.",
+  ],
 };
 export const RETRY = "/api/v1/bulk/jobs/retry";
 const PIPELINE_SIGNALS = /^(\/api\/v1\/pipelines\/\w+)\/signals$/;
+const SCHEDULE_RUN = /^(\/api\/v1\/schedules\/[^/]+)\/run$/;
 const CHECKED_MAX = 5_000; // jobs in the preview of a retry
+const COUNTS_SHOWN = 8;
 const SKIPPED_UNDOS =
   "Deleting a durable function skips its undo steps. To run them, cancel the job while it is waiting, " +
   "or use “coord job retry --undo ID” if it is dead.";
@@ -53,6 +59,26 @@ export async function repairPlan(path, body) {
   } catch (error) {
     return h("p", { class: "bad" }, error.message);
   }
+}
+
+/** Numbers of jobs by their function or error, from [text, count], the largest first. */
+export function countList(counts, others = 0) {
+  const sorted = [...counts].sort((a, b) => b[1] - a[1]);
+  const rest = sorted.slice(COUNTS_SHOWN).reduce((sum, [, count]) => sum + count, others);
+  const item = ([text, count]) => h("li", null, h("strong", null, formatNumber(count)), " ", h("bdi", null, text));
+  return h("ul", { class: "counts" }, sorted.slice(0, COUNTS_SHOWN).map(item), rest > 0 && item(["others", rest]));
+}
+
+/** Numbers of jobs by their function, from [name, count]. */
+export const functionList = (counts) =>
+  countList([...counts].map(([name, count]) => [`${name} job${count === 1 ? "" : "s"}`, count]));
+
+/** The dead jobs of a queue by function and kind of error. */
+async function deadJobList(queue) {
+  const { groups } = await get(`/api/v1/errors?${new URLSearchParams({ queue })}`);
+  return countList(
+    groups.filter(({ dead }) => dead).map(({ name, text, dead }) => [`${name}: ${text.replaceAll("#", "…")}`, dead]),
+  );
 }
 
 /** The arguments of a job as rows of a question. */
@@ -137,16 +163,24 @@ export const reasonField = (required = true) =>
     h("input", { name: "reason", required, maxlength: 500, pattern: ".*\\S.*", autocomplete: "off" }),
   );
 
+const scheduleWarning = async (path) => sendWarning([await get(path)]);
+
 /** The button for an action that the console has offered. */
 export const offerButton = ({ label, path, body, question, changes, effect, arguments: args, subject }, onDone) =>
   actionButton(label, path, body, {
     question,
     details: async () => {
-      if (path === RETRY) return checkedJobChange("retry", path, body, changes[0][0], "dead");
+      if (path === RETRY)
+        return Promise.all([
+          deadJobList(body.match.queue[0]),
+          checkedJobChange("retry", path, body, changes[0][0], "dead"),
+        ]);
       if (path.endsWith("/backfill/outdated")) return recomputationPlan(path, body);
+      const schedule = SCHEDULE_RUN.exec(path)?.[1];
       const pipeline = PIPELINE_SIGNALS.exec(path)?.[1];
       return [
         changes.length > 0 && beforeAndAfter([...changes, ...argumentRows(args)], effect),
+        schedule && (await scheduleWarning(schedule)),
         pipeline && (await approvalDetails(pipeline, body.name)),
       ];
     },

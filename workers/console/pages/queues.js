@@ -93,7 +93,13 @@ export function view({ queues, count, limits, celery }, { query }, { go, refresh
           ],
           queues,
         )
-      : emptyText(search ? "No queue name contains this text." : "No queue has jobs."),
+      : search
+        ? emptyText("No queue name contains this text. ", link("/queues", "Show all queues"), ".")
+        : emptyText(
+            "No queue has jobs. A queue appears with its first job; enqueue one with ",
+            h("code", null, "coord job submit"),
+            ".",
+          ),
     celery.length
       ? section(
           "Celery",
@@ -146,7 +152,7 @@ export function view({ queues, count, limits, celery }, { query }, { go, refresh
             ],
             limits,
           )
-        : emptyText("There are no limits."),
+        : emptyText("There are no limits. To restrict how many jobs run at once or per second, set a limit."),
       isAllowed("/api/v1/limits/set") ? form(queues, limits, refresh) : null,
     ),
   ];

@@ -8,6 +8,7 @@ import { formValues, h } from "./dom.js";
 import { formatDue, formatShortDuration, plural } from "./format.js";
 import { offerButton, reasonField } from "./questions.js";
 import { pageOf } from "./runs.js";
+import { sendWarning } from "./schedule_readiness.js";
 
 const MARKS = {
   done: "✓",
@@ -134,9 +135,22 @@ export function runGrid(schedule, { stages, days, offers }, backfill, { draw, re
         ),
     ),
     inputProblems(days, offers, refresh),
-    backfill ? progress(path, backfill, refresh) : mayChoose && backfillForm(path, schedule, today, choose, refresh),
+    backfill
+      ? progress(path, backfill, refresh)
+      : mayChoose && onRequest(schedule, backfillForm(path, schedule, today, choose, refresh)),
   );
 }
+
+/** Only a pipeline shows its backfill form before days are selected. */
+const onRequest = ({ pipeline }, form) =>
+  pipeline
+    ? form
+    : h(
+        "details",
+        { open: Boolean(period.first), "data-opens": Boolean(period.first) },
+        h("summary", null, "Run past days again"),
+        form,
+      );
 
 /** The state to draw. A successful run is not green if its input has changed or was incomplete. */
 function drawnState(run) {
@@ -237,7 +251,7 @@ function dueList(dues, zone) {
   return h("ol", { class: "due" }, items);
 }
 
-function backfillForm(path, { revision, rule: { zone } }, today, choose, refresh) {
+function backfillForm(path, { revision, runs, queue, rule: { zone } }, today, choose, refresh) {
   const subject = subjectOf(path, {});
   const start = async (event) => {
     event.preventDefault();
@@ -253,6 +267,7 @@ function backfillForm(path, { revision, rule: { zone } }, today, choose, refresh
         await askToConfirm(
           `Start ${plural(dues.length, "run")}?`,
           "Start the backfill",
+          await sendWarning([{ runs, queue }]),
           beforeAndAfter(
             [[dueList(dues, zone), only === "all" ? "in any state" : only, "run now"]],
             only === "all" &&

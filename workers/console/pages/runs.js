@@ -6,6 +6,7 @@ import { actionButton, badge, beforeAndAfter, emptyText, link, section, table } 
 import { formatShortDuration, formatDue } from "./format.js";
 import { repairPlan } from "./questions.js";
 import { occurrenceButton } from "./schedule_occurrences.js";
+import { sendWarning } from "./schedule_readiness.js";
 
 const RUNS_SHOWN = 7;
 const CAUSES = {
@@ -21,7 +22,8 @@ export const pageOf = (id) => (id.includes(":") ? `/jobs/${id}` : `/pipelines/${
 
 /** The runs, given oldest first; all but the newest are folded. */
 export function runList(schedule, runs, tools) {
-  if (!runs.length) return section("Runs", emptyText("This schedule has not run yet."));
+  if (!runs.length)
+    return section("Runs", emptyText("This schedule has not run yet. To try it before its time, press Run now."));
   const earlier = runs.slice(0, -RUNS_SHOWN);
   return section(
     "Runs",
@@ -36,20 +38,25 @@ const isAdHoc = (run) => run.cause === "run" && run.due_unix_ms === run.fired_un
 
 function againButton(schedule, run, refresh) {
   const [path, body] = [`/api/v1/schedules/${schedule.name}/run`, { due: run.due, revision: schedule.revision }];
-  const details = async () => [
-    beforeAndAfter(
-      [[`Run of ${formatDue(run)}`, run.state, "starts now"]],
-      run.state === "done"
-        ? "This run has already succeeded. Anything that it sent will be sent a second time."
-        : "A failed pipeline or durable function continues. Any other job runs from the beginning, with the current settings.",
-    ),
-    await repairPlan(path, body),
+  const againChoice = () =>
     h(
       "label",
       { class: "choice" },
       h("input", { type: "checkbox", name: "again" }),
       "Start from the beginning: repeat all finished jobs, and repeat durable steps with new idempotency keys",
+    );
+  const details = async () => [
+    await sendWarning([schedule]),
+    beforeAndAfter(
+      [[`Run of ${formatDue(run)}`, run.state, "starts now"]],
+      run.state === "done"
+        ? "This run has already succeeded. Anything that it sent will be sent a second time."
+        : schedule.pipeline
+          ? "The pipeline continues where it has failed."
+          : "The job runs again with the current settings. Steps that it has recorded as finished are not repeated.",
     ),
+    await repairPlan(path, body),
+    schedule.pipeline ? againChoice() : h("details", null, h("summary", null, "More options"), againChoice()),
   ];
   const question = `Run ${formatDue(run)} again?`;
   return actionButton("Run again", path, body, {

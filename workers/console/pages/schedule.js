@@ -19,6 +19,7 @@ import {
   notify,
   pageHeader,
   relativeTime,
+  remindInQuestions,
   section,
 } from "./components.js";
 import { addDays } from "./dates.js";
@@ -36,13 +37,15 @@ import {
   stopRunsButton,
   switchButton,
 } from "./schedule_actions.js";
+import { correctionChoice, resendCorrected, staleRun } from "./schedule_corrections.js";
 import { Draft, mayHaveSecrets, parseObject } from "./schedule_draft.js";
 import { scheduleForm, verbOf } from "./schedule_form.js";
 import { historyList, signature } from "./schedule_history.js";
-import { occurrenceButton } from "./schedule_occurrences.js";
+import { occurrenceButton, skipOverdueButton } from "./schedule_occurrences.js";
 import { tagLinks } from "./schedule_parts.js";
 import { comparison, nextTimes, scheduleMonth } from "./schedule_preview.js";
 import { dueText, sends, withRepeatChoice } from "./schedule_questions.js";
+import { isOverdue, loadReadiness, readinessNotice, sendWarning } from "./schedule_readiness.js";
 import { restoreButton } from "./schedule_undo.js";
 
 const NEW = "new"; // the form for a new one, unless a schedule has this name and the query does not ask for the form
@@ -71,13 +74,17 @@ export function enter() {
   [draft, drafted, month, derived] = [null, "", "", null];
   suffix = crypto.getRandomValues(new Uint32Array(1))[0].toString(36).slice(-5);
   resetGrid();
+  remindInQuestions(() => (isUnsaved() && !isSaving ? "Your unsaved changes in the form will not be used." : ""));
 }
 
-export const leave = () => clearTimeout(typing);
+export function leave() {
+  clearTimeout(typing);
+  remindInQuestions();
+}
 
 /** For a new schedule, the query can name one that it is `like`, and ask to send it `once`. */
 export async function load({ name, query }) {
-  const schedule = name === NEW ? await newOrStored(query) : await get(apiPath({ name }));
+  const [schedule] = await Promise.all([name === NEW ? newOrStored(query) : get(apiPath({ name })), loadReadiness()]);
   const subject = schedule.isNew ? `new schedule ${query}` : `schedule ${name}`;
   place = await draftPlace(subject);
   if (schedule.removed) return schedule;
@@ -173,7 +180,7 @@ export function view(data, route, tools) {
     const last = data.history.findLast((each) => !each.removed);
     return [
       pageHeader(data.name, last && restore("Restore", data, last.number, refresh, "strong")),
-      emptyText("This schedule was removed."),
+      emptyText("This schedule was removed. Restore it to let it run again."),
       underWay(data, refresh),
       drift(data),
       history(),
@@ -182,6 +189,7 @@ export function view(data, route, tools) {
   if (data.isNew)
     return [
       pageHeader(title(route)),
+      readinessNotice([{ runs: draft.fields.job, queue: draft.fields.queue }]),
       data.like &&
         h(
           "p",
@@ -198,8 +206,10 @@ export function view(data, route, tools) {
   return [
     pageHeader(
       [h("bdi", null, data.title || data.name), " ", pauseBadge(data, data.rule.zone)],
-      pauseOrResume(data, refresh, "strong"),
+      isOverdue(data) && [skipOverdueButton(data, tools), runButton(data, refresh, "strong")],
+      pauseOrResume(data, refresh, isOverdue(data) ? "" : "strong"),
     ),
+    readinessNotice([data]),
     h(
       "section",
       null,
@@ -231,7 +241,7 @@ function summary(data, refresh) {
     facts(
       ...Object.entries(data.details).map(([name, text]) => [labelOf(name), h("bdi", null, text)]),
       ["When", data.rule_words],
-      ["Next", relativeTime(data.next_unix_ms)],
+      isOverdue(data) ? ["Overdue since", absoluteTime(data.next_unix_ms)] : ["Next", relativeTime(data.next_unix_ms)],
       ["Covers", data.covers],
       ["Recomputes", data.recompute_ms > 0 && `runs of the last ${formatDuration(data.recompute_ms)}`],
       ["Skips", data.skips_unix_ms.length > 0 && skips(data, refresh)],
@@ -249,11 +259,10 @@ function otherActions(data, { refresh, go }) {
   const copy = (label, query) =>
     isAllowed("/api/v1/schedules") &&
     h("a", { class: "button plain", href: `/schedules/${NEW}?like=${data.name}${query}` }, label);
-  const unsaved = isUnsaved() ? "Your unsaved changes in the form will not be used." : "";
   return [
-    skipButton(data, refresh),
+    !isOverdue(data) && skipButton(data, refresh),
     pauseUntilButton(data, refresh, "plain"),
-    runButton(data, ({ id }) => go(pageOf(id)), "plain", unsaved),
+    !isOverdue(data) && runButton(data, ({ id }) => go(pageOf(id)), "plain"),
     copy("Send once…", "&once"),
     copy("Duplicate", ""),
     data.history.some((each) => each.number === data.undo_to && !each.removed) &&
@@ -272,6 +281,7 @@ function underWay(data, refresh) {
     { class: isStopped ? "bad" : "quiet", "data-key": "under way" },
     link(pageOf(runs[0].id), `${plural(runs.length, "run has", "runs have")} not finished`),
     isStopped ? `, and can still send although the schedule is ${data.removed ? "removed" : "paused"}. ` : ". ",
+    !isStopped && !data.pipeline && runs.length === 1 && "To correct its text, edit and save the form below. ",
     stopRunsButton(data, refresh),
   );
 }
@@ -354,7 +364,11 @@ function editor(stored, tools) {
             "aside",
             null,
             h("h2", null, "Once, now"),
-            h("p", { class: "quiet" }, "The schedule runs only once, a few seconds after you confirm."),
+            h(
+              "p",
+              { class: "quiet" },
+              "The schedule runs only once, as soon as you have confirmed and a worker can run it.",
+            ),
           )
         : nextTimes(heading, data.preview, !data.isNew && !data.paused && !isUnsaved() && buttonsOf),
       data.preview.days && scheduleMonth(data.preview, data.past, data.paused, showMonth),
@@ -374,7 +388,9 @@ async function save({ refresh, go }) {
     own.discard();
     current.clear();
     const warnings = answer.warnings.filter((each) => !answer.seen.includes(each));
-    notify(`${subject} is saved${warnings.length ? `, but ${warnings[0]}` : ""}`, warnings.length ? "bad" : "good");
+    const resent = answer.resend && (await resendCorrected(name, answer.resend, answer.revision));
+    const remarks = [resent?.text, warnings[0] && `but ${warnings[0]}`].filter(Boolean);
+    notify([`${subject} is saved`, ...remarks].join(", "), warnings.length ? "bad" : (resent?.style ?? "good"));
     if (current.schedule.isNew) go(`/schedules/${name}`, { replace: true });
     else refresh();
   } catch (error) {
@@ -401,15 +417,21 @@ async function confirmed(current, name, subject, body) {
       : [];
   if (preview.repeats_in)
     preview.once = await post(`${apiPath({ name })}/preview`, { ...body, next_period: true }).catch(withoutEffect);
+  const stale = !schedule.isNew && staleRun(await get(apiPath({ name })).catch(withoutEffect), preview.changes);
+  const queue = fields.queue || derived.signature.queue;
   const ask = kind === "now" ? askToConfirm : askInForm;
   const answers = await ask(
     `${verbOf(current)} ${subject} with these settings?`,
     verbOf(current),
+    (schedule.isNew || stale) && (await sendWarning([{ runs: preview.runs, queue }], { job: fields.job, queue })),
     withRepeatChoice(preview, (variant) =>
       comparison(variant, body.settings, schedule, derived.signature.schema, defaults),
     ),
+    stale && correctionChoice(stale),
   );
-  return answers && { seen: preview.warnings, nextPeriod: answers.next_period ?? true };
+  return (
+    answers && { seen: preview.warnings, nextPeriod: answers.next_period ?? true, resend: answers.resend && stale }
+  );
 }
 
 /** What a draft sends. A new function gets all its arguments, also the models of which no field was touched. */

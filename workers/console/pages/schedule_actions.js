@@ -25,6 +25,7 @@ import {
   unendedRuns,
   warningLines,
 } from "./schedule_questions.js";
+import { isOverdue, sendWarning } from "./schedule_readiness.js";
 
 const BULK = "/api/v1/bulk/schedules";
 const WITH_ENTER = ["skip", "pause"]; // Enter confirms these
@@ -118,8 +119,8 @@ export function pauseUntilButton(schedule, refresh, style = "") {
   );
 }
 
-/** `remark` is added to the question. A row of the list has only the texts among the arguments. */
-export function runButton(schedule, onDone, style = "", remark = "") {
+/** A row of the list has only the texts among the arguments. */
+export function runButton(schedule, onDone, style = "") {
   const args = schedule.job?.args ?? { ...(schedule.text && { message: schedule.text }), ...schedule.details };
   const rows = Object.entries(args)
     .filter(([name]) => !name.startsWith("@codec."))
@@ -129,15 +130,18 @@ export function runButton(schedule, onDone, style = "", remark = "") {
   const details = async () => {
     const { plan, due } = await post(path, { ...body, dry_run: true });
     const [purpose, ...warnings] = plan;
-    const effect = `The schedule ${sends(schedule)} now${isPaused(schedule) ? ", although it is paused" : ""}. ${sentence(purpose)}.`;
+    const obstacle = await sendWarning([schedule]);
+    const when = obstacle ? "as soon as a worker can run it" : "now";
+    const effect = `The schedule ${sends(schedule)} ${when}${isPaused(schedule) ? ", although it is paused" : ""}. ${sentence(purpose)}.`;
     return [
-      beforeAndAfter([["Starts", schedule.runs], ...rows], effect, remark),
+      obstacle,
+      beforeAndAfter([["Starts", schedule.runs], ...rows], effect),
       warningLines(warnings),
       due && h("input", { type: "hidden", name: "due", value: due }), // a colleague may resend it first
     ];
   };
   const last = schedule.last_run ?? schedule.activity?.runs.at(-1);
-  const isUnsent = schedule.missed_unix_ms || ["failed", "expired"].includes(last?.state);
+  const isUnsent = isOverdue(schedule) || schedule.missed_unix_ms || ["failed", "expired"].includes(last?.state);
   const verb = isUnsent && !isPipeline(schedule.runs) ? "Send" : "Run"; // a resend has one name on all pages
   return actionButton(`${verb} now`, path, body, {
     question: `${verb} ${nameOf(schedule)} now?`,

@@ -7,7 +7,7 @@ import { addDays, formatDay, pager, todayIn, wallTime } from "./dates.js";
 import { h } from "./dom.js";
 import { formatNumber, formatTime, plural, zone } from "./format.js";
 import { pageOf } from "./runs.js";
-import { rowButtons, selectionBar, selectionColumn, selectWithin } from "./schedule_occurrences.js";
+import { outcomeOf, rowButtons, selectionBar, selectionColumn, selectWithin } from "./schedule_occurrences.js";
 import {
   choice,
   DAYS_MAX,
@@ -161,7 +161,13 @@ export function dayList(page, query, tools) {
             (each) => `${each.name} ${each.at_unix_ms} ${each.id}`,
           ),
         )
-      : emptyText(query.get("search") || query.get("outcome") ? "No matching runs." : "Nothing is scheduled."),
+      : query.get("search") || query.get("outcome")
+        ? emptyText("No matching runs. ", link(pathWith(query, { search: "", outcome: "" }), "Clear the filters"), ".")
+        : emptyText(
+            "Nothing is scheduled. Choose another day",
+            mayEdit && [", or ", link("/schedules/new?blank", "create a schedule")],
+            ".",
+          ),
     pageLinks(query, page.after, { day }),
     leftOut("These schedules run too often to be listed here:", page.frequent, query),
     leftOut("The history of these schedules may no longer include this day:", page.forgotten, query),
@@ -220,6 +226,7 @@ function columns(page, query, tools) {
   const outcome = ({
     id,
     outcome,
+    is_overdue,
     approvals,
     note,
     at_unix_ms: at,
@@ -228,7 +235,7 @@ function columns(page, query, tools) {
     by,
     why,
   }) => [
-    id ? link(pageOf(id), badge(runState({ outcome, approvals }))) : badge(outcome),
+    id ? link(pageOf(id), badge(runState({ outcome, approvals }))) : badge(outcomeOf({ outcome, is_overdue })),
     ended > at + LATE_MS && h("strong", { class: "ended" }, ` at ${when(ended - (ended % 60_000))}`),
     movedTo > 0 &&
       h(
@@ -259,8 +266,8 @@ function columns(page, query, tools) {
           `The first ${lines.length} are below. `,
           link(pathWith(query, { day, at, open: "" }), `Show all ${formatNumber(count)}`),
         ];
-  const groupOutcome = ({ outcomes, note }) => [
-    Object.entries(outcomes ?? {}).map(
+  const groupOutcome = ({ outcomes, overdue, note }) => [
+    Object.entries({ overdue, ...outcomes, planned: (outcomes?.planned ?? 0) - overdue }).map(
       ([state, count]) =>
         count > 0 && [
           h("span", { class: "badge", "data-state": state }, `${formatNumber(count)} ${stateLabel(state)}`),

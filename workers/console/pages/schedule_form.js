@@ -235,11 +235,15 @@ function when(draft, { field, choice }, onChange) {
     );
   return [
     h("div", { class: "part" }, draft.picked ? [dayPicker(draft.picked, pick), timePicker(draft.picked, pick)] : note),
-    row(
-      field(draft.picked ? "Equivalent cron expression" : "Minute, hour, day, month, day of the week", "line", {
-        required: true,
-        class: "code",
-      }),
+    h(
+      "details",
+      { "data-key": "cron", open: !draft.picked, "data-opens": !draft.picked },
+      h("summary", null, "Edit as a cron expression"),
+      h(
+        "div",
+        { class: "part" },
+        row(field("Minute, hour, day, month, day of the week", "line", { required: !draft.picked, class: "code" })),
+      ),
     ),
   ];
 }

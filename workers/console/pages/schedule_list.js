@@ -2,13 +2,25 @@
 
 import { get, isAllowed } from "./api.js";
 import { addApprovals, runState } from "./approvals.js";
-import { absoluteTime, badge, emptyText, errorText, link, notify, relativeTime, table } from "./components.js";
+import {
+  absoluteTime,
+  badge,
+  dangerClass,
+  emptyText,
+  errorText,
+  link,
+  notify,
+  relativeTime,
+  table,
+} from "./components.js";
 import { h } from "./dom.js";
 import { formatNumber, plural, zone } from "./format.js";
 import { pageOf } from "./runs.js";
 import { actOnMany, pauseBadge, pauseOrResume, runButton } from "./schedule_actions.js";
+import { skipOverdue, skipOverdueButton } from "./schedule_occurrences.js";
 import { choice, filterForm, messageOf, pageLinks, pathWith, tagLinks } from "./schedule_parts.js";
 import { isPaused } from "./schedule_questions.js";
+import { isOverdue, loadReadiness, overdueSince } from "./schedule_readiness.js";
 import { exportSchedules, forgetChanges } from "./schedule_sheets.js";
 
 const STATES = { "": "all", false: "active", true: "paused", removed: "removed" };
@@ -54,7 +66,19 @@ export function stateFilter(state, go) {
 /** @param {Loaded<typeof loadList>} page */
 export function scheduleList({ schedules, count, after }, query, tools) {
   if (!count && !Object.keys(filtersOf(query)).length)
-    return [stateFilter("", tools.go), emptyText("There are no schedules yet.")];
+    return [
+      stateFilter("", tools.go),
+      emptyText(
+        "There are no schedules yet.",
+        isAllowed("/api/v1/schedules") && [
+          " ",
+          link("/schedules/new?blank", "Create one"),
+          ", or ",
+          link("/schedules?view=import", "import a spreadsheet"),
+          ".",
+        ],
+      ),
+    ];
   const mayEdit = isAllowed("/api/v1/schedules");
   const order = ORDERS[query.get("sort")] ?? "name";
   const caption = `${count > schedules.length ? `${schedules.length} of ` : ""}${plural(count, "schedule")}, by ${order}`;
@@ -71,13 +95,13 @@ export function scheduleList({ schedules, count, after }, query, tools) {
       ? h(
           "div",
           { class: "schedules" },
-          table(
-            caption,
-            [...(mayEdit ? [marks(schedules, tools.draw)] : []), ...columns(query, tools.refresh)],
-            schedules,
-          ),
+          table(caption, [...(mayEdit ? [marks(schedules, tools.draw)] : []), ...columns(query, tools)], schedules),
         )
-      : emptyText(count ? "There are no further schedules." : "No schedule matches."),
+      : emptyText(
+          count ? "There are no further schedules. " : "No schedule matches. ",
+          link("/schedules", "Show all schedules"),
+          ".",
+        ),
     pageLinks(query, after),
   ];
 }
@@ -102,7 +126,8 @@ function marks(schedules, draw) {
   return [all, (each) => box(`Select ${each.name}`, [each.name]), "mark"];
 }
 
-function columns(query, refresh) {
+function columns(query, tools) {
+  const { refresh } = tools;
   const named = (each) => [
     link(`/schedules/${each.name}`, h("bdi", null, each.title || each.name)),
     h("small", null, each.title && `${each.name} · `, each.runs, driftMark(each.declared)),
@@ -114,13 +139,22 @@ function columns(query, refresh) {
     ["rule", (each) => each.rule_words],
     [`next, in ${zone}`, next],
     ["last run", lastRun],
-    ["", (each) => [runButton(each, refresh), pauseOrResume(each, refresh)], "acts"],
+    [
+      "",
+      (each) => [
+        runButton(each, refresh),
+        isOverdue(each) && skipOverdueButton(each, tools),
+        pauseOrResume(each, refresh),
+      ],
+      "acts",
+    ],
   ];
 }
 
 function next(each) {
   if (pauseBadge(each)) return pauseBadge(each);
   const skips = each.skips_unix_ms.length > 0 && `; skips ${formatNumber(each.skips_unix_ms.length)}`;
+  if (isOverdue(each)) return [badge("overdue"), h("small", null, "since ", absoluteTime(each.next_unix_ms))];
   if (each.next_unix_ms)
     return [absoluteTime(each.next_unix_ms), h("small", null, relativeTime(each.next_unix_ms), skips)];
   return each.firings ? "no more runs" : "never";
@@ -152,7 +186,7 @@ function bulkBar(schedules, count, query, mayEdit, { draw, refresh, go }) {
       draw();
       refresh();
     };
-    return h("button", { type: "button", class: "small", onclick, disabled: isBusy }, label);
+    return h("button", { type: "button", class: `small ${dangerClass(label)}`, onclick, disabled: isBusy }, label);
   };
   const mayBePaused = schedules.filter((row) => selected.has(row.name) && !isPaused(row)).length < selected.size;
   const edit = async () => {
@@ -182,6 +216,13 @@ async function selectAll(query) {
 
 /** Those that were changed leave the selection, so the rest can be tried again. */
 async function actOnSelected(action) {
+  if (action === "skip") await loadReadiness();
+  if (action === "skip" && overdueSince()) {
+    // The next run of an overdue schedule is in the past. The other schedules stay selected.
+    const overdue = await skipOverdue([...selected], overdueSince());
+    if (overdue.isDone) for (const name of overdue.names) selected.delete(name);
+    if (overdue.names.length) return;
+  }
   const answer = await actOnMany(action, [...selected]);
   for (const name of answer?.done ?? []) selected.delete(name);
 }

@@ -4,10 +4,11 @@ import { get, isAllowed, post, withoutEffect } from "./api.js";
 import { askInForm, askToConfirm, beforeAndAfter, errorText, isSecondClick, notify } from "./components.js";
 import { formatDay, todayIn, wallTime } from "./dates.js";
 import { h } from "./dom.js";
-import { formatDue, formatNumber, formatPeriod, formatTime, plural } from "./format.js";
+import { formatDue, formatNumber, formatPeriod, formatTime, plural, zone as pageZone } from "./format.js";
 import { apiPath } from "./schedule_actions.js";
 import { countRuns, isPipeline, runsText, textList } from "./schedule_parts.js";
 import { sentence, warningLines } from "./schedule_questions.js";
+import { daysSince, sendWarning } from "./schedule_readiness.js";
 
 const PATH = "/api/v1/bulk/occurrences";
 const ANSWER_MS = 600_000; // an action can cover 20,000 schedules
@@ -17,7 +18,7 @@ const ACTIONS = {
   send: {
     label: "Send now",
     done: "started",
-    effect: "These runs are sent now, with the text below. You cannot undo this.",
+    effect: "These runs start now, with the text below, and do not run again at their own time. You cannot undo this.",
   },
   skip: {
     label: "Skip",
@@ -33,6 +34,7 @@ const ACTIONS = {
 };
 const ROW_ACTIONS = {
   planned: ["skip", "move"],
+  overdue: ["send", "skip"],
   paused: ["move"],
   skipped: ["send", "move"],
   failed: ["send", "move"],
@@ -40,6 +42,9 @@ const ROW_ACTIONS = {
   missed: ["send", "move"],
   cancelled: ["send", "move"],
 };
+
+/** The outcome of a line as the page shows it. */
+export const outcomeOf = (line) => (line.is_overdue ? "overdue" : line.outcome);
 
 const selected = new Map(); // lines by their occurrence, also on other pages of the list
 let filters = "";
@@ -61,7 +66,7 @@ const isSelectableInBulk = (line) => isSelectable(line) && !line.is_dropped;
 function actionsOf(line) {
   const isUpcoming = line.due_unix_ms > Date.now();
   return [
-    ...(ROW_ACTIONS[line.outcome] ?? []),
+    ...(ROW_ACTIONS[outcomeOf(line)] ?? []),
     ["planned", "done", "unknown"].includes(line.outcome) && !line.is_overdue && "send",
     isUpcoming && line.outcome === "paused" && "skip",
     isUpcoming && (line.outcome === "skipped" || line.original_unix_ms > 0) && "restore",
@@ -117,6 +122,10 @@ export function selectionBar(page, tools) {
     { class: "acts bulk", "data-key": "bulk" },
     h("small", { role: "status" }, lines.length > 0 && `${runsText(countRuns(lines))} selected`),
     lines.length < page.count && button(`Select all ${formatNumber(page.count)}`, tools, () => selectAll(page)),
+    [...page.due_times, ...page.groups].some((row) => row.is_overdue || row.overdue) &&
+      button("Select the overdue runs", tools, async () =>
+        select((await readLines()).filter((line) => line.is_overdue)),
+      ),
     lines.length > 0 && button("Select none", tools, async () => selected.clear()),
     lines.some(startsPipeline) &&
       !lines.every(startsPipeline) &&
@@ -139,7 +148,7 @@ async function selectAll({ count }) {
 /** The buttons that fit the outcome of one line. */
 export function rowButtons(line, page, tools) {
   const isRestorable = line.outcome === "skipped" && !line.note && line.due_unix_ms > Date.now();
-  const actions = isRestorable ? ["restore"] : (ROW_ACTIONS[line.outcome] ?? []);
+  const actions = isRestorable ? ["restore"] : (ROW_ACTIONS[outcomeOf(line)] ?? []);
   return (
     isSelectable(line) && actions.map((action) => button(ACTIONS[action].label, tools, () => act(action, [line], page)))
   );
@@ -157,6 +166,46 @@ export function occurrenceButton(action, { name, rule: { zone } }, dueUnixMs, to
     await act(action, [line], page);
   };
   return isAllowed(`${apiPath({ name })}/skip`) && button(ACTIONS[action].label, tools, work);
+}
+
+/** The overdue lines of some schedules, from a time on. */
+async function readOverdue(names, sinceUnixMs, zone) {
+  const only = names.length === 1 ? { name: names[0] } : {};
+  const query = new URLSearchParams({
+    ...daysSince(sinceUnixMs, zone),
+    ...only,
+    zone,
+    outcome: "planned",
+    limit: "1000",
+  });
+  const wanted = new Set(names);
+  const lines = [];
+  let page;
+  do {
+    page = await get(`/api/v1/due-times?${query}`).catch(withoutEffect);
+    lines.push(...page.due_times.filter((line) => line.is_overdue && wanted.has(line.name)));
+    query.set("after", page.due_times.at(-1)?.is_overdue ? page.after : "");
+  } while (query.get("after"));
+  // A schedule that runs very often is only listed by itself.
+  for (const name of page.frequent.filter((name) => names.length > 1 && wanted.has(name)))
+    lines.push(...(await readOverdue([name], sinceUnixMs, zone)));
+  return [...new Map(lines.map((line) => [line.occurrence, line])).values()];
+}
+
+/** Ask, and skip the overdue runs of some schedules. Return the `names` of those that had some. */
+export async function skipOverdue(names, sinceUnixMs, zone = pageZone) {
+  const lines = await readOverdue(names, sinceUnixMs, zone);
+  const isDone = lines.length > 0 && (await act("skip", lines, { zone }));
+  return { names: [...new Set(lines.map((line) => line.name))], isDone };
+}
+
+/** The button that skips the overdue runs of one schedule, and never a later run. */
+export function skipOverdueButton(schedule, tools) {
+  const work = async () => {
+    const found = await skipOverdue([schedule.name], schedule.next_unix_ms, schedule.rule?.zone);
+    if (!found.names.length) throw new Error("This schedule is no longer overdue.");
+  };
+  return isAllowed(`${apiPath(schedule)}/skip`) && button("Skip overdue run", tools, work);
 }
 
 function button(label, tools, work) {
@@ -187,10 +236,11 @@ async function readLines(times = null) {
   return asked === filters ? lines.filter((line) => !times || times.includes(line.at_unix_ms)) : [];
 }
 
-/** Only the occurrences that the preview has accepted are sent to the server. The others stay selected. */
+/** Only the occurrences that the preview has accepted are sent to the server. The others stay selected.
+ * Returns whether the action was carried out. */
 async function act(action, lines, { zone }) {
   const destination = action === "move" ? await askForTime(lines, zone) : {};
-  if (!destination) return;
+  if (!destination) return false;
   const body = { action, occurrences: lines.map((line) => line.occurrence), zone, again: false, ...destination };
   const readPreview = () => post(`${PATH}/preview`, body, ANSWER_MS).catch(withoutEffect);
   let preview = await readPreview();
@@ -200,7 +250,10 @@ async function act(action, lines, { zone }) {
     preview = await readPreview();
   }
   const { done, effect } = ACTIONS[action];
-  if (!preview.done.length) return notify(`Nothing can be ${done}. ${rejections(preview).join(" ")}`, "bad");
+  if (!preview.done.length) {
+    notify(`Nothing can be ${done}. ${rejections(preview).join(" ")}`, "bad");
+    return false;
+  }
   const label = `${sentence(action)} ${plural(preview.done.length, "run")}${body.again ? " again" : ""}`;
   const times = preview.done.map((outcome) => outcome.before_unix_ms);
   const period = formatPeriod(Math.min(...times), Math.max(...times), zone);
@@ -209,6 +262,7 @@ async function act(action, lines, { zone }) {
   const answers = await ask(
     `${sentence(action)} ${runsText(countRuns(preview.done))} ${action === "send" || action === "move" ? "scheduled " : ""}${period}?`,
     label,
+    action === "send" && (await sendWarning(Object.keys(countRuns(preview.done)).map((runs) => ({ runs })))),
     h("p", { class: "effect" }, newTimesText(preview.done, zone), effect),
     action === "skip" && pipelineWarning(preview.done),
     previewList(preview.done, action, zone),
@@ -230,7 +284,7 @@ async function act(action, lines, { zone }) {
       ),
     h("label", null, "Reason (saved in the history)", h("input", { name: "why", maxlength: 1000, dir: "auto" })),
   );
-  if (!answers) return;
+  if (!answers) return false;
   const agreed = preview.done.map((outcome) => outcome.occurrence);
   const result = await post(
     PATH,
@@ -240,6 +294,7 @@ async function act(action, lines, { zone }) {
   for (const outcome of result.done) selected.delete(outcome.occurrence);
   const remarks = [...rejections(result), ...result.warnings.slice(0, 1)];
   notify([`${plural(result.done.length, "run")} ${done}.`, ...remarks].join(" "), remarks.length ? "bad" : "good");
+  return true;
 }
 
 /** Return the fields of the request for a move, or null. Runs on several days keep their distance in days. */
@@ -284,7 +339,7 @@ function previewList(outcomes, action, zone) {
   const row = (outcome) => [
     [h("bdi", null, outcome.title || outcome.name), h("small", { dir: "auto" }, outcome.text)],
     moment(outcome.before_unix_ms),
-    { send: "Sent now", skip: "Skipped" }[action] ?? moment(outcome.after_unix_ms),
+    { send: "Starts now", skip: "Skipped" }[action] ?? moment(outcome.after_unix_ms),
   ];
   const list = () => h("div", { class: "run-list" }, beforeAndAfter(outcomes.map(row)));
   if (outcomes.length <= UNFOLDED_MAX) return list();

@@ -156,7 +156,11 @@ export function editOfMany({ names, columns }, { draw, go }) {
       preview("edit", async () => body, draw);
     };
     const button = h("button", { disabled: isSaving() }, "Show the changes");
-    return h("form", { class: "filters", onsubmit, "data-key": key }, fields, button);
+    const oninput = () => {
+      if (!isSaving()) forgetChanges(); // the preview, and its button, are for the previous values
+      draw();
+    };
+    return h("form", { class: "filters", onsubmit, oninput, "data-key": key }, fields, button);
   };
   const options = [...new Set([...COLUMNS, ...columns])].map((value) => h("option", { value }));
   return [

@@ -75,7 +75,8 @@ export function actionTable(actions, refresh) {
 }
 
 function removedTable(schedules, count, refresh) {
-  if (!schedules.length) return emptyText("No schedule has been removed.");
+  if (!schedules.length)
+    return emptyText("No schedule has been removed. ", link("/schedules", "Show all schedules"), ".");
   return table(
     `${plural(count, "removed schedule")}, newest first`,
     [

@@ -5,6 +5,7 @@ import { pageHeader, tabs } from "./components.js";
 import { h } from "./dom.js";
 import { dayList, forgetDay, loadDay } from "./schedule_day.js";
 import { clearSelection, loadList, scheduleList, selection, stateFilter } from "./schedule_list.js";
+import { loadReadiness, readinessNotice } from "./schedule_readiness.js";
 import { editOfMany, forgetChanges, importForm } from "./schedule_sheets.js";
 import { loadTaken, viewTaken } from "./schedule_undo.js";
 
@@ -19,7 +20,12 @@ export function enter() {
   forgetDay();
 }
 
-export async function load({ query }, show) {
+export async function load(route, show) {
+  const [data] = await Promise.all([loadView(route, show), loadReadiness()]);
+  return data;
+}
+
+async function loadView({ query }, show) {
   const asked = query.get("paused") === "removed" ? "removed" : query.get("view");
   const shown = FORMER_VIEWS[asked] ?? asked;
   if (shown === "import" || shown === "edit") return { shown };
@@ -51,6 +57,7 @@ export function view(data, { query }, tools) {
         h("a", { class: "button strong", href: "/schedules/new?blank" }, "New schedule"),
       ],
     ),
+    readinessNotice(),
     tabs(
       "Schedule views",
       [

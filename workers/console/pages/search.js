@@ -5,6 +5,7 @@ import { addApprovals, runState } from "./approvals.js";
 import { badge, emptyText, link, pageHeader, section } from "./components.js";
 import { h } from "./dom.js";
 import { pipelineTitle } from "./format.js";
+import { apiQuery } from "./job_search.js";
 import { PAGES } from "./shell.js";
 
 const SHOWN = 8; // of each kind
@@ -45,7 +46,10 @@ function kindsFor(text) {
       title: "Jobs",
       all: `/jobs?${new URLSearchParams({ text })}`,
       find: async () => {
-        const found = await read("jobs", { text, order: "newest", limit: SHOWN });
+        const found = await read(
+          "jobs",
+          apiQuery(new URLSearchParams({ text, order: "newest", limit: String(SHOWN) })),
+        );
         const rows = found?.jobs.map((it) => [
           `/jobs/${it.id}`,
           it.name,
@@ -107,6 +111,11 @@ export function view({ text, kinds }) {
         ),
       ),
     ),
-    !found.length && emptyText(text ? "No results." : "Type in the search field. Press / to jump to it."),
+    !found.length &&
+      emptyText(
+        text
+          ? "No results. Try fewer words, or NAME=VALUE for the argument of a job."
+          : "Type in the search field. Press / to jump to it.",
+      ),
   ];
 }

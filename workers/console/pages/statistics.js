@@ -10,7 +10,11 @@ const duration = (ms) => (ms == null ? "" : formatShortDuration(ms));
 export function lastDay(statistics) {
   if (!statistics) return section("Last 24 hours", emptyText("You do not have permission to view these statistics."));
   const { total, periods, period_ms: periodMs, marks, waits, runs } = statistics;
-  if (!total.done && !total.retried && !total.dead) return section("Last 24 hours", emptyText("No job has run."));
+  if (!total.done && !total.retried && !total.dead)
+    return section(
+      "Last 24 hours",
+      emptyText("No job has run. If jobs are waiting, ", link("/workers", "check the workers"), "."),
+    );
   const times = (title, what) =>
     timeChart(
       title,

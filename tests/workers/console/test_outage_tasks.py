@@ -1,0 +1,180 @@
+"""Tasks during an outage that once went wrong, each on a desktop and a phone, with axe-core."""
+
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from coord.workers import Backoff, Cron, Job, Schedule, ScheduleStore, State
+from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.jobs.job import DAY_MS
+from coord.workers.testing.hand_timer import HandTimer
+from tests.waiting import until
+from tests.workers.console.chromium import chromium
+from tests.workers.console.daily_app import APP
+from tests.workers.console.gallery import SIZES
+from tests.workers.console.served import IN_BROWSER, bury
+from tests.workers.console.shop import running_worker
+from tests.workers.console.test_accessible import axe  # noqa: F401
+from tests.workers.console.test_daily_tasks import User
+from tests.workers.console.test_day_and_sheet_pages import do
+
+pytestmark = [*IN_BROWSER, pytest.mark.campaign, pytest.mark.timeout(900)]
+
+
+@pytest.fixture(params=SIZES)
+def user(request, served, axe, tmp_path):  # noqa: F811
+    with chromium(tmp_path, phone=request.param == "phone") as page:
+        if request.param == "desktop":
+            page.emulate(*SIZES["desktop"])
+        yield User(page, served, axe, tmp_path)
+        assert page.complaints() == []
+
+
+def add_overdue(served, *names, function="push"):
+    """Create daily pushes that were due two minutes ago; return that time."""
+    due = datetime.now(UTC).replace(second=0, microsecond=0) - timedelta(minutes=2)
+    due_unix_ms = int(due.timestamp()) * 1000
+
+    async def create(jobs):
+        store = ScheduleStore(jobs.client, jobs.places, HandTimer(due_unix_ms - 1000))
+        for name in names:
+            job = Job(function, {"text": f"The {name} is closed"}, backoff=Backoff(base="1h"))
+            await store.set(Schedule(name, job, Cron(f"{due.minute} {due.hour} * * *"), "push"))
+
+    served.do(create)
+    return due_unix_ms
+
+
+def runs_of(served, name):
+    return [(run.due_unix_ms, run.state) for run in do(served, lambda store: store.runs(name))]
+
+
+def test_marketing_sends_and_skips_pushes_while_no_worker_runs(user):
+    served = user.served
+    due = add_overdue(served, "pool", "sauna", "gym", "bar", "court", "shop")
+    user.open("schedules/pool")
+    user.see(".obstacle", "No worker is running. Nothing is sent until one starts. 6 schedules")
+    user.page.click(".obstacle a", "Show the overdue runs")
+    user.see("td .badge", "6 overdue")
+
+    user.open("schedules/pool")
+    user.page.click("button", "Send now")
+    user.see("dialog .obstacle", "No worker is running")
+    user.page.click("dialog button", "Send now")
+    user.page.wait_for(".obstacle", "5 schedules are overdue")
+    for hidden in ("Minute, hour", "Backfill", "Durable"):
+        assert not user.page.shows("main :is(label, h3)", hidden)
+
+    user.open("schedules/sauna")
+    user.page.click("button", "Skip overdue run")
+    user.see("dialog", "The sauna is closed")
+    user.page.click("dialog button", "Skip 1 run")
+    user.page.wait_for(".obstacle", "4 schedules are overdue")
+
+    user.open("schedules?search=gym")
+    user.see("td .badge", "overdue")
+    user.act_on_all(1, "Skip next run")
+    user.page.click("dialog button", "Skip 1 run")
+    user.page.wait_for(".obstacle", "3 schedules are overdue")
+
+    user.page.click(".obstacle a", "Show the overdue runs")
+    user.page.click("button", "Select the overdue runs")
+    user.page.click(".bulk button:enabled", "Send now")
+    user.see("dialog .obstacle", "No worker is running")
+    user.page.click("dialog button", "Send 3 runs")
+    user.page.wait_for(".obstacle", "4 schedules have a run that waits")
+
+    user.open("schedules/new?once")
+    user.page.choose("[name=job]", "push")
+    user.page.choose("[name=queue]", "push")
+    user.page.click("summary", "Edit as JSON")
+    user.page.choose("[name=args]", '{"text": "Open again"}')
+    user.page.click("form button", "Send")
+    user.see("dialog .obstacle", "No worker is running")
+    assert not user.page.shows("main", "a few seconds")
+    user.page.click("dialog button.strong")
+    user.page.wait_for("#message", "is saved")
+
+    with running_worker(served.endpoints, served.space, APP, "push"):
+        until(lambda: user.count("push", State.DONE) == 5)
+        user.open("schedules")
+        user.page.wait_for("td", "pool")
+        assert not user.page.shows(".obstacle")
+    for name, runs in (("pool", 1), ("bar", 1), ("sauna", 0), ("gym", 0)):
+        assert runs_of(served, name) == [(due, "done")] * runs
+        assert do(served, lambda store, name=name: store.find(name)).next_unix_ms == due + DAY_MS
+
+
+def test_marketing_corrects_a_push_that_is_retrying(user):
+    served = user.served
+    due = add_overdue(served, "pool", function="flaky_push")
+    with running_worker(served.endpoints, served.space, APP, "push"):
+        until(lambda: user.count("push", State.LATER) == 1)
+        user.open("schedules/pool")
+        user.page.wait_for("main", "To correct its text")
+        user.page.type("[name='args.text']", "The pool is open")
+        user.page.click("form button", "Save")
+        user.page.click("dialog [name=resend]")
+        user.see("dialog", "send it now with these changes")
+        user.page.click("dialog button", "Save")
+        user.page.wait_for("#message", "has started again with the changes")
+        until(lambda: runs_of(served, "pool") == [(due, "cancelled"), (due, "done")])
+    assert user.count("push", State.LATER) == 0
+
+
+def test_an_engineer_deletes_the_matches_of_a_typed_search(user):
+    customers = ["testshop"] * 10 + ["testshop2"] * 30
+    jobs = [NewJob("ops", Job("receipt", {"customer": customer})) for customer in customers]
+    user.served.do(lambda store: store.enqueue_many(jobs))
+    user.open("jobs")
+    user.page.wait_for("caption", "40 jobs")
+    assert not user.page.shows("button", "Delete all")
+    user.page.type("[name=text]", "customer=testshop")
+    user.page.click("button.danger", "Delete all")
+    user.see("dialog", "is “testshop”")
+    assert user.page.shows("dialog .counts", "receipt")
+    user.page.click("dialog button.danger", "Delete 10 jobs")
+    user.see("#message", "Delete: 10 jobs")
+    assert user.count("ops", State.READY) == 30
+
+
+def test_an_engineer_finds_when_an_error_began_and_which_messages_it_has(user):
+    served = user.served
+    for key, count in (("vat", 1), ("currency", 4)):
+        for _ in range(count):
+            user.enqueue("receipt", customer="ann")
+        served.do(lambda jobs, key=key: bury(jobs, f"KeyError: '{key}'", "ops"))
+    job = Job("flaky_push", {"text": "closed"}, attempts_max=3, backoff=Backoff(base="1s"))
+    job_id = served.do(lambda jobs: jobs.enqueue("push", job))
+    with running_worker(served.endpoints, served.space, APP, "push"):
+        until(lambda: user.count("push", State.DEAD) == 1)
+    first = served.do(lambda jobs: jobs.find(job_id)).job.history[0]
+    user.open("errors")
+    user.see(".error", "first seen")
+    shown = "return Date.parse(document.querySelector('[data-key^=push] > .acts time').dateTime)"
+    assert user.page.run(shown) == first.ended_unix_ms
+    user.page.click("summary", "KeyError")
+    user.see(".error .counts", "vat")
+    user.page.click("button", "Delete these 5")
+    user.see("dialog .counts", "vat")
+    assert user.page.run("return document.querySelector('dialog ul').textContent") == (
+        "4 KeyError: 'currency'1 KeyError: 'vat'"
+    )
+
+
+@pytest.mark.parametrize("is_typed", [False, True], ids=["button", "typed"])
+def test_a_manager_approves_a_durable_function(user, is_typed):
+    served = user.served
+    with running_worker(served.endpoints, served.space, APP, "ops"):
+        user.enqueue("refund", order=7)
+        user.open("jobs?text=order=7")
+        user.page.wait_for("td", "waiting for signal approved")
+        user.page.click("td a", "Answer")
+        user.see(".signal", "approved")
+        if is_typed:
+            user.page.type(".signal input", "yes")
+        user.page.click(".signal button", "Send" if is_typed else "Answer yes")
+        user.see("dialog", "yes (true)")
+        user.page.click("dialog button.strong")
+        user.page.wait_for("h1", "done")
+    user.page.wait_for("main", "refunded")
