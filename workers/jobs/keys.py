@@ -29,7 +29,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     spawn/HASH/ID              a spawned job that has yet to get this key      value: Policy
     limit/NAME/rule            the allowed number at once and per time; NAME may be a pattern
     limit/NAME/bucket          what is left of the rate, as last counted by the steward
-    limit/NAME/spent/SEQ       tokens that producers have taken since; see `limits.ledger`
+    limit/NAME/spent/SEQ       tokens taken or refunded since; see `limits.ledger`
     limit/NAME/waiting/ID      parked behind the limit, in this order
     limit/NAME/admitted/ID     counted by the limit: ready or held; PENDING until it has started
                                under a lease if the job was left to other workers

@@ -8,8 +8,12 @@ time, so that sum is never less than what the bucket lacks.
 The steward takes these tokens from its bucket when it hears of them. Later it settles the ledger:
 it replaces the keys that it has heard of with a new balance. Until then the key of the bucket says
 SEE_LEDGER; any other bucket includes the keys of its ledger.
+
+A worker that postpones an unstarted job appends a refund, which adds nothing to the sum. Only a
+steward that sees it arrive applies it, so a refund can be lost but never doubled.
 """
 
+import re
 from collections.abc import Iterable
 
 from coord.client import ops
@@ -19,6 +23,18 @@ from coord.workers.jobs.keys import Places
 from coord.workers.limits.bucket import Bucket, decode_bucket, encode_bucket
 
 BALANCE = b""  # the name of the first key
+_REFUND = re.compile(rb"refund (\d+) 0")
+
+
+def refund_op(places: Places, limit: str, units: int) -> TxnOp:
+    """Build the operation that returns unused tokens; the job's admission must end with it."""
+    return ops.put(places.ledger(limit), b"refund %d 0" % units, sequence=True)
+
+
+def refund_in(value: bytes) -> int:
+    """Return how many tokens a ledger key gives back; 0 unless it is a refund."""
+    refund = _REFUND.fullmatch(value)
+    return int(refund[1]) if refund else 0
 
 
 def units_in(value: bytes) -> int:

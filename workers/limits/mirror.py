@@ -17,7 +17,7 @@ from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import read_admission
 from coord.workers.limits.backlog import Backlog
 from coord.workers.limits.bucket import decode_bucket
-from coord.workers.limits.ledger import BALANCE, bucket_in
+from coord.workers.limits.ledger import BALANCE, bucket_in, refund_in
 from coord.workers.limits.rule import is_pattern
 from coord.workers.limits.terms import terms_of
 from coord.workers.limits.tickets import ENTRY, Ticket, is_ticket, queue_in, ticket_of
@@ -176,7 +176,8 @@ class LimitMirror:
             if self.without_ledger.get(name) == kv.mod_revision:
                 del self.without_ledger[name]
         elif kv.mod_revision <= self._first_revision:  # newer ones come by the watch
-            self.usage.set_spent(name, entry, kv, is_owed=name in self._in_ledger)
+            is_owed = name in self._in_ledger and not refund_in(kv.value)
+            self.usage.set_spent(name, entry, kv, is_owed=is_owed)
         if bucket:
             self.usage.set_bucket(name, bucket, kv.mod_revision)
 

@@ -25,7 +25,7 @@ from coord.workers.limits.bucket import (
     tokens_unix_ms,
     with_pending,
 )
-from coord.workers.limits.ledger import BALANCE, units_after, units_in
+from coord.workers.limits.ledger import BALANCE, refund_in, units_after, units_in
 from coord.workers.limits.rule import (
     Limit,
     StoredRule,
@@ -440,6 +440,10 @@ class Usage:
         pending = self._sum_units(limit, self._pending)
         if bucket.pending != pending:
             bucket = with_pending(stored.rule, bucket, pending)
+            self._unsaved.add(limit)
+        if refunded_units := sum(refund_in(kv.value) for kv in uncharged_entries or ()):
+            refunded_bucket = deduct_tokens(stored.rule, bucket, -refunded_units)
+            bucket = with_pending(stored.rule, refunded_bucket, pending)
             self._unsaved.add(limit)
         if stored_bucket is not None or pending or uncharged_entries:
             # Counted from now on, also if the clock of the previous steward was ahead.

@@ -903,12 +903,13 @@ def leave(
     kind: str,
     now_unix_ms: int,
     admission_lease: int = 0,
+    refund_ops: Iterable[TxnOp] = (),
 ) -> PendingTxn:
     """Build the transaction that leaves a held job to other workers; no attempt is counted.
 
     Without a `kind`, the job returns to the queue after a while, for workers that do not publish
     their functions. The wait grows with the age of the job, from a second to a minute.
-    Without an `admission_lease`, the job always loses its admission.
+    Without an `admission_lease`, the job always loses its admission. `refund_ops` precede that.
 
     The transaction fails if the claim is stale, or if cancellation was requested; then cancel the
     job. Send it together with the operations of `announce_left`.
@@ -917,12 +918,13 @@ def leave(
     if not kind:
         age_ms = now_unix_ms - max(job.created_unix_ms, 0)
         after_ms = min(max(age_ms // AGAIN_SHARE, AGAIN_MS_MIN), AGAIN_MS_MAX)
-        return put_off(places, job_id, returned_job, worker, token, now_unix_ms + after_ms)
+        txn = put_off(places, job_id, returned_job, worker, token, now_unix_ms + after_ms)
+        return PendingTxn(txn.compare, (*refund_ops, *txn.ops))
     queue_keys = places.queue(job_id.queue)
     item = job_id.item.encode()
     key = queue_keys.held_by(worker) + item
     admission_keys = _admission_keys(places, job_id, job)
-    admission_ops: list[TxnOp] = list(map(ops.delete, admission_keys))
+    admission_ops: list[TxnOp] = [*refund_ops, *map(ops.delete, admission_keys)]
     if admission_lease:
         keep = ops.txn(
             list(map(ops.exists, admission_keys)),

@@ -24,6 +24,7 @@ from coord.workers.jobs.lifecycle.durable import FlowKeys, signal_name
 from coord.workers.jobs.lifecycle.partition_records import delete_version
 from coord.workers.jobs.lifecycle.transitions import (
     PendingTxn,
+    admission_entry,
     defer,
     end_held,
     leave,
@@ -35,6 +36,7 @@ from coord.workers.jobs.operations.enqueue import build_enqueue_txn, limited
 from coord.workers.jobs.operations.spawns import KEYS_BYTES as SPAWN_KEYS_BYTES
 from coord.workers.jobs.operations.spawns import merge_duplicate_spawns, spawning
 from coord.workers.jobs.states import State
+from coord.workers.limits.ledger import refund_op
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.result_pages import build_keep_pages_txn, pages_prefix
 from coord.workers.pipelines.spawns import adding
@@ -288,16 +290,33 @@ def _build_wait_txn(
         return leave(
             places, held.id, held.job, worker, held.token, held.attempt,
             decision.wanted.kind, now_unix_ms, decision.admission_lease,
+            _build_refund_ops(places, held),
         )  # fmt: skip
     if isinstance(decision, Defer):
-        return defer(
+        txn = defer(
             places, held.id, held.job, worker, held.token, held.attempt, decision.due_unix_ms
         )
+        return PendingTxn(txn.compare, (*_build_refund_ops(places, held), *txn.ops))
     if isinstance(decision, RetryLater):
         return retry(
             places, held.id, held.job, worker, held.token, decision.attempt, decision.due_unix_ms
         )
     return _build_snooze_txn(places, worker, held, decision.due_unix_ms)
+
+
+def _build_refund_ops(places: Places, held: HeldJob) -> list[TxnOp]:
+    """Build the operations that return an unstarted job's tokens, before its admission ends."""
+    job = held.job
+    if not job.metered or held.needs_token:
+        return []
+    refund_ops: list[TxnOp] = []
+    for limit in job.limits:
+        admission_key = places.admitted(limit) + held.id.encode()
+        is_unused = ops.value(
+            admission_key, "==", admission_entry(job.costs, limit, is_pending=True)
+        )
+        refund_ops.append(ops.txn([is_unused], [refund_op(places, limit, job.costs.get(limit, 1))]))
+    return refund_ops
 
 
 def _build_snooze_txn(places: Places, worker: str, held: HeldJob, due_unix_ms: int) -> PendingTxn:
