@@ -366,6 +366,7 @@ class Lingering(msgspec.Struct, frozen=True, array_like=True, tag=52):
         blocks_pool: whether other calls keep waiting for a pool that the work occupies.
         is_abandoned: whether the work includes a cancelled call or a program that nobody polls.
         has_timed_out: whether the job has stopped waiting for some of its work after a timeout.
+        is_kept: whether a global variable keeps such work, so that the next run can poll it.
     """
 
     outcome: Finished | Failed | Snoozed | Stopped
@@ -375,6 +376,7 @@ class Lingering(msgspec.Struct, frozen=True, array_like=True, tag=52):
     blocks_pool: bool = False
     is_abandoned: bool = False
     has_timed_out: bool = False
+    is_kept: bool = False
 
 
 class ProgramMark(msgspec.Struct, frozen=True, array_like=True, tag=53):

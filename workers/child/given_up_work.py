@@ -6,6 +6,8 @@ two apart; see `started_work`.
 
 import asyncio
 import subprocess
+import sys
+import traceback
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from concurrent.futures import _base as futures_base
@@ -14,9 +16,21 @@ from multiprocessing.pool import ApplyResult, IMapIterator
 from typing import Any
 from weakref import ref
 
+from attrs import define
+
+from coord.workers.child.kept_objects import is_kept
 from coord.workers.child.patching import wrap
 
 Original = Callable[..., Any]
+
+
+@define
+class _Wait:
+    """A job's wait for its work: through which object, and the globals of the waiting modules."""
+
+    handle: Callable[[], object]
+    namespaces: list[dict[str, object]]
+    is_kept: bool | None = None
 
 
 def was_cancelled(work: object) -> bool:
@@ -26,7 +40,18 @@ def was_cancelled(work: object) -> bool:
 
 def has_timed_out(work: object) -> bool:
     """Return whether a job has stopped waiting for this work, which must still be running."""
-    return hasattr(work, "_coord_was_awaited")
+    return hasattr(work, "_coord_wait")
+
+
+def is_kept_for_polling(work: object) -> bool:
+    """Return whether a waiting module keeps the work, so that the job's next run can find it."""
+    wait: _Wait | None = getattr(work, "_coord_wait", None)
+    if wait is None:
+        return False
+    if wait.is_kept is None:  # searched once, after the attempt has ended
+        handles = (handle for handle in (work, wait.handle()) if handle is not None)
+        wait.is_kept = any(is_kept(handle, wait.namespaces) for handle in handles)
+    return wait.is_kept
 
 
 def track_giving_up() -> None:
@@ -61,13 +86,27 @@ def _cancel(cancel: Original, future: Any) -> object:
 def _wait_for_one(wait: Original, work: Any, /, *args: Any, **kwargs: Any) -> object:
     timeout = args[0] if args else kwargs.get("timeout")
     if timeout:  # 0 only asks whether the work has ended
-        work._coord_was_awaited = True
+        work._coord_wait = _Wait(ref(work), _list_waiting_modules())
     return wait(work, *args, **kwargs)
 
 
 def _wait_for_many(wait: Original, futures: Iterable[Any], /, *args: Any) -> object:
+    namespaces = _list_waiting_modules()
     for future in futures:
-        with suppress(AttributeError):  # a call that has ended, or an object with `__slots__`
+        with suppress(
+            AttributeError, TypeError
+        ):  # a call that has ended, or an object with `__slots__`
             call = future._coord_call() if hasattr(future, "_coord_call") else future
-            call._coord_was_awaited = True
+            call._coord_wait = _Wait(ref(future), namespaces)
     return wait(futures, *args)
+
+
+def _list_waiting_modules() -> list[dict[str, object]]:
+    """Return the globals of the callers that belong to neither Python nor coord."""
+    namespaces: dict[str, dict[str, object]] = {}
+    for frame, _ in traceback.walk_stack(sys._getframe(1)):
+        module = str(frame.f_globals.get("__name__"))
+        package = module.partition(".")[0]
+        if package not in ("coord", "__main__") and package not in sys.stdlib_module_names:
+            namespaces[module] = frame.f_globals
+    return list(namespaces.values())

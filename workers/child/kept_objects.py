@@ -1,4 +1,4 @@
-"""Tells whether a module keeps an object, so that later jobs can use it; see `started_programs`."""
+"""Tells whether a module keeps an object, so that later jobs can use it or poll it."""
 
 import asyncio
 import gc
@@ -6,7 +6,8 @@ import threading
 import types
 from collections import deque
 from collections.abc import Iterable
-from concurrent.futures import Future
+from concurrent.futures import Executor, Future
+from multiprocessing.pool import Pool
 
 OBJECTS_MAX = 50_000  # the search blocks the event loop
 
@@ -22,6 +23,9 @@ _NOT_SEARCHED = (
     threading.Thread,
     asyncio.Future,
     Future,
+    # These lead to all their unfinished calls, whether anybody will ask for them or not.
+    Executor,
+    Pool,
 )
 
 

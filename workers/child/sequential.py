@@ -39,6 +39,7 @@ from coord.workers.child_protocol import (
     OutcomeStored,
     Recall,
     Recalled,
+    ReleaseWork,
     RequestLog,
     RequestStack,
     RunJob,
@@ -142,8 +143,8 @@ class SequentialRunner:
                     self._last_run = message.run
                 elif isinstance(message, Cancel | Interrupt):
                     self._cancel(message)
-                elif isinstance(message, ToFlow):
-                    self._deliver_to_flow(message)
+                elif isinstance(message, ToFlow | ReleaseWork):
+                    self._deliver(message)
                 elif isinstance(message, Lost):
                     self._losses.append(message)
                 elif isinstance(message, Stopping):
@@ -183,10 +184,15 @@ class SequentialRunner:
         self._waiting.clear()
         return Recalled(recalled_runs, remaining_runs, self._last_run)
 
-    def _deliver_to_flow(self, message: ToFlow) -> None:
+    def _deliver(self, message: ToFlow | ReleaseWork) -> None:
+        """Pass a message to the running attempt, unless it is meant for an earlier one."""
         running = self._running
-        if running is not None and running.run.run == message.run:
+        if running is None or running.run.run != message.run:
+            return
+        if isinstance(message, ToFlow):
             running.context.link.deliver(message.body)
+        else:
+            running.tail.release_work()
 
     def wait(self, answered: threading.Event) -> None:
         """Read the worker's messages until `answered` is set or the pipe closes.

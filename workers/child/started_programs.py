@@ -11,7 +11,6 @@ from weakref import WeakKeyDictionary, WeakValueDictionary
 from attrs import define
 
 from coord.process.process_table import Process, find_marked, kill_marked, read_process
-from coord.workers.child.given_up_work import has_timed_out
 from coord.workers.child.kept_objects import is_kept
 from coord.workers.child_protocol import FromChild, ProgramMark, Spoiled
 
@@ -76,9 +75,9 @@ class StartedPrograms:
                 self._starters[handle] = starter
                 self._handles[pid] = handle
 
-    def has_timed_out(self, pid: int) -> bool:
-        """Return whether the job has stopped waiting for a running program."""
-        return has_timed_out(self._handles.get(pid))
+    def find_handle(self, pid: int) -> "subprocess.Popen[Any] | None":
+        """Return the object through which the job waits for a program, if it still exists."""
+        return self._handles.get(pid)
 
     def search(self) -> list[Process]:
         """Return all running programs. This reads the system's whole process table."""

@@ -26,7 +26,8 @@ What happens to each kind of work:
 Where work finishes, the attempt waits for as long as it takes, because the job may be polling it. A
 time limit, `progress_timeout`, a cancellation or the worker's stop ends that wait, and
 `coord doctor` reports it after `--leftover-wait`. If the job's own wait for the work has timed out,
-as in `future.result(timeout=5)`, the work only gets `--leftover-wait`.
+as in `future.result(timeout=5)`, the work is killed after `--leftover-wait`, unless a global
+variable keeps it for polling.
 """
 
 import asyncio
@@ -40,7 +41,7 @@ from weakref import ref
 
 from attrs import frozen
 
-from coord.workers.child.given_up_work import has_timed_out, was_cancelled
+from coord.workers.child.given_up_work import has_timed_out, is_kept_for_polling, was_cancelled
 from coord.workers.child.pool_backlog import is_delaying_calls
 from coord.workers.child.started_programs import StartedPrograms
 from coord.workers.child_protocol import (
@@ -83,6 +84,7 @@ class _RunningWork(NamedTuple):
     is_delaying_calls: bool = False
     is_abandoned: bool = False
     has_timed_out: bool = False
+    is_kept: bool = False
 
 
 @frozen
@@ -169,6 +171,7 @@ class StartedWork:
                 blocks_pool,
                 is_abandoned=any(leftover.is_abandoned for leftover in running),
                 has_timed_out=any(leftover.has_timed_out for leftover in running),
+                is_kept=any(leftover.is_kept for leftover in running),
             )
             if report != last_report:
                 self._host.send(report)
@@ -253,6 +256,7 @@ class StartedWork:
                             is_delaying_calls(work),
                             was_cancelled(work),
                             has_timed_out(work),
+                            kind is Leftover.POLLED and is_kept_for_polling(work),
                         )
                     )
         return running
@@ -276,11 +280,13 @@ class StartedWork:
                 kind = Leftover.SERVER if piped[program.pid] else Leftover.OTHER
             elif self._may_poll() and program.group != os.getpgrp():
                 kind = Leftover.POLLED
+            handle = self.programs.find_handle(program.pid)
             yield _RunningWork(
                 kind,
                 f"process {program.pid}",
                 is_abandoned=kind is Leftover.OTHER,
-                has_timed_out=self.programs.has_timed_out(program.pid),
+                has_timed_out=has_timed_out(handle),
+                is_kept=kind is Leftover.POLLED and is_kept_for_polling(handle),
             )
 
     def _may_poll(self) -> bool:

@@ -170,6 +170,19 @@ async def give_up(path: str, kind: str, ending: str) -> bool:
     return end(path, ending)
 
 
+@app.job
+def poll(path: str, kind: str, is_kept: bool) -> bool:
+    if not is_first_run(path):
+        return is_working(path)
+    call = CALLS[kind](path)
+    if is_kept:
+        keep(call)
+    until(lambda: is_working(path))
+    with suppress(TimeoutError):
+        call.result(timeout=0.01)
+    raise Snooze(after=0)
+
+
 @app.job(exclusive=True)
 async def exclusive(path: str, kind: str, ending: str) -> bool:
     return await coroutine.function(path, kind, ending)

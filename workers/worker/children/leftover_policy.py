@@ -7,7 +7,7 @@ nobody, but allows the overlap, so it is the last resort.
 A limited wait lasts `--cancel-grace` (5 s) for a plain `def`, and 12 times as long in the shared
 child. The worker then kills the child, unless other jobs are running in it. In that case, the
 attempt waits until they have finished. If the work is a program or a cancelled call, new jobs
-meanwhile go to a new child.
+meanwhile go to a new child, unless an older shared child is still finishing its jobs.
 
 After `--leftover-wait`, the work is released: it keeps running, and can overlap the retry. There
 are two exceptions:
@@ -55,6 +55,7 @@ class WaitingAttempt:
         blocks_pool: whether other calls keep waiting for a pool that the work occupies.
         is_abandoned: whether the work includes a cancelled call or a program that nobody polls.
         has_timed_out: whether the job has stopped waiting for the work after a timeout.
+        is_kept: whether a global variable keeps that work, so that the next run can poll it.
     """
 
     kind: Leftover
@@ -66,6 +67,7 @@ class WaitingAttempt:
     blocks_pool: bool = False
     is_abandoned: bool = False
     has_timed_out: bool = False
+    is_kept: bool = False
 
 
 def decide(situation: WaitingAttempt, settings: PoolSettings) -> Action:
@@ -74,6 +76,9 @@ def decide(situation: WaitingAttempt, settings: PoolSettings) -> Action:
     is_polling_over = situation.is_past_limit or (situation.has_timed_out and is_overdue)
     if situation.kind is Leftover.POLLED and not is_polling_over:
         return Action.WAIT
+    if situation.kind is Leftover.POLLED and situation.is_kept and not situation.is_past_limit:
+        # A kill would only make the job start its call again, but the call may also be hanging.
+        return Action.WAIT if situation.is_exclusive else Action.RELEASE
     if situation.kind is Leftover.SURVIVOR or situation.waited_ms < _grace_ms(situation, settings):
         return Action.WAIT
     must_end = situation.is_exclusive or situation.blocks_pool or settings.kill_leftovers

@@ -1,7 +1,7 @@
 """Applies `leftover_policy` to the attempts that wait for their work, and shows users the wait."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 import structlog
 from attrs import define
@@ -52,6 +52,7 @@ class LeftoverWatch:
 
     def __init__(
         self,
+        children: Sequence[ChildProcess],
         settings: PoolSettings,
         kill: Callable[[HeldJob, str], None],
         show: Callable[[HeldJob, ProgressReport], None],
@@ -60,6 +61,7 @@ class LeftoverWatch:
         self.is_exclusive: Callable[[HeldJob], bool] = lambda held: True
         self.needs_successor = True
         self.warning = ""
+        self._children = children
         self._settings = settings
         self._kill = kill
         self._show = show
@@ -144,6 +146,7 @@ class LeftoverWatch:
             blocks_pool=wait.report.blocks_pool,
             is_abandoned=wait.report.is_abandoned,
             has_timed_out=wait.report.has_timed_out,
+            is_kept=wait.report.is_kept,
         )
 
     def _may_kill(self, held: HeldJob, child: ChildProcess) -> bool:
@@ -158,7 +161,9 @@ class LeftoverWatch:
         """Kill, release or warn about an attempt's leftover work, as the policy decides."""
         action = decide(situation, self._settings)
         log_fields = {"job": held.id, "name": held.job.name, "work": wait.report.description}
-        if action is Action.REPLACE and self.needs_successor:
+        # A child drains for as long as its longest job, so each such call could add a process.
+        is_draining = any(child.concurrent and child.retiring for child in self._children)
+        if action is Action.REPLACE and self.needs_successor and not is_draining:
             self._prepare_kill(wait.child)
         if action is Action.KILL and self._may_kill(held, wait.child):
             log.warning("an attempt has left work running, so its child is killed", **log_fields)

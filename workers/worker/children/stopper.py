@@ -57,7 +57,7 @@ class AttemptStopper:
     ) -> None:
         """Prepare; `children` is the pool's own list, and `replace` retires one of them."""
         self.cleanup_s = CLEANUP_S
-        self.leftovers = LeftoverWatch(settings, self.kill_for, show, prepare_kill)
+        self.leftovers = LeftoverWatch(children, settings, self.kill_for, show, prepare_kill)
         self._children = children
         self._grace_s = settings.cancel_grace_ms / 1000
         self._replace = replace

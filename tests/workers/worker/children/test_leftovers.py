@@ -1,16 +1,22 @@
 """An attempt waits for its leftover work without disturbing the other jobs in its child."""
 
 import asyncio
+from unittest.mock import Mock
 
 import pytest
 from structlog.testing import CapturingLogger
 
+from coord.protocol.model import KeyValue
 from coord.testing.local import in_loop
 from coord.workers import Backoff, Job, State
-from coord.workers.child_protocol import Leftover
-from coord.workers.testing.running_worker import result, shows, working
+from coord.workers.child_protocol import Failed, Leftover, Lingering
+from coord.workers.jobs.job import JobId
+from coord.workers.testing.running_worker import ended, result, shows, working
 from coord.workers.worker.children import leftover_watch
+from coord.workers.worker.children.child_process import ChildProcess
 from coord.workers.worker.children.leftover_policy import Action, WaitingAttempt, decide
+from coord.workers.worker.children.leftover_watch import LeftoverWatch
+from coord.workers.worker.held_job import HeldJob
 from coord.workers.worker.settings import PoolSettings
 from tests.waiting import TIMEOUT_S, until_async
 from tests.workers.worker.owning_app import is_working
@@ -37,6 +43,8 @@ CREW = {"cancel_grace_ms": 0, "processes": 1}
         (Leftover.POLLED, EXCLUSIVE, Action.WAIT, 86_400),
         (Leftover.POLLED, {"is_past_limit": True}, Action.KILL, 5),
         (Leftover.POLLED, {"has_timed_out": True}, Action.KILL, 600),
+        (Leftover.POLLED, {"has_timed_out": True, "is_kept": True}, Action.RELEASE, 600),
+        (Leftover.POLLED, {**EXCLUSIVE, "has_timed_out": True, "is_kept": True}, Action.WAIT, 600),
         (Leftover.CALL, {**BUSY, "is_abandoned": True}, Action.REPLACE, 60),
     ],
 )
@@ -178,6 +186,31 @@ async def test_a_call_that_has_timed_out_does_not_keep_its_slot(store, path, log
         job_id = await leave_work(store, path, "give_up", kind, "retry")
         assert result(await store.wait(job_id)) is False
     assert logged("its child is killed")
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(("kind", "is_kept"), [("thread pool", True), ("process pool", False)])
+@in_loop
+async def test_a_call_that_has_timed_out_continues_if_the_job_keeps_it(store, path, kind, is_kept):
+    async with working(store.client, APP, crew={**CREW, "leftover_wait_ms": 0}):
+        arguments = {"path": str(path), "kind": kind, "is_kept": is_kept}
+        assert result(await ended(store, Job("poll", arguments))) is is_kept
+
+
+@pytest.mark.parametrize("is_draining", [False, True])
+@in_loop
+async def test_abandoned_calls_add_no_shared_child_while_an_older_one_drains(is_draining):
+    held = HeldJob(JobId("q", "1"), KeyValue(b"k", b"", 1, 1, 1), Job("fetch"), 1, run=1)
+    child = ChildProcess(Mock(), Mock(), concurrent=True)
+    child.assigned = {1: held, 2: HeldJob(held.id, held.kv, Job("neighbour"), 1)}
+    children = [Mock(concurrent=True, retiring=is_draining), child]
+    prepare_kill = Mock()
+    settings = PoolSettings(APP, cancel_grace_ms=0)
+    watch = LeftoverWatch(children, settings, Mock(), Mock(), prepare_kill)
+    watch.is_exclusive = lambda held: False
+    watch.update(child, held, Lingering(Failed(1, 0, ""), Leftover.CALL, "", is_abandoned=True))
+    watch._check_all()
+    assert prepare_kill.called is not is_draining
 
 
 @pytest.mark.integration
