@@ -26,7 +26,6 @@ async def states_of(store, jobs):
     return {outcome.state for outcome in outcomes}
 
 
-@pytest.mark.xfail(reason="one bad job replaces the child that holds the lock")
 @in_loop
 async def test_bad_input_kills_no_job_that_needs_a_lock_of_its_process(store, folder):
     async with working(store.client, "stateful_app:shared", slots=8):

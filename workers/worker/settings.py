@@ -129,6 +129,8 @@ class PoolSettings(_PoolSettingsAliases):
             applies to pool calls after `Snooze` or `Retry`, and detached programs after `Retry`.
         job_log_head_bytes: how much of the beginning of a longer output is also kept, up to 32 MiB;
             0 to keep only the end.
+        no_trial_child: never start an extra child for jobs that keep failing, because two children
+            cannot exist at once. The old child then exits first.
     """
 
     app: str = field(validator=matches_re(APP_PATTERN))
@@ -149,6 +151,7 @@ class PoolSettings(_PoolSettingsAliases):
     leftover_wait_ms: int = field(default=600_000, validator=ge(0))
     kill_leftovers: bool = False
     skips_hooks: bool = field(default=False, kw_only=True)
+    no_trial_child: bool = field(default=False, kw_only=True)
     job_log_head_bytes: int = field(
         default=LOG_HEAD_BYTES, validator=and_(ge(0), le(JOB_LOG_HEAD_BYTES_MAX))
     )

@@ -30,6 +30,9 @@ class Database(Hooks):
         if (switches / "down").exists():
             (switches / "refused").touch()
             raise RuntimeError((switches / "down").read_text() or "the database is down")
+        if (switches / "one seat").exists() and (switches / "scratch").exists():
+            (switches / "refused").touch()
+            raise RuntimeError("no seat")
         if (switches / "foreign loop").exists():  # as synchronous Playwright does
             asyncio._set_running_loop(asyncio.new_event_loop())
         with (switches / "device").open("w") as device:

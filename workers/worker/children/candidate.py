@@ -32,8 +32,11 @@ class CandidatePool(Protocol):
     def reserve_index(self, lowest: int = 0) -> AbstractContextManager[int]:
         """Reserve the lowest unused process index while a child starts."""
 
+    def add_trial(self, child: ChildProcess) -> None:
+        """Let a candidate that is ready run jobs, without taking the place of another child."""
+
     def adopt(self, child: ChildProcess, index: int, *, concurrent: bool) -> None:
-        """Add a candidate that is ready."""
+        """Make a candidate that is ready, or a trial child, a regular child."""
 
     def replace(
         self, child: ChildProcess, *, shared_exit_s: float = 0.0, after: ChildProcess | None = None

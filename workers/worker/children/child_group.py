@@ -1,10 +1,13 @@
 """The children of one kind: those that run one job at a time, or the shared child."""
 
 import asyncio
+import math
 from collections.abc import Coroutine, Sequence
 from operator import attrgetter
 
 from coord.workers.worker.children.child_process import ChildProcess
+
+EMPTY_S_MAX = 5.0  # an ordinary restart is quicker, and needs no warning
 
 
 class ChildGroup:
@@ -16,6 +19,7 @@ class ChildGroup:
         is_needed: whether any function of the application runs in this kind of child.
         starts: one task for each child that is about to be launched.
         start_error: why the last child has exited before it was ready; "" once one was ready.
+        empty_since_s: since when none is ready although one is due; infinite otherwise.
     """
 
     def __init__(
@@ -26,12 +30,17 @@ class ChildGroup:
         self.is_needed = False
         self.starts: set[asyncio.Task[None]] = set()
         self.start_error = ""
+        self.empty_since_s = math.inf
         self._all_children = all_children
 
     @property
     def children(self) -> list[ChildProcess]:
-        """Its live children, including those that are starting or retiring."""
-        return [child for child in self._all_children if child.concurrent is self.concurrent]
+        """Its live children, including those that are starting or retiring, but no trial child."""
+        return [
+            child
+            for child in self._all_children
+            if child.concurrent is self.concurrent and not child.is_trial
+        ]
 
     @property
     def ready(self) -> list[ChildProcess]:
@@ -51,9 +60,24 @@ class ChildGroup:
 
     def add_start(self, start: Coroutine[None, None, None]) -> None:
         """Run the launch of a child in the background, and count that child meanwhile."""
+        if not self.ready:
+            self.empty_since_s = min(self.empty_since_s, asyncio.get_running_loop().time())
         task = asyncio.create_task(start, name="start a child")
         self.starts.add(task)
         task.add_done_callback(self.starts.discard)
+
+    def on_ready(self) -> None:
+        """Note that one of its children has become ready."""
+        self.start_error = ""
+        self.empty_since_s = math.inf
+
+    def describe_wait(self, now_s: float) -> str:
+        """Return why its jobs have had no child for a while, or ""; any thread may ask."""
+        if now_s - self.empty_since_s < EMPTY_S_MAX or self.start_error or not self.is_needed:
+            return ""
+        if any(child.retiring for child in self.children):
+            return "jobs wait for a new child process, which starts when the old one has exited"
+        return "jobs wait for a new child process, which is starting"
 
     def retire_surplus(self) -> None:
         """Retire the ready children beyond its size, highest indexes first."""

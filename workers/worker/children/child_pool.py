@@ -50,10 +50,10 @@ from coord.workers.worker.children.hook_reports import HookReports
 from coord.workers.worker.children.launcher import Launcher
 from coord.workers.worker.children.placement import STUCK_S, Placement, is_used_up, place
 from coord.workers.worker.children.reloads import RELOADED, Reloads
-from coord.workers.worker.children.replacements import Replacements
 from coord.workers.worker.children.run_times import RunTimes as RunTimes
 from coord.workers.worker.children.stop_outcomes import final_outcome, outcomes_after_death
 from coord.workers.worker.children.stopper import STOPPED, AttemptStopper
+from coord.workers.worker.children.suspicions import Suspicions
 from coord.workers.worker.held_call import HeldCall, jobs_of, run_of
 from coord.workers.worker.held_job import Answer, HeldJob
 from coord.workers.worker.settings import SLOTS_MAX, PoolSettings
@@ -137,13 +137,16 @@ class ChildPool:
         self._is_started = False
         self._load_error = ""
         self._memory_warning = ""
-        self.replacements = Replacements(self, self._children, self._launcher, settings)
+        self._suspicions = {
+            group: Suspicions(self, group, self._launcher, settings) for group in self._groups
+        }
+        self._loop_time: Callable[[], float] = lambda: 0.0  # other threads have no loop to ask
         self.stopper = AttemptStopper(
             self._children,
             settings,
             self.on_spoiled,
             self.on_progress,
-            self.replacements.prepare_kill,
+            self._suspicions[self._shared].prepare_kill,
         )
         self.hooks = HookReports(self._children, lambda: self.application, self._now_unix_ms)
         self._reloads = Reloads(self, self._children, self._launcher)
@@ -170,6 +173,7 @@ class ChildPool:
         """
         if self._is_started:
             return
+        self._loop_time = asyncio.get_running_loop().time
         async with self._launcher.first_children():
             await self._start_child(concurrent=False)
             await self._is_loaded.wait()
@@ -186,7 +190,7 @@ class ChildPool:
         """Give idle children `within_s` to run their hooks and exit. Call `stop` afterwards."""
         await self.hooks.flush()
         self._stopping = True
-        await self.replacements.cancel()
+        await self._cancel_replacements()
         started = [child for child in self._children if child.functions is not None]
         for child in started:
             child.retire()
@@ -200,7 +204,7 @@ class ChildPool:
     async def stop(self) -> None:
         """Kill all children and wait until they have ended."""
         self._stopping = True
-        await self.replacements.cancel()
+        await self._cancel_replacements()
         for task in self._starts:
             task.cancel()
         await asyncio.gather(*self._starts, return_exceptions=True)
@@ -210,6 +214,10 @@ class ChildPool:
         await asyncio.gather(*(child.over() for child in children))
         await self._launcher.close()
         self.mark_guard.close()
+
+    async def _cancel_replacements(self) -> None:
+        for suspicions in self._suspicions.values():
+            await suspicions.cancel()
 
     @property
     def is_stopping(self) -> bool:
@@ -239,7 +247,7 @@ class ChildPool:
         Raises:
             AppNotLoaded: the import or a hook has failed in the new child.
         """
-        await self.replacements.cancel()
+        await self._cancel_replacements()
         if not self.application.has_process_hook:
             await self._reloads.switch(prepare, index=0)
         elif self._settings.overlap_hooks:
@@ -248,12 +256,25 @@ class ChildPool:
         else:
             await self._reloads.switch_in_place(prepare, on_postponed)
 
+    def add_trial(self, child: ChildProcess) -> None:
+        """Let a candidate that is ready run jobs, without taking the place of another child."""
+        # Hooks that have never overlapped may share a resource, which a cleanup would take away.
+        may_overlap = self._settings.overlap_hooks or len(self._group_of(child).ready) > 1
+        child.skips_cleanup = child.application.has_process_hook and not may_overlap
+        child.is_candidate = False
+        child.is_trial = True
+        child.record.ready_s = asyncio.get_running_loop().time()
+        self._children.append(child)
+        child.begin(self._build_child_config(child.concurrent))
+
     def adopt(self, child: ChildProcess, index: int, *, concurrent: bool) -> None:
-        """Add a candidate child that has loaded the application to the pool."""
+        """Make a candidate that is ready, or a trial child, a regular child."""
         child.concurrent = concurrent
         child.index = index
         child.is_candidate = False
-        self._children.append(child)
+        child.skips_cleanup = False
+        if not child.is_trial:
+            self._children.append(child)
         self.on_loaded(child)
 
     @property
@@ -278,6 +299,9 @@ class ChildPool:
 
     def _group_of(self, child: ChildProcess) -> ChildGroup:
         return self._shared if child.concurrent else self._plain
+
+    def _group_for(self, job: Job) -> ChildGroup:
+        return self._plain if self.needs_process(job) else self._shared
 
     async def wait_for_starts(self) -> None:
         """Wait until each child that is due to start is ready or has failed."""
@@ -339,7 +363,7 @@ class ChildPool:
     @property
     def is_ready(self) -> bool:
         """Whether any child can be given jobs."""
-        return any(child.is_ready for child in self._children)
+        return any(child.is_ready and not child.is_trial for child in self._children)
 
     @property
     def has_few_processes(self) -> bool:
@@ -391,11 +415,16 @@ class ChildPool:
         busy_children = (child for child in self._children if child.assigned)
         kinds = {
             self.fault: "no_child",
+            **dict.fromkeys(map(self._describe_wait, self._groups), "child_wait"),
             **{child.loop_watch.trouble: "event_loop" for child in busy_children},
             self.stopper.leftovers.warning: "leftovers",
             self._memory_warning: "memory",
         }
         return {text: kind for text, kind in kinds.items() if text}
+
+    def _describe_wait(self, group: ChildGroup) -> str:
+        now_s = self._loop_time()
+        return self._suspicions[group].describe_wait(now_s) or group.describe_wait(now_s)
 
     @property
     def fault(self) -> str:
@@ -457,6 +486,11 @@ class ChildPool:
             if child.concurrent and is_used_up(child, self._settings):
                 self.replace(child)  # it may never be idle
         return sum(map(len, runs_by_child.values()))
+
+    def postpone(self, held: HeldJob) -> bool:
+        """Return whether a job that `give` has not taken must wait for a new child."""
+        suspicions = self._suspicions[self._group_for(held.job)]
+        return suspicions.postpone(held, has_free_slot=self.running < self.slots)
 
     def cancel(self, held: HeldJob, reason: str) -> None:
         """Ask a job to stop because it was cancelled; see `AttemptStopper.cancel`."""
@@ -522,15 +556,15 @@ class ChildPool:
                 (end or type(child).kill)(child, reason)
         return abandoned
 
-    def _room_for(self, job: Job, depths: dict[ChildProcess, int]) -> Iterator[ChildProcess]:
-        """Yield a child for each job like `job` that has room now; see `placement.FindRoom`."""
+    def _room_for(self, held: HeldJob, depths: dict[ChildProcess, int]) -> Iterator[ChildProcess]:
+        """Yield a child for each job like `held` that has room now; see `placement.FindRoom`."""
         free_slots = self._settings.slots - self.running
-        group = self._plain if self.needs_process(job) else self._shared
-        ready_children = self.replacements.choose_children(group.ready, job.name)
+        group = self._group_for(held.job)
+        ready_children = self._suspicions[group].choose_children(held)
         if group.concurrent:
             return repeat(ready_children[0], free_slots) if ready_children else iter(())
         placement = Placement(self._pace, self.application, self._settings, depths)
-        return placement.fill(ready_children, job, free_slots, self._timer.now_unix_ms())
+        return placement.fill(ready_children, held.job, free_slots, self._timer.now_unix_ms())
 
     def _assign(self, held: HeldJob, child: ChildProcess, now_unix_ms: int) -> RunJob:
         """Assign a job or batch call to a child, and return the message to send to it."""
@@ -560,11 +594,11 @@ class ChildPool:
             self.edits.on_lost()
             return
         is_first_child = not self._is_loaded.is_set()
-        self._group_of(child).start_error = ""
+        self._group_of(child).on_ready()
         self.edits.on_loaded()
         self.functions = child.functions
         self.application = child.application
-        child.record.ready_s = asyncio.get_running_loop().time()
+        child.record.ready_s = child.record.ready_s or asyncio.get_running_loop().time()
         if child.application.progress_timeouts_ms:
             self.has_progress_timeouts.set()
         if self.application.parameters != self.known.functions:
@@ -572,7 +606,9 @@ class ChildPool:
         self._update_needed_kinds()
         if is_first_child:
             child.concurrent = not self._plain.is_needed
-        child.begin(self._build_child_config(child.concurrent))
+        if not child.is_trial:
+            child.begin(self._build_child_config(child.concurrent))
+        child.is_trial = False
         self._check_memory(child.application.rss_bytes)
         self.hooks.send()
         self._is_loaded.set()
@@ -592,7 +628,7 @@ class ChildPool:
             answers = [(held, final_outcome(child, held, outcome)) for held, outcome in answers]
             # An interrupted job may have left a transaction open, which ends with its process.
             is_unclean = any(stop.is_lease_in_doubt and stop.is_interrupted for stop in stops)
-        outdated_jobs: list[HeldJob] = []
+        unfit_jobs: list[HeldJob] = []
         for held, outcome in answers:
             if not held.started_unix_ms:  # it has waited in the child, behind another answer
                 held.start(now_unix_ms)
@@ -603,21 +639,21 @@ class ChildPool:
             if type(outcome) is Failed:
                 child.is_spoiled |= outcome.replace
                 if outcome.is_misfit and self._is_outdated(child, held.job):
-                    outdated_jobs.append(held)
-        self.replacements.record(child, answers)
+                    unfit_jobs.append(held)
+        unfit_jobs += self._suspicions[self._group_of(child)].record(child, answers)
         self._pace.record_all(answers)
         self._reloads.make_room(child)
         is_finished = is_used_up(child, self._settings) and not child.assigned
-        if child.is_spoiled or is_unclean or is_finished or outdated_jobs:
+        if child.is_spoiled or is_unclean or is_finished or unfit_jobs:
             self.replace(child)
         elif self._settings.child_memory_bytes_max and not child.retiring:
             held, outcome = max(answers, key=lambda answer: answer[1].rss_bytes)
             self._retire_if_grown(child, held, outcome.rss_bytes)
-        if outdated_jobs:
-            # An outdated child has rejected these jobs. Recording that would blame the newer code,
-            # which would then never get them, so they are returned instead.
-            self._notify_ended([answer for answer in answers if answer[0] not in outdated_jobs])
-            self._return_to_owner(outdated_jobs)
+        if unfit_jobs:
+            # An outdated child has rejected these jobs, or a trial child could not get what the old
+            # one holds. Recording that would blame the jobs, so they are returned instead.
+            self._notify_ended([answer for answer in answers if answer[0] not in unfit_jobs])
+            self._return_to_owner(unfit_jobs)
         else:
             self._notify_ended(answers)
 
@@ -758,6 +794,8 @@ class ChildPool:
         if child.retiring:
             return
         child.retire()
+        if child.is_trial:
+            return
         # A process hook may hold a device for its process index, so the successor waits for the
         # exit. The wait for a shared child is limited, so that long async jobs do not block others.
         wait_s_max = shared_exit_s if child.concurrent and child.assigned else None
@@ -827,7 +865,10 @@ class ChildPool:
         """Reserve the lowest unused process index, from `lowest`, while a child starts."""
         has_hook = self.application.has_process_hook
         index_holders = (child for child in self._children if has_hook or not child.retiring)
-        used_indexes = self._starting_indexes | {child.index for child in index_holders}
+        # Unless the application reads its number, a trial child shares that of the old child.
+        uses_index = self.application.uses_index
+        indexes = {child.index for child in index_holders if uses_index or not child.is_trial}
+        used_indexes = self._starting_indexes | indexes
         index = min(set(range(lowest, lowest + len(used_indexes) + 1)) - used_indexes)
         self._starting_indexes.add(index)
         try:

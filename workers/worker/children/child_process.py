@@ -191,6 +191,10 @@ class ChildProcess(asyncio.SubprocessProtocol):
         self.index = 0
         self.is_candidate = is_candidate
         """Whether it tries a new release; its owner is then not told of its start or its end."""
+        self.is_trial = False
+        """Whether it is an extra child, which runs only jobs that keep failing in the others."""
+        self.skips_cleanup = False
+        """Whether it is killed when it has retired, because its hooks must not clean up."""
         self.cause_of_death = ""
         self.is_overgrown = False
         """Whether it was killed for its memory, which any of its jobs may have taken."""
@@ -261,6 +265,12 @@ class ChildProcess(asyncio.SubprocessProtocol):
         return self.functions is not None and not self.retiring and not self._over.done()
 
     @property
+    def is_busy_shared(self) -> bool:
+        """Whether this is a shared child with work that a job still needs."""
+        stops = (held.stop for held in self.assigned.values())
+        return self.concurrent and not all(stop.has_only_unwanted_work for stop in stops)
+
+    @property
     def head(self) -> HeldJob | None:
         """The running job of a child that runs one at a time."""
         return next(iter(self.assigned.values()), None)
@@ -293,7 +303,11 @@ class ChildProcess(asyncio.SubprocessProtocol):
         """Let the child finish the jobs it was given, and then end."""
         self.retiring = True
         # The pipe stays open while it has jobs, which may still be cancelled or interrupted.
-        if not self.assigned and self._stdin is not None and not self._stdin.is_closing():
+        if self.assigned:
+            return
+        if self.skips_cleanup:
+            self.terminate("its trial has ended")
+        elif self._stdin is not None and not self._stdin.is_closing():
             self._stdin.close()
             kill_timer = asyncio.get_running_loop().call_later(
                 EXIT_S, self.kill, "the child did not exit"

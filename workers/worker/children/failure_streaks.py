@@ -1,23 +1,14 @@
-"""Decides when a child is replaced because one function keeps failing in it. No I/O.
+"""Counts the failures of each function in each child, and decides when several jobs condemn it.
 
-The state of the process may be broken, such as a connection that the server has closed. But the
-cause may also be an outage or bad input. Only a new process can tell, so the policy tries one, and
-learns from two facts. An error type is usual if the function has recovered from it in the same
-process. A replacement has helped if a job that failed in the old child succeeds in a new one.
+The cause may be the state of the process, but also an outage or bad input. Three rules limit false
+alarms. They only postpone a replacement; `trial_rules` protects each job regardless.
 
-Three rules keep bad input and outages from replacing many healthy children:
-
-- If the function has recently recovered from the same exception type without a new process, one job
-  must fail all three times. Otherwise, the failures must last five minutes, or be too many for
-  chance: 13 new jobs if 20% usually fail.
+- If the function has recently recovered from the same exception type without a new process, the
+  failures must last five minutes, or be too many for chance: 13 new jobs if 20% usually fail.
 - A shared child that is running other jobs gets 15 seconds to recover, unless a failing job is down
   to its last attempt.
 - Until a failed job succeeds in a new child, the worker backs off for that exception type: 15
   seconds, then 1, 4 and 15 minutes, and then an hour.
-
-Children are replaced one at a time. With an `around_process` hook, the old child exits first, so
-that its cleanup cannot undo the new child's setup. That does not apply to a shared child that is
-running jobs, or with `--overlap-hooks`.
 """
 
 import math
@@ -28,8 +19,10 @@ from attrs import Factory, define, frozen
 
 FAILURES_AFTER_SUCCESS = 3
 FAILURES_WITHOUT_SUCCESS = 6  # more than one job with a bug causes by default
+SEVERAL_JOBS = 3
 JOBS_MIN = 5  # different ones that must fail, if the error is usual
 JOBS_MAX = 200
+TRACKED_MAX = 10_000  # jobs in one streak
 COINCIDENCE = 1e-9  # the accepted probability that ordinary failures form a long enough streak
 HISTORY_JOBS = 2000  # after so many, older jobs count half
 LONG_STREAK_S = 300.0  # new jobs may be rare, or be waiting behind the failing ones
@@ -45,6 +38,8 @@ class Failure:
     Attributes:
         error_type: the name of the exception; "" if it is unknown.
         can_wait: whether other jobs are running in the child, and this job has attempts to spare.
+        company: the other jobs of its batch call.
+        error: the last line of its traceback.
     """
 
     function: str
@@ -54,25 +49,42 @@ class Failure:
     ended_s: float
     error_type: str
     can_wait: bool = False
+    company: tuple[str, ...] = ()
+    error: str = ""
 
 
-@define
+@define(eq=False)
 class Streak:
     """The failures of one function in one child since its last success there.
 
     Attributes:
         since_s: when the first failure happened.
-        counted_s: the time of the last failure that counts in `ChildRecord.failures_left`.
+        last_failure: the most recent one.
+        failures: how many count; attempts that fail together count once.
+        counted_s: the time of the last failure that counts.
+        separate_jobs: how many jobs have failed, if each batch call counts as one.
+        call_size_min: the fewest jobs that have failed in one call.
+        is_suspect: whether the failures would condemn the child if more jobs had caused them.
         first_attempts: how many were first attempts. Retries are more likely to have bad input.
-        jobs: how often each job has failed, for up to JOBS_MAX jobs.
+        jobs: how often each job has failed, for up to TRACKED_MAX jobs.
         error_types: the names of the exceptions.
     """
 
     since_s: float
+    last_failure: Failure
+    failures: int = 0
     counted_s: float = -math.inf
+    separate_jobs: int = 0
+    call_size_min: float = math.inf
+    is_suspect: bool = False
     first_attempts: int = 0
     jobs: Counter[str] = Factory(Counter)
     error_types: set[str] = Factory(set)
+
+    @property
+    def has_several_jobs(self) -> bool:
+        """Whether so many different jobs have failed that bad input is an unlikely cause."""
+        return self.separate_jobs >= SEVERAL_JOBS
 
 
 @define
@@ -82,6 +94,7 @@ class ChildRecord:
     ready_s: float = 0.0
     failures_left: dict[str, int] = Factory(dict)
     streaks: dict[str, Streak] = Factory(dict)
+    succeeded_s: dict[str, float] = Factory(dict)
     started_s: float = 0.0
     blocks_successor: bool = False
     """Whether the worker has given up starting a successor while this child is running."""
@@ -94,6 +107,17 @@ class ChildRecord:
         failures_left = self.failures_left.get(function, FAILURES_WITHOUT_SUCCESS) - 1
         self.failures_left[function] = failures_left
         return failures_left <= 0
+
+    def acquit(self, function: str, job: str) -> None:
+        """Forget the failures of a job whose last attempt has failed in a new child too."""
+        streak = self.streaks.get(function)
+        if streak is None or job not in streak.jobs or streak.has_several_jobs:
+            return
+        del streak.jobs[job]
+        streak.separate_jobs -= 1
+        if not streak.separate_jobs:
+            del self.streaks[function]
+            self.failures_left[function] += streak.failures
 
 
 @define
@@ -163,10 +187,6 @@ class ReplacementPolicy:
         self._backoffs: dict[tuple[str, str], ReplacementBackoff] = {}
         self._last_replacements: dict[str, _Replacement] = {}
 
-    def has_replaced(self, function: str) -> bool:
-        """Return whether a child was ever replaced because of this function."""
-        return function in self._last_replacements
-
     def add_success(self, child: ChildRecord, function: str, jobs: Collection[str]) -> None:
         """Count jobs that have succeeded, and reset the backoff if a replacement has helped."""
         child.add(function, has_failed=False)
@@ -206,13 +226,17 @@ def _extend_streak(child: ChildRecord, failure: Failure) -> Streak:
     """Add a failure to its function's streak in the child, and return that streak."""
     function = failure.function
     if function not in child.streaks:
-        child.streaks[function] = Streak(failure.ended_s)
+        child.streaks[function] = Streak(failure.ended_s, failure)
     streak = child.streaks[function]
     streak.first_attempts += failure.is_first_attempt
     streak.error_types.add(failure.error_type)
-    if len(streak.jobs) < JOBS_MAX or failure.job in streak.jobs:
-        streak.jobs[failure.job] += 1
+    streak.last_failure = failure
+    jobs = (failure.job, *failure.company)
+    streak.separate_jobs += streak.jobs.keys().isdisjoint(jobs)
+    streak.call_size_min = min(streak.call_size_min, len(jobs))
+    streak.jobs.update(job for job in jobs if len(streak.jobs) < TRACKED_MAX or job in streak.jobs)
     if failure.started_s >= streak.counted_s:  # one event can fail all concurrent attempts
         streak.counted_s = failure.ended_s
+        streak.failures += 1
         child.add(function, has_failed=True)
     return streak

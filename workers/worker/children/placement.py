@@ -4,7 +4,6 @@ import asyncio
 import heapq
 from collections.abc import Callable, Iterator, Sequence
 from itertools import groupby
-from operator import attrgetter
 
 from attrs import frozen
 
@@ -22,7 +21,7 @@ STUCK_S = 0.05  # from a child that runs one job for so long, the waiting jobs a
 
 Depths = dict[ChildProcess, int]
 """How many jobs each child may have, for the children that are being filled."""
-FindRoom = Callable[[Job, Depths], Iterator[ChildProcess]]
+FindRoom = Callable[[HeldJob, Depths], Iterator[ChildProcess]]
 """Yields a child for each job like the given one that there is room for."""
 
 
@@ -31,13 +30,21 @@ def place(
 ) -> Iterator[tuple[HeldJob, ChildProcess]]:
     """Yield jobs with their children. The caller must assign each before it asks for the next."""
     depths: Depths = {}
-    for _, similar_jobs in groupby(backlog, attrgetter("job.name", "job.expires_unix_ms")):
+    for _, similar_jobs in groupby(backlog, _placement_key):
         available_children = None
         for held in similar_jobs:
-            available_children = available_children or find_room(held.job, depths)
+            available_children = available_children or find_room(held, depths)
             if (child := next(available_children, None)) is None:
                 return
             yield held, child
+
+
+def _placement_key(held: HeldJob) -> object:
+    """Return a value that is equal for jobs that may go to the same children."""
+    job = held.job
+    if held.attempt > 1 or job.failed_step is not None or type(held) is not HeldJob:
+        return held  # it may need a new child, or be a batch call with such a job
+    return job.name, job.expires_unix_ms, job.attempts_max
 
 
 def is_used_up(child: ChildProcess, settings: PoolSettings) -> bool:

@@ -115,7 +115,9 @@ class Reloads:
     def make_room(self, child: ChildProcess) -> None:
         """Retire a child if a reload needs its place."""
         vacancy = self._vacancy
-        if vacancy is None or vacancy.is_coming or vacancy.concurrent.done() or child.retiring:
+        if vacancy is None or vacancy.is_coming or vacancy.concurrent.done():
+            return
+        if child.retiring or child.is_trial:
             return
         if self._pool.is_retrying_start:  # use the place in which no child starts
             return

@@ -1,7 +1,7 @@
 """Reads why a new child has not started while the old one was running. No I/O.
 
 The only test of whether the old child is the obstacle is to end it, which cannot be undone during
-an outage. So the error decides how soon the worker tries that, but never whether it does.
+an outage. So the error decides how soon the worker tries that.
 """
 
 import re
@@ -22,11 +22,14 @@ class StartObstacle(Enum):
 
     RESOURCE_TAKEN = auto()  #: it can probably start once the old child has exited
     OUTAGE = auto()  #: the exit of the old child would not help
+    BROKEN_RELEASE = auto()  #: any other exception during the import
     UNKNOWN = auto()
 
 
-def read_obstacle(cause: str) -> StartObstacle:
+def read_obstacle(cause: str, *, is_import_error: bool = False) -> StartObstacle:
     """Return what the error of a child that could not start suggests."""
     if _RESOURCE_TAKEN.search(cause):
         return StartObstacle.RESOURCE_TAKEN
-    return StartObstacle.OUTAGE if _OUTAGE.search(cause) else StartObstacle.UNKNOWN
+    if _OUTAGE.search(cause):
+        return StartObstacle.OUTAGE
+    return StartObstacle.BROKEN_RELEASE if is_import_error else StartObstacle.UNKNOWN

@@ -174,8 +174,6 @@ class Dispatcher:
             return
         if self.suspects.waiting:
             self.add(list(self.suspects.admit_waiting(self._pool.slots)))
-        if self._pool.replacements.is_active:
-            self._defer_for_replacement()
         if self._gatherer.calls and not self._dispatch_calls():
             return  # a call needs an idle child, which short jobs behind it would never leave it
         if self.backlog:
@@ -210,12 +208,14 @@ class Dispatcher:
         while True:
             count = self._pool.give(takewhile(may_start, backlog))
             self._on_given([backlog.popleft() for _ in range(count)])
-            if (
-                not backlog
-                or (early_decision := before_start(backlog[0], self._name, now_unix_ms)) is None
-            ):
+            if not backlog:
                 break
-            self._settle(backlog.popleft(), early_decision)
+            if (early_decision := before_start(backlog[0], self._name, now_unix_ms)) is not None:
+                self._settle(backlog.popleft(), early_decision)
+            elif self._must_postpone(backlog[0]):
+                self._defer(backlog.popleft())
+            else:
+                break
         if backlog and backlog[0].needs_record:
             self._record_starts(backlog)
         if backlog and self._pool.allows_overtaking:
@@ -243,6 +243,10 @@ class Dispatcher:
             calls.remove(given_call)
             self._on_given(given_call.members)
             self._on_slots_freed()  # its jobs now take only one slot
+        if postponed_jobs := self._gatherer.take_calls(self._must_postpone):
+            for held in postponed_jobs:
+                self._defer(held)
+            self.dispatch_soon()
         return count == len(waiting_calls)
 
     def _record_starts(self, waiting: Iterable[HeldJob]) -> None:
@@ -315,21 +319,12 @@ class Dispatcher:
         for held in overdue_jobs:
             self._defer(held)
 
-    def _defer_for_replacement(self) -> None:
-        """Postpone the jobs that wait for a new child, so that they hold up no others."""
-
-        def must_wait(held: HeldJob) -> bool:
-            return self._pool.replacements.postpones(held) and not self._is_being_recorded(held)
-
-        jobs = list(filter(must_wait, self.backlog))
-        for held in jobs:
-            self.backlog.remove(held)
-        jobs += self._gatherer.take_calls(must_wait)
-        for held in jobs:
-            self._defer(held)
+    def _must_postpone(self, job_or_call: HeldJob) -> bool:
+        """Return whether a job waits for a new child, and would hold up the jobs behind it."""
+        return not self._is_being_recorded(job_or_call) and self._pool.postpone(job_or_call)
 
     def _defer(self, held: HeldJob) -> None:
-        """Release a job for about DEFER_MS, without counting an attempt."""
+        """Release a job for about DEFER_MS, without counting an attempt or spending a token."""
         # Back in its queue, it would be the first job that this worker claims again.
         due_unix_ms = self._timer.now_unix_ms() + DEFER_MS + self._pool.slots
         self.last_deferred = held.id, due_unix_ms

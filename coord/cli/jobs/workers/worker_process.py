@@ -139,6 +139,7 @@ def _settings(
         preload=options["preload"],
         processes=options["processes"] or 0,
         overlap_hooks=options["overlap_hooks"],
+        no_trial_child=options["no_trial_child"],
         skips_hooks=only_steward,
     )
     return WorkerSettings(

@@ -139,6 +139,12 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     "exits. Do not use this if a hook holds a port, lock or GPU.",
 )
 @click.option(
+    "--no-trial-child",
+    is_flag=True,
+    help="Start no extra child for jobs that keep failing; restart the old child instead. Use "
+    "this if there is no memory or licence for another child.",
+)
+@click.option(
     "-n",
     "--name",
     help="A name that no other live worker has. Default: host, process ID and a random suffix.",

@@ -8,7 +8,7 @@ import pytest
 from coord.testing.local import in_loop
 from coord.workers import Backoff, Job, State
 from coord.workers.testing.running_worker import ended, result, shows, working
-from coord.workers.worker.children import failure_streaks, replacements
+from coord.workers.worker.children import replacements
 from tests.waiting import until_async
 from tests.workers.worker.failing_app import STEPS
 
@@ -52,6 +52,7 @@ async def test_a_child_keeps_working_while_its_replacement_cannot_start(store, s
         await until_async((switches / "refused").exists)
         assert result(await ended(store, Job("pid"))) == pid
         assert not worker.fault
+        await until_async(lambda: "the database is down" in "".join(worker.entry().warnings))
         (switches / "down").unlink()
         assert (await ended(store, query())).state is State.DONE
         await until_async(lambda: pid not in worker.pids)
@@ -69,25 +70,36 @@ async def test_a_broken_child_exits_first_if_its_hook_holds_a_lock(store, switch
 
 @both_kinds
 @in_loop
-async def test_bad_input_replaces_a_child_only_once(store, monkeypatch, target):
-    monkeypatch.setattr(failure_streaks, "MINIMUM_AGES_S", (0, 3600))
-    pids = set()
-    async with working(store.client, target):
-        for _ in range(4):
-            pids.add(result(await ended(store, query())))
-            assert (await ended(store, query("reject"))).state is State.DEAD
-    assert len(pids) == 2
+async def test_bad_input_replaces_no_child_and_undoes_no_setup(store, target):
+    async with working(store.client, target) as worker:
+        pid = result(await ended(store, query()))
+        assert (await ended(store, query("reject"))).state is State.DEAD
+        await until_async(lambda: worker.pids == (pid,))
+        assert result(await ended(store, Job("call_api"))) is True
+
+
+@in_loop
+async def test_without_a_trial_child_the_old_one_exits_first(store, switches):
+    (switches / "one seat").touch()
+    async with working(store.client, "failing_app:plain", crew={"no_trial_child": True}):
+        await ended(store, query("disconnect"))
+        outcome = await ended(store, query())
+    assert (outcome.state, outcome.attempt) == (State.DONE, 4)
+    assert not (switches / "refused").exists()
 
 
 @pytest.mark.parametrize(("kind", "slots"), [("plain", 1), ("plain", 3), ("shared", 1)])
 @in_loop
-async def test_a_single_job_reaches_a_new_child_whose_setup_is_intact(store, kind, slots):
-    async with working(store.client, f"failing_app:{kind}", slots=slots):
+async def test_a_single_job_reaches_a_new_child_whose_setup_is_intact(store, switches, kind, slots):
+    async with working(store.client, f"failing_app:{kind}", slots=slots) as worker:
         await ended(store, Job("call_api"))
-        for _ in range(2):
-            job = Job("call_api", {"valid_from_s": time.monotonic()}, backoff=Backoff(base_ms=0))
-            outcome = await ended(store, job)
-            assert (result(outcome), outcome.attempt) == (True, 4)
+        old_pids = set(worker.pids)
+        job = Job("call_api", {"valid_from_s": time.monotonic()}, backoff=Backoff(base_ms=0))
+        outcome = await ended(store, job)
+        assert (result(outcome), outcome.attempt) == (True, 4)
+        await until_async(lambda: old_pids - set(worker.pids) and not worker.entry().warnings)
+        await until_async((switches / "scratch").exists)
+        assert result(await ended(store, job)) is True
 
 
 @in_loop
