@@ -132,7 +132,7 @@ async def test_exclusive_hooks_take_turns_in_a_reload(tmp_path, monkeypatch, pre
         await reload()
         assert result(await ended(store, Job("release"))) == "three"
         assert [child.index for child in worker._pool._children] == [0]
-        assert not worker._pool._tasks
+        assert not worker._pool._starts
 
 
 @on_linux
@@ -182,7 +182,7 @@ async def test_repeated_reloads_of_a_broken_hook_cost_only_one_child(tmp_path, m
         for _ in range(2):
             with pytest.raises(click.UsageError, match=r"keeps its release.*model"):
                 await reload()
-            await until_async(lambda: worker._pool._failed_starts)
+            await until_async(lambda: worker._pool._has_start_error)
             assert worker._pool.is_ready
         assert result(await ended(store, Job("release"))) == "one"
 
