@@ -31,6 +31,7 @@ from coord.client import ops
 from coord.client.client import Client
 from coord.errors import Misuse
 from coord.protocol.requests import TxnOp
+from coord.recipes.parts.interfaces import only
 from coord.workers import (
     CatchUp,
     Cron,
@@ -181,7 +182,8 @@ class EntryStore:
 
     A key in `BeatKeys.entries` has the schedule as it was last translated. Only entries that have
     changed since then are written. So an edit made with `coord schedule` or the console remains
-    until the entry changes in `beat_schedule`.
+    until the entry changes in `beat_schedule`. A beat of 0.10.0 replaces and removes the schedules
+    of other applications. Those changes are no edits, and are reverted.
 
     For an entry that Celery times, `BeatKeys.last_runs` has the Unix milliseconds of its last run.
     """
@@ -206,15 +208,26 @@ class EntryStore:
             entries: those that can run.
             names: the names of other entries. One that cannot run keeps its earlier schedule.
         """
-        prefix = self.keys.entries
-        known = {
-            unquoted(kv.key[len(prefix) :]): kv.value
-            for kv in await read_prefix(self._client, prefix)
-        }
+        known = await self._read_entries()
         for entry in entries:
             await self._write(entry, known.get(entry.name))
         for name in sorted(known.keys() - {*names, *(entry.name for entry in entries)}):
             await self._remove(name, _name_in(known[name]))
+
+    async def _read_entries(self) -> dict[str, bytes]:
+        """Return the stored entries. Discard those whose schedules belong to other applications.
+
+        A beat of 0.10.0 stores its entries among those of the first application.
+        """
+        prefix = self.keys.entries
+        known = {}
+        for kv in await read_prefix(self._client, prefix):
+            owner = only(await self._client.get(self.keys.name_owner(_name_in(kv.value))))
+            if owner is None or owner.value == self.keys.label.encode():
+                known[unquoted(kv.key[len(prefix) :])] = kv.value
+            else:
+                await self._client.delete(kv.key)
+        return known
 
     async def _write(self, entry: BeatEntry, stored: bytes | None) -> None:
         name = await self._take_name(entry) if stored is None else _name_in(stored)
@@ -223,13 +236,45 @@ class EntryStore:
         if entry.is_timed_by_celery:
             last_run = self.keys.last_runs + quoted(entry.name)
             await self._client.txn([ops.missing(last_run)], [self.record_run(entry.name)])
-        if (value := _encode(schedule)) != stored:
-            try:
-                await self._set(schedule)
-            except Misuse as error:
-                report_entry(entry.name, error)
+        try:
+            if (value := _encode(schedule)) == stored:
+                await self._take_back(entry.name, schedule)
             else:
+                await self._set(schedule)
                 await self._client.put(self.keys.entries + quoted(entry.name), value)
+        except Misuse as error:
+            report_entry(entry.name, error)
+
+    async def _take_back(self, entry: str, schedule: Schedule) -> None:
+        """Write the schedule of an unchanged entry if another beat has removed or replaced it."""
+        listed = await self._schedules.get(schedule.name)
+        if listed is not None and listed.schedule.queue == schedule.queue:
+            return
+        edits = [version.edit for version in await self._schedules.history(schedule.name)]
+        if listed is None:
+            if edits and edits[-1].by == BY:
+                await self._set(schedule)
+            else:
+                log.warning(
+                    "beat: %r is not sent, because its schedule was removed. "
+                    "To restore it, run `coord schedule undo %s`.",
+                    entry,
+                    schedule.name,
+                )
+            return
+        of_beats = [edit.schedule for edit in edits if edit.by == BY and edit.schedule]
+        if of_beats and of_beats[-1].queue != schedule.queue:
+            if of_beats[-1].job.args == schedule.job.args:  # the same task, so keep later edits
+                schedule = msgspec.structs.replace(listed.schedule, queue=schedule.queue)
+            await self._set(schedule)
+            if self.keys.label:  # 0.10.0 must write the schedule again if it returns
+                await self._forget_in_first(entry, schedule.name)
+
+    async def _forget_in_first(self, entry: str, schedule: str) -> None:
+        """Delete the record that a beat of 0.10.0 has stored for a schedule."""
+        kv = only(await self._client.get(BeatKeys(self.keys.space).entries + quoted(entry)))
+        if kv is not None and _name_in(kv.value) == schedule:
+            await self._client.delete(kv.key)
 
     async def _take_name(self, entry: BeatEntry) -> str:
         """Return the name for a new entry's schedule: the usual one, unless another has it."""

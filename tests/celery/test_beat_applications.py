@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
@@ -11,12 +12,12 @@ from celery import Celery
 from coord.celery.address import Address
 from coord.celery.beat_applications import Application, BeatKeys
 from coord.celery.beat_entries import EntryStore, beat_entries
-from coord.celery.keys import Keys
+from coord.celery.keys import Keys, quoted
 from coord.celery.scheduler import Scheduler
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import WallTimer
 from coord.testing.local import LocalCluster
-from coord.workers import ScheduleStore
+from coord.workers import ScheduleStore, UnknownSchedule
 from coord.workers.doctor.backlog import stall_findings
 from coord.workers.doctor.run_backlogs import read_schedule_backlogs
 from coord.workers.jobs.job_space import JobSpace
@@ -43,9 +44,20 @@ async def deploy(client, name, tasks, queue="celery"):
 
 
 async def deploy_without_owner(client, tasks):
-    """Store entries as 0.10.0 did."""
-    await EntryStore(client, SPACE).update(entries_of(tasks))
-    await client.delete(SPACE + b"beat/name/", prefix=True)
+    """Do what a starting beat of 0.10.0 does, which treats all entries as its own."""
+    schedules = ScheduleStore(client)
+    prefix = BeatKeys(SPACE).entries
+    known = {kv.key: kv.value for kv in (await client.get(prefix, prefix=True)).kvs}
+    for entry in entries_of(tasks):
+        key = prefix + quoted(entry.name)
+        value = msgspec.json.encode(entry.schedule)
+        if known.pop(key, None) != value:
+            await schedules.set(entry.schedule, by="celery beat")
+            await client.put(key, value)
+    for key, value in known.items():
+        with suppress(UnknownSchedule):
+            await schedules.remove(msgspec.json.decode(value)["name"], by="celery beat")
+        await client.delete(key)
 
 
 async def stored(client):
@@ -82,6 +94,58 @@ def test_each_application_has_exactly_the_entries_of_its_last_deployment(seed):
         assert len(set(queues.values())) == len(queues)
 
     run(test)
+
+
+@pytest.mark.parametrize("seed", range(15))
+def test_a_restart_repairs_what_beats_of_the_previous_release_have_changed(seed):
+    rng = random.Random(seed)
+    services = {
+        name: {entry: f"{name}.{entry}" for entry in ("sweep", f"{name}-report")}
+        for name in ("billing", "mail", "shop")
+    }
+
+    async def test(client):
+        for name in rng.choices(list(services), k=6):
+            if rng.random() < 0.5:
+                await deploy(client, name, services[name])
+            else:
+                await deploy_without_owner(client, services[name])
+        wanted = []
+        for name in rng.sample(list(services), 3):
+            queue = await deploy(client, name, services[name])
+            wanted += [(queue, task) for task in services[name].values()]
+        # The queue of the first application has no beat if no application has continued it.
+        served = {queue for queue, _ in wanted}
+        sent = [call for call in (await stored(client)).values() if call[0] in served]
+        assert sorted(sent) == sorted(wanted)
+
+    run(test)
+
+
+def test_a_schedule_stays_paused_when_it_is_taken_back_from_the_previous_release():
+    async def test(client):
+        await deploy(client, "billing", {})
+        await deploy(client, "mail", {"digest": "digest"})
+        await deploy_without_owner(client, {"digest": "digest"})
+        await ScheduleStore(client).pause("celery.digest")
+        await deploy(client, "mail", {"digest": "digest"})
+        schedule = (await ScheduleStore(client).find("celery.digest")).schedule
+        assert (schedule.queue, schedule.paused) == ("celery.beat@mail", True)
+        await deploy_without_owner(client, {"digest": "digest"})
+        assert await stored(client) == {"celery.digest": ("celery.beat", "digest")}
+
+    run(test)
+
+
+def test_a_schedule_that_a_person_has_removed_stays_removed_with_a_warning(caplog):
+    async def test(client):
+        await deploy(client, "shop", {"sweep": "sweep"})
+        await ScheduleStore(client).remove("celery.sweep", by="ann")
+        await deploy(client, "shop", {"sweep": "sweep"})
+        assert await stored(client) == {}
+
+    run(test)
+    assert "`coord schedule undo celery.sweep`" in caplog.text
 
 
 def test_a_removal_is_logged(caplog):
