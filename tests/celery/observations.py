@@ -1,12 +1,10 @@
 """Uses `billing.py` as callers and operators do, and writes what they see to observations.json.
 
-Run it in an empty folder, with the broker's URL in BILLING_BROKER. SEPARATE_BROKER is another
-space or database of it. The arguments are options for beat. An observation that fails is recorded
-as its error, so that it hides no other.
+Run it in an empty folder, with the broker's URL in BILLING_BROKER. The arguments are options for
+beat. An observation that fails is recorded as its error, so that it hides no other.
 """
 
 import json
-import os
 import signal
 import subprocess
 import sys
@@ -31,7 +29,7 @@ FAR = datetime(2100, 1, 1, tzinfo=UTC)
 STATES = ("STARTED", "PROGRESS", "STARTED", "PENDING", "RECEIVED", "geprüft")
 VARYING = {"date_done", "time_start", "worker_pid", "pid", "timestamp", "local_received", "clock"}
 VARYING |= {"runtime", "utcoffset", "traceback"}
-SETTLED_S = 30
+SETTLED_S = 0.9 * TIMEOUT_S
 """How long a wrong answer may last before it is recorded. Right answers are not waited for."""
 
 seen = {}
@@ -60,23 +58,25 @@ def plain(value):
 
 
 def settled(look):
-    """Return the first true answer, or else the last one."""
-    end_s = time.monotonic() + SETTLED_S
+    """Return the first true answer, or else the last one.
 
-    def final_answer():
-        answer = look()
-        return [answer] if answer or time.monotonic() > end_s else None
+    The pauses grow with the time waited, so that a slow machine does not get many more requests.
+    """
+    started_s = time.monotonic()
+    while not (answer := look()) and (waited_s := time.monotonic() - started_s) < SETTLED_S:
+        let_pass(0.05 + waited_s / 4)
+    return answer
 
-    return until(final_answer, pause_s=0.1)[0]
+
+def let_pass(seconds):
+    end_s = time.monotonic() + seconds
+    until(lambda: time.monotonic() >= end_s, pause_s=seconds)
 
 
-def start(module, *arguments, url=billing.BROKER):
+def start(module, *arguments):
     command = [sys.executable, "-m", "celery", "-A", f"tests.celery.{module}", *arguments]
     with open(f"{module}-{arguments[0]}.log", "ab") as log:
-        environment = os.environ | {"BILLING_BROKER": url}
-        process = subprocess.Popen(
-            [*command, "-l", "INFO"], env=environment, stdout=log, stderr=log
-        )
+        process = subprocess.Popen([*command, "-l", "INFO"], stdout=log, stderr=log)
     programs.callback(stop, process)
     return process
 
@@ -90,7 +90,7 @@ def start_worker(*options):
     log = Path("billing-worker.log")
     log.unlink(missing_ok=True)
     worker = start("billing", "worker", "-n", WORKER, "-E", "--without-mingle", *options)
-    until(lambda: "ready." in log.read_text(), log.read_text)
+    until(lambda: "ready." in log.read_text(), log.read_text, pause_s=0.2)
     return worker
 
 
@@ -262,13 +262,14 @@ def observe_running_tasks():
     reached("one")
     reached("two")
     results.append(echo.apply_async([3], task_id="three"))
+    # A task counts as reserved until the worker has heard from the process that runs it.
+    assert settled(lambda: sum(bool(task["worker_pid"]) for task in inspect("active")) == 2)
     observe("inspect reserved", lambda: settled(lambda: inspect("reserved")))
-    until(lambda: all(task["worker_pid"] for task in inspect("active")))
     observe("inspect active", lambda: sorted(inspect("active"), key=lambda task: task["id"]))
     observe("query_task", lambda: inspect("query_task", "one", "three", "unknown"))
     observe("a started task", lambda: settled(lambda: results[0].info))
     app.control.revoke("two", terminate=True)
-    observe("a terminated task", lambda: until(results[1].ready) and results[1].state)
+    observe("a terminated task", lambda: settled(results[1].ready) and results[1].state)
     release("one")
     observe("tasks that have waited", lambda: [outcome(results[0]), outcome(results[2])])
     for command in ("ping", "registered", "active_queues", "revoked"):
@@ -289,7 +290,8 @@ def observe_events(monitor):
 
     def retried():
         outcome(charge.apply_async([1], task_id="retried"))
-        monitor.until_last("retried", "task-succeeded")
+        for last in ("task-retried", "task-succeeded"):  # two processes, so in either order
+            monitor.until_last("retried", last)
         return sorted(monitor.types("retried"))
 
     observe("events of a retry", retried)
@@ -315,7 +317,8 @@ def observe_redeployment(monitor, worker):
     revoked = echo.delay("revoked")
     revoked.revoke()
     order = [echo.apply_async([number], priority=number) for number in (3, 0, 9)]
-    start_worker("-P", "solo", "--prefetch-multiplier", "0")
+    successor = start_worker("-P", "solo", "--prefetch-multiplier", "0")
+    programs.callback(successor.kill)  # on Redis, it would first put back 1,000 tasks one by one
     observe("A task that is revoked while no worker runs", lambda: outcome(revoked)[0])
     for result in order:
         outcome(result)
@@ -352,8 +355,8 @@ def listed_without_worker():
 def long_list():
     before = len(scheduled())
     app.control.disable_events(reply=True, limit=1, timeout=TIMEOUT_S)
-    group(echo.s().set(eta=FAR, ignore_result=True) for _ in range(1001)).delay()
-    until(lambda: waiting("billing") == 0, pause_s=0.1)
+    group(echo.s().set(eta=FAR, ignore_result=True) for _ in range(1002)).delay()
+    assert settled(lambda: waiting("billing") == 0)  # on Redis, the last may still be on its way
     names = [entry["request"]["name"] for entry in inspect("scheduled")]
     return len(names) >= before + 1001, sorted(set(names))
 
@@ -364,17 +367,16 @@ def long_list():
 class Beat:
     """The beat of a service, and the queue to which the service routes its periodic task."""
 
-    def __init__(self, service, url):
+    def __init__(self, service):
         self._service = service
-        self._url = url
         self._queue = f"{service}-periodic"
-        self._connection = programs.enter_context(app.connection_for_write(url))
+        self._connection = programs.enter_context(app.connection_for_write())
 
     def start(self):
         before = self.sent()
-        file = f"{self._service}-{id(self)}.schedule"
-        self._process = start(self._service, "beat", *sys.argv[1:], "-s", file, url=self._url)
-        until(lambda: self.sent() > before, f"{self._service} sends nothing", pause_s=0.1)
+        file = f"{self._service}.schedule"
+        self._process = start(self._service, "beat", *sys.argv[1:], "-s", file)
+        assert settled(lambda: self.sent() > before), f"{self._service} sends nothing"
 
     def stop(self):
         stop(self._process)
@@ -392,20 +394,17 @@ class Beat:
 
 
 def observe_beats():
-    beats = [Beat(service, billing.BROKER) for service in ("billing", "mailer")]
+    beats = [Beat(service) for service in ("billing", "mailer")]
     for beat in beats:
         beat.start()
     observe("two services with a beat", lambda: [beat.keeps_sending() for beat in beats])
     beats[1].stop()
     observe("the routes of periodic tasks", lambda: [beat.tasks() for beat in beats])
-    observe("a returning beat", returning_beat)
+    observe("a returning beat", lambda: returning_beat(beats[1]))
     beats[0].stop()
 
 
-def returning_beat():
-    beat = Beat("mailer", os.environ["SEPARATE_BROKER"])
-    beat.start()
-    beat.stop()
+def returning_beat(beat):
     before = beat.sent()
     while_stopped = sent_during(beat, 10)
     started_s = time.monotonic()
@@ -419,8 +418,7 @@ def returning_beat():
 
 def sent_during(beat, periods):
     before = beat.sent()
-    end_s = time.monotonic() + periods * PERIOD_S
-    until(lambda: time.monotonic() > end_s, pause_s=0.1)
+    let_pass(periods * PERIOD_S)
     return beat.sent() - before
 
 

@@ -35,13 +35,9 @@ def listed_differences():
     return re.findall(r"^\| (.+?) \|", section, re.MULTILINE)[1:]
 
 
-def start_observer(folder, url, separate_url, *beat_options):
+def start_observer(folder, url, *beat_options):
     folder.mkdir()
-    environment = os.environ | {
-        "BILLING_BROKER": url,
-        "SEPARATE_BROKER": separate_url,
-        "PYTHONPATH": str(ROOT),
-    }
+    environment = os.environ | {"BILLING_BROKER": url, "PYTHONPATH": str(ROOT)}
     command = [sys.executable, "-m", "tests.celery.observations", *beat_options]
     with (folder / "observer.log").open("wb") as log:
         return subprocess.Popen(command, cwd=folder, env=environment, stdout=log, stderr=log)
@@ -58,10 +54,8 @@ def test_only_what_the_manual_lists_differs_from_redis(broker_url, tmp_path):
         pytest.skip("needs redis-server")
     with redis_side(tmp_path) as redis, ExitStack() as stack:
         observers = {
-            "redis": start_observer(tmp_path / "redis", redis.broker, redis.broker[:-1] + "1"),
-            "coord": start_observer(
-                tmp_path / "coord", broker_url, f"{broker_url}/apart", "-S", "coord"
-            ),
+            "redis": start_observer(tmp_path / "redis", redis.broker),
+            "coord": start_observer(tmp_path / "coord", broker_url, "-S", "coord"),
         }
         for observer in observers.values():
             stack.callback(stop, observer)
