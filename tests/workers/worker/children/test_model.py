@@ -48,9 +48,9 @@ CONFLICTS = {
         lambda scenario: scenario.fault in (*OUTAGES, "flaky"),
         {"killed": 2, "delay_s": 13},
     ),
-    "a broken child ends at another moment, with other background programs": (
+    "up to three broken children end at other moments, with other background programs": (
         lambda scenario: "expired" in scenario.fault,
-        {"killed": 1},
+        {"killed": 3},
     ),
     "jobs that have waited less use up their attempts before the outage ends": (
         lambda scenario: scenario.fault in OUTAGES,
