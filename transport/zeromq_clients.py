@@ -114,11 +114,11 @@ class ZmqListener:
     def receive(self, max_messages: int, max_bytes: int) -> list[tuple[bytes, bytes]]:
         """Return received (route, payload) pairs, until one of the limits is reached."""
         arrived: list[tuple[bytes, bytes]] = []
+        self._port.collect()
         for _ in range(max_messages):
-            if max_bytes <= 0 or not self._port.has_arrived:
+            if max_bytes <= 0 or (arrival := self._port.take()) is None:
                 break
-            routing_id = self._router.recv(NOBLOCK)
-            connection, payload, fault = self._port.read()
+            connection, routing_id, payload, fault = arrival
             max_bytes -= len(payload)
             route = self._route_of(connection, routing_id)
             if fault:

@@ -88,10 +88,11 @@ class ZmqPeers:
     def receive(self, max_messages: int) -> list[bytes]:
         """Return up to `max_messages` received messages; never blocks."""
         arrived: list[bytes] = []
+        self._port.collect()
         for _ in range(max_messages):
-            if not self._port.has_arrived:
+            if (arrival := self._port.take()) is None:
                 break
-            connection, payload, fault = self._port.read()
+            connection, _, payload, fault = arrival
             if fault:
                 self._port.strangers.report(fault, connection.remote if connection else "unknown")
             else:

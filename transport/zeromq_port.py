@@ -8,6 +8,7 @@ import sys
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from typing import NamedTuple
 
 import zmq
 
@@ -18,6 +19,7 @@ from coord.transport.refusal_report import RefusalReport
 from coord.transport.settings import LinkSettings
 from coord.transport.tcp_counts import tcp_bytes
 from coord.transport.traffic import Traffic
+from coord.transport.zeromq_inbox import MESSAGE_COST_BYTES, Inbox
 from coord.transport.zeromq_monitor import Monitor
 from coord.transport.zeromq_socket import (
     NO_TLS,
@@ -25,7 +27,6 @@ from coord.transport.zeromq_socket import (
     POLLIN,
     Context,
     borrowed,
-    cut_bytes,
     is_ready,
     new_socket,
     skip_parts,
@@ -35,7 +36,8 @@ from coord.transport.zmtp_poller import Poller, monotonic_ms
 
 _EVENTS = zmq.EVENT_ACCEPTED | zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_DISCONNECTED
 _SRCFD = int(zmq.SRCFD)
-_UNREAD_MESSAGES = 8  # per connection; few, because libzmq does not limit their total size
+_LARGEST_MESSAGES = 16  # so many of them fit into the inbox
+_MESSAGES_PER_COLLECTION = 4096  # more than a node handles in one turn, so a backlog is noticed
 _SWEEP_MS = 100.0
 _CONNECTIONS_PER_SWEEP = 32
 _HEARTBEAT_BYTES_MAX = 4096  # between two sweeps of one connection
@@ -58,12 +60,28 @@ class Incoming:
         """What the sweeps have seen arrive since a message was last taken."""
 
 
+class Arrival(NamedTuple):
+    """A received message."""
+
+    connection: Incoming | None
+    """None if it has ended."""
+    routing_id: bytes
+    """Empty on a PULL socket."""
+    payload: bytes
+    fault: str
+    """Why it is invalid, if so."""
+
+
 class ZmqPort:
     """A bound socket and its connections. For one thread.
 
     libzmq names a connection only by its descriptor, and descriptors are reused. But it reports
     the end of a connection before it closes the descriptor. So a descriptor belongs to the
     connection that is recorded for it, provided that the monitor was read after its use.
+
+    libzmq's receive queue has no limit here. With a full queue, libzmq 4.3 aborts the process if
+    the connection breaks while a heartbeat is waiting, and any sender may use heartbeats. So the
+    port moves messages to an inbox, and disconnects the largest sender when that is full.
     """
 
     def __init__(
@@ -106,7 +124,12 @@ class ZmqPort:
         self._header = header(channel)
         self._settings = settings
         self._poller = poller
-        self.socket = new_socket(context, kind, settings, _UNREAD_MESSAGES)
+        self.socket = new_socket(context, kind, settings, unread_messages=0)
+        self._has_routing_ids = kind == zmq.ROUTER
+        self._inbox: Inbox[Arrival] = Inbox(
+            _LARGEST_MESSAGES * settings.receive_bytes_max
+            + settings.queue_messages * MESSAGE_COST_BYTES
+        )
         # With a domain, libzmq refuses ZMTP 1.0, as which it would read any other protocol.
         self.socket.setsockopt(zmq.ZAP_DOMAIN, b"coord")
         self._monitor = Monitor(self.socket, _EVENTS)
@@ -134,14 +157,35 @@ class ZmqPort:
     @property
     def has_arrived(self) -> bool:
         """Whether a message is waiting."""
+        return bool(self._inbox) or self._is_readable()
+
+    def _is_readable(self) -> bool:
         return not self.socket.closed and is_ready(self.socket, POLLIN)
 
-    def read(self) -> tuple[Incoming | None, bytes, str]:
-        """Take the waiting message.
+    def collect(self) -> None:
+        """Move messages from libzmq to the inbox, and keep the inbox within its limit."""
+        for _ in range(_MESSAGES_PER_COLLECTION):
+            if not self._is_readable():
+                return
+            self._read()
+            while self._inbox.is_overfull:
+                connection = self._inbox.trim_largest().connection
+                if connection is not None and self._is_open(connection):
+                    limit = self._inbox.bytes_max
+                    self.end(connection, f"sent the most while over {limit} bytes were unread")
 
-        Returns:
-            Its connection, or None if that has ended; its payload; and why it is invalid, if so.
-        """
+    def take(self) -> Arrival | None:
+        """Return the next collected message; None if there is none."""
+        arrival = self._inbox.take()
+        if arrival is None or arrival.connection is None or self._is_open(arrival.connection):
+            return arrival
+        return arrival._replace(connection=None)
+
+    def _is_open(self, connection: Incoming) -> bool:
+        return self.connections.get(connection.descriptor) is connection
+
+    def _read(self) -> None:
+        routing_id = self.socket.recv(NOBLOCK) if self._has_routing_ids else b""
         frame = self.socket.recv(NOBLOCK, copy=False)
         message = frame.bytes
         self.traffic.received_bytes += len(message)
@@ -154,13 +198,15 @@ class ZmqPort:
         ):
             fault = find_fault(message, self._channel, self._settings.receive_bytes_max)
         self.follow()
-        connection = self.connections.get(int(frame.get(_SRCFD)))
+        descriptor = int(frame.get(_SRCFD))
+        connection = self.connections.get(descriptor)
         if connection is not None:
             connection.held_bytes = 0
             if connection in self._shaking:  # a message proves that its handshake has succeeded
                 self._shaking.remove(connection)
                 self._shaken_count = max(0, self._shaken_count - 1)
-        return connection, message[HEADER_BYTES:], fault
+        arrival = Arrival(connection, routing_id, message[HEADER_BYTES:], fault)
+        self._inbox.put(descriptor, arrival, len(message))
 
     def follow(self) -> None:
         """Handle the monitor's events."""
@@ -193,9 +239,9 @@ class ZmqPort:
         """Close a connection, for which libzmq has no call."""
         self.strangers.report(reason, connection.remote)
         # An error means that it has ended already.
-        with suppress(OSError), borrowed(connection.descriptor) as stream, stream.dup() as kept:
+        with suppress(OSError), _duplicate(connection.descriptor) as kept:
             self.follow()
-            if self.connections.get(connection.descriptor) is connection:
+            if self._is_open(connection):
                 kept.shutdown(network.SHUT_RDWR)
                 del self.connections[connection.descriptor]
                 self._shaking.discard(connection)
@@ -210,7 +256,8 @@ class ZmqPort:
             self.socket.bind("ipc://coord" if self._written.is_local else "tcp://127.0.0.1:0")
 
     def tend(self, now_ms: float) -> None:
-        """Check a few connections for endless multipart messages, which libzmq does not limit."""
+        """Limit unread input, and check a few connections for endless multipart messages."""
+        self.collect()
         if now_ms < self._next_sweep_ms or self._written.is_local:
             return
         self._next_sweep_ms = now_ms + _SWEEP_MS
@@ -232,7 +279,7 @@ class ZmqPort:
         connection.received_bytes = counted.received
         if new_bytes > _HEARTBEAT_BYTES_MAX:
             connection.held_bytes += new_bytes if connection.held_bytes else 1
-        bytes_max = (_UNREAD_MESSAGES + 2) * cut_bytes(self._settings) + _SYSTEM_BUFFER_BYTES
+        bytes_max = _LARGEST_MESSAGES * self._settings.receive_bytes_max + _SYSTEM_BUFFER_BYTES
         if connection.held_bytes > bytes_max:
             self.end(connection, f"sent more than {bytes_max} bytes without completing a message")
 
@@ -247,6 +294,13 @@ class ZmqPort:
         self._monitor.close()
         self.socket.close(linger_ms)
         self.connections.clear()
+        self._inbox.clear()
+
+
+def _duplicate(descriptor: int) -> network.socket:
+    """Return a second descriptor of a connection. `socket.dup` would make both of them blocking."""
+    with borrowed(descriptor) as stream:
+        return network.fromfd(descriptor, stream.family, stream.type)
 
 
 def _remote_at(descriptor: int) -> str:

@@ -1,6 +1,8 @@
 """What a node with libzmq must add to the library, beyond the contracts of all transports."""
 
+import os
 import socket
+import subprocess
 import sys
 from contextlib import closing, suppress
 from dataclasses import replace
@@ -17,6 +19,7 @@ from coord.transport.settings import LinkSettings, TlsFiles
 from coord.transport.zeromq_channel import ZmqDialer
 from coord.transport.zeromq_node import open_node_transport
 from coord.transport.zmtp_wire import GREETING, ready
+from tests.waiting import TIMEOUT_S, until
 
 pytestmark = pytest.mark.integration
 
@@ -170,6 +173,79 @@ def test_unsent_bytes_are_limited_and_a_client_that_never_reads_is_disconnected(
         monkeypatch.setattr("coord.transport.send_buffers._STALLED_MS", 0)
         node.settle(lambda: listener.send(route, large) is SendResult.GONE)
     assert "not reading its responses" in node.refusals[0].reason
+
+
+@pytest.mark.parametrize(("port", "kind"), [("listener", b"DEALER"), ("peers", b"PUSH")])
+def test_a_busy_node_survives_a_sender_that_dies_with_a_backlog_and_a_heartbeat(port, kind):
+    # In a process of its own, because libzmq would abort it.
+    script = f"""
+import socket, struct
+from coord.transport.framing import CLIENT_HEADER, PEER_HEADER
+from coord.transport.zeromq_node import open_node_transport
+from coord.transport.zmtp_wire import GREETING, ping, ready
+
+node = open_node_transport({ANY_PORT!r}, {ANY_PORT!r})
+node.poller.wait(0)
+address = ("127.0.0.1", int(node.{port}.address.rpartition(":")[2]))
+
+def connect():
+    stream = socket.create_connection(address)
+    stream.sendall(GREETING + ready({kind!r}))
+    answer = b""
+    while b"READY" not in answer:
+        answer += stream.recv(200)
+    return stream
+
+header = {"CLIENT_HEADER" if port == "listener" else "PEER_HEADER"}
+dying = connect()
+dying.sendall((bytes([0, len(header)]) + header) * 100 + ping(0))
+connect().close()  # after this handshake, libzmq's thread has seen the messages
+dying.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+dying.close()
+connect().close()  # and now it has seen the reset
+received = []
+while len(received) < 100:
+    node.poller.wait(5)
+    received += node.{port}.receive({"100, 1000" if port == "listener" else "100"})
+node.close()
+"""
+    subprocess.run([sys.executable, "-c", script], timeout=TIMEOUT_S, check=True)
+
+
+def test_a_full_inbox_ends_only_the_connection_with_the_largest_backlog(node):
+    listener = node.transport.listener
+    listener._port._inbox.bytes_max = 100_000
+    with node.raw() as modest, node.raw() as flooding:
+        modest_route = _raw_route(node, modest)
+        _shake_hands(node, flooding)
+        modest.sendall(b"\x00\x06" + CLIENT_HEADER + b"me")
+        flooding.sendall((b"\x00\x04" + CLIENT_HEADER) * 200)
+        until(lambda: node.transport.poller.wait(5) and node.refusals)
+        assert "bytes were unread" in node.refusals[0].reason
+        node.settle(lambda: _has_ended(flooding) and (modest_route, b"me") in node.received)
+        assert listener.send(modest_route, b"still here") is SendResult.SENT
+
+
+def test_a_backlog_does_not_delay_other_clients(node):
+    listener = node.transport.listener
+    with node.raw() as busy, node.raw() as other:
+        _shake_hands(node, busy)
+        _shake_hands(node, other)
+        busy.sendall((b"\x00\x04" + CLIENT_HEADER) * 100)
+        until(lambda: listener.receive(0, 0) or listener.traffic[0] == 400)
+        other.sendall(b"\x00\x06" + CLIENT_HEADER + b"me")
+        until(lambda: listener.receive(0, 0) or listener.traffic[0] == 406)
+        assert [payload for _, payload in listener.receive(3, 1000)] == [b"", b"me", b""]
+
+
+def test_ending_an_old_connection_leaves_the_next_user_of_its_descriptor_alone(node):
+    port = node.transport.listener._port
+    with node.raw() as stream:
+        route = _raw_route(node, stream)
+        (descriptor,) = port.connections
+        port.end(zeromq_port.Incoming(descriptor, "an earlier client"), "a reason")
+        assert not os.get_blocking(descriptor)  # or libzmq's thread would wait for this client
+        assert node.transport.listener.send(route, b"still here") is SendResult.SENT
 
 
 @only_linux
