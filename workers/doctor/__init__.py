@@ -23,6 +23,7 @@ Schedules and pipelines:
   missed_runs        scheduled runs that did not happen
   outdated_runs      the runs whose input has changed since they used it
   stopped_runs        rejected runs, and corrections for days whose run was cancelled
+  replaced_pipelines  runs that still wait although a newer run has replaced them
   missed_corrections  corrections for days that only a removed schedule has processed
   incomplete_runs    the runs that lacked some of their sources
   failing_schedules  schedules whose runs start but never succeed

@@ -13,6 +13,7 @@ from coord.workers.formatting.run_text import backfill_text
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.run_info import due_text, local_time
 from coord.workers.pipelines.cause_codes import IMPOSSIBLE_GATE
+from coord.workers.pipelines.replacement import describe_replacement
 from coord.workers.pipelines.run import Run
 from coord.workers.reconcile.reconciler import conflict_text
 
@@ -28,6 +29,8 @@ def run_findings(health: RunHealth, now_unix_ms: int) -> Iterator[Finding]:
     yield from (runs.finding() for runs in health.incomplete)
     yield from (missed.finding() for missed in health.missed_corrections)
     yield from (stopped.finding() for stopped in health.stopped)
+    failed_ids = {pipeline for pipeline, _ in health.failed}
+    yield from (old.finding() for old in health.replaced.values() if old.id not in failed_ids)
     for name, stage, unix_ms in health.carried:
         if now_unix_ms - unix_ms < RECENT_MS:
             yield warning(
@@ -47,7 +50,10 @@ def run_findings(health: RunHealth, now_unix_ms: int) -> Iterator[Finding]:
         summary = f"{run.title} has failed{where}"
         advice = f"{FIX}pipeline retry {pipeline}"
         finding = warning(f"pipeline {pipeline}", summary + advice)
-        if missing := health.missing.get(pipeline):
+        if replaced := health.replaced.get(pipeline):  # a retry would be refused
+            summary += f", and {describe_replacement(replaced.replacement.run_id)}"
+            finding = evolve(finding, text=f"{summary}{SEE}schedule runs {run.schedule}")
+        elif missing := health.missing.get(pipeline):
             finding = evolve(finding, text=f"{summary}; {missing}{advice}", safe_text=finding.text)
         elif cause := _find_impossible_gate(run):  # a retry alone would fail again
             safe_text = f"{summary}{SEE}pipeline show {pipeline}"

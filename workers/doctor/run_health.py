@@ -20,6 +20,7 @@ from coord.workers.doctor.isolation import Isolation
 from coord.workers.doctor.missed_corrections import MissedCorrections, read_missed_corrections
 from coord.workers.doctor.missed_runs import LostDue, read_lost_due_times
 from coord.workers.doctor.outdated_runs import OutdatedRuns, read_outdated
+from coord.workers.doctor.replaced_pipelines import ReplacedPipeline, read_replaced_pipelines
 from coord.workers.doctor.stopped_runs import StoppedRun
 from coord.workers.doctor.superseded_jobs import superseded_among
 from coord.workers.errors import UnknownGate
@@ -50,6 +51,7 @@ from coord.workers.schedules.schedule import (
     ScheduleState,
     decode,
 )
+from coord.workers.schedules.scheduler.approval_turns import is_idle
 from coord.workers.schedules.scheduler.runs import has_reached, read_firings, read_runs
 from coord.workers.schedules.scheduler.stored_form import decode_backfill
 from coord.workers.schedules.store import Listed, ScheduleStore
@@ -105,6 +107,7 @@ class RunHealth:
         missing: by pipeline, the sources that were missing when its gate timed out.
         missed_corrections: the schedules that have no run for a day whose input has changed.
         stopped: the rejected runs, and the cancelled runs whose input was corrected.
+        replaced: by ID, the waiting or failed pipelines that a newer run has replaced.
         failed_checks: a finding for each of these facts that could not be read.
     """
 
@@ -124,6 +127,7 @@ class RunHealth:
     missing: Mapping[str, str] = field(factory=dict)
     missed_corrections: tuple[MissedCorrections, ...] = ()
     stopped: tuple[StoppedRun, ...] = ()
+    replaced: Mapping[str, ReplacedPipeline] = field(factory=dict)
     failed_checks: tuple[Finding, ...] = ()
 
 
@@ -147,6 +151,7 @@ async def read_run_health(
     checked_runs = await read(
         "outdated_runs", _read_outdated_if_permitted(job_space, schedules, all_runs=all_runs), ()
     )
+    idle_runs = [*failed, *(id_and_run for id_and_run in live_runs if is_idle(id_and_run[1]))]
     health = RunHealth(
         schedules=await read("deadlines", _read_schedule_health(job_space, schedules), ()),
         failed=failed,
@@ -170,6 +175,7 @@ async def read_run_health(
         missed_corrections=await read(
             "corrections", read_missed_corrections(job_space, schedules, all_runs=all_runs), ()
         ),
+        replaced=await read("replaced_runs", read_replaced_pipelines(job_space, idle_runs), {}),
     )
     return evolve(health, failed_checks=tuple(isolation.failures))
 

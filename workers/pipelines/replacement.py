@@ -14,13 +14,21 @@ from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import RunOutcome
 from coord.workers.pipelines.run import Run
 from coord.workers.timetable.intervals import NO_PIPELINE, read_fired_for
+from coord.workers.timetable.times import iso
 
 
 @frozen
 class Replacement:
-    """The ID of the run that has replaced a pipeline; without one, "" and guards for that."""
+    """The run that has replaced a pipeline.
+
+    Attributes:
+        run_id: its ID; "" if there is none.
+        state: how it has ended, as in `RunOutcome`; "" while it is unfinished.
+        guards: if there is none, the conditions that this is still so.
+    """
 
     run_id: str = ""
+    state: str = ""
     guards: tuple[Compare, ...] = ()
 
 
@@ -29,6 +37,22 @@ def describe_replacement(run_id: str) -> str:
     if run_id == NO_PIPELINE:
         return "its scheduled time was marked as done"
     return f"it was replaced by run {run_id}"
+
+
+def advise_on_replaced(pipeline: str, run: Run, replacement: Replacement) -> str:
+    """Say what a person can do with an unfinished pipeline that was replaced."""
+    assert run.info is not None
+    discard = (
+        f"Discard this run with `coord pipeline cancel {pipeline}`, and add --hard if its cleanup "
+        "would delete data of the newer run"
+    )
+    if replacement.state != "cancelled":
+        return discard
+    due = iso(run.info.due_unix_ms, run.info.zone)
+    return (
+        "That run was cancelled or rejected, so the day is not done. Continue it with "
+        f"`coord schedule run {run.schedule} --due {due} --overlap`. {discard}"
+    )
 
 
 async def read_replacement(job_space: JobSpace, pipeline: str, run: Run) -> Replacement:
@@ -48,11 +72,12 @@ async def read_replacement(job_space: JobSpace, pipeline: str, run: Run) -> Repl
             if later.firing.is_decisive and later.job_id != pipeline
         ]
         keys = [places.run_outcome(run.schedule, later.number) for later in later_runs]
-        for kv in await read_keys(client, keys):
-            outcome = decode_as(kv.value, RunOutcome) if kv else None
-            if outcome is None or not outcome._versions.unchanged_at:
-                return Replacement(str(later_runs[-1].job_id))
-        return Replacement(guards=(unchanged_since(history, revision),))
+        outcomes = [
+            decode_as(kv.value, RunOutcome) if kv else None for kv in await read_keys(client, keys)
+        ]
+        if all(outcome and outcome._versions.unchanged_at for outcome in outcomes):
+            return Replacement(guards=(unchanged_since(history, revision),))
+        return Replacement(str(later_runs[-1].job_id), outcomes[-1].state if outcomes[-1] else "")
     return Replacement()
 
 

@@ -16,6 +16,7 @@ from coord.workers import (
     Retry,
     RunDone,
     RunTime,
+    Signal,
     State,
     all_done,
 )
@@ -127,6 +128,15 @@ def test_a_downstream_run_says_that_it_waits_for_a_rejected_day(shop):
     assert "nightly of 2026-03-01 23:30 UTC was rejected" in warnings(shop, "pipeline")[0]
 
 
+def test_a_missed_deadline_names_the_rejection(shop):
+    shop.release(finish_by="2h")
+    shop.app.schedules.edit("nightly", cron="30 23 1,2 3 *")
+    shop.kit.advance(hours=24)
+    reject(shop)
+    shop.kit.advance(hours=2)
+    assert "it was rejected" in warnings(shop, "schedule nightly")[0]
+
+
 def test_a_rejection_can_be_undone(shop):
     shop.send(north=5)
     reject(shop)
@@ -235,6 +245,50 @@ def test_a_replaced_run_is_neither_approved_nor_restarted_nor_reported(shop):
     assert shop.sent == [3, 7]
     assert warnings(shop) == []
     assert shop.app.pipelines.explain(old_id).replaced_by == new_id
+    assert f"coord pipeline cancel {old_id}" in doctor(shop.kit, f"pipeline {old_id}")[0].text
+
+
+@pytest.mark.parametrize("gate", [Approval("go"), Signal("go")])
+@pytest.mark.parametrize("is_replacement_done", [True, False])
+def test_a_replaced_run_blocks_the_next_one_only_if_it_is_reported(shop, gate, is_replacement_done):
+    builder = PipelineBuilder("hourly")
+    builder.stage(shop.other, gate=gate)()
+    schedules = shop.app.schedules
+    shop.app.schedule("hourly", "30 * * * *", builder.build())
+    shop.kit.advance(hours=1)
+    (old,) = schedules.runs("hourly")
+    schedules.run("hourly", due=old.due, again=True, overlap=True)
+    shop.kit.run()
+    new_id = schedules.runs("hourly")[-1].id
+    if is_replacement_done:
+        shop.app.pipelines.signal(new_id, "go")
+    else:
+        shop.app.pipelines.cancel(new_id)
+    shop.kit.advance(hours=1)
+    has_next_run = schedules.runs("hourly")[-1].due > old.due
+    assert has_next_run == is_replacement_done
+    assert bool(warnings(shop, f"pipeline {old.id}")) != is_replacement_done
+
+
+def test_the_advice_for_a_run_whose_replacement_was_cancelled_finishes_the_day(shop):
+    old_id = replace_waiting_run(shop)
+    shop.app.pipelines.cancel(shop.last_run.id, hard=True)
+    shop.kit.run()
+    with pytest.raises(Refused, match="Continue it with `coord schedule run nightly --due"):
+        shop.app.pipelines.signal(old_id, "release")
+    shop.app.schedules.run("nightly", due=DAY, overlap=True)
+    shop.app.pipelines.cancel(old_id)
+    shop.kit.advance(minutes=5)
+    assert shop.approve()
+    assert (shop.sent, warnings(shop)) == ([3, 7], [])
+
+
+def test_the_doctor_does_not_advise_the_retry_of_a_replaced_run(shop):
+    shop.errors["draft"] = [NoRetry()]
+    old_id = replace_waiting_run(shop)
+    (text,) = warnings(shop, f"pipeline {old_id}")
+    assert f"replaced by run {shop.last_run.id}" in text
+    assert "retry" not in text
 
 
 def test_a_run_that_is_replaced_during_its_approval_is_not_approved(shop, monkeypatch):

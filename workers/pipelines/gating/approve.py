@@ -26,7 +26,12 @@ from coord.workers.pipelines.gating.approvals import unfinished_stages
 from coord.workers.pipelines.gating.outdated import OutdatedSearch
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.lookup import read_pipeline
-from coord.workers.pipelines.replacement import describe_replacement, is_replaced, read_replacement
+from coord.workers.pipelines.replacement import (
+    advise_on_replaced,
+    describe_replacement,
+    is_replaced,
+    read_replacement,
+)
 from coord.workers.pipelines.run import (
     RUN_ENDED,
     Run,
@@ -190,7 +195,7 @@ async def _check_current(
     if replacement.run_id:
         raise Refused(
             f"{refusal} for {run.title}, because {describe_replacement(replacement.run_id)}. "
-            f"Discard this run with `coord pipeline cancel {pipeline}`. {_OVERRIDE_ADVICE}"
+            f"{advise_on_replaced(pipeline, run, replacement)}. {_OVERRIDE_ADVICE}"
         )
     search = OutdatedSearch(job_space)
     stale_stages = await search.of_unfinished(run)

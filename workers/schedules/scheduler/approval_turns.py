@@ -2,7 +2,7 @@
 
 Unless a schedule allows overlap, its unfinished run holds a key that keeps other runs from
 starting. A person may take days to approve a result, which must not delay corrections, or any run
-of a schedule with `recompute`.
+of a schedule with `recompute`. Nobody is asked to approve a replaced run, so it gives way too.
 """
 
 from coord.client import ops
@@ -14,6 +14,7 @@ from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.transitions import PendingTxn
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.plan import find_stages_at_gates
+from coord.workers.pipelines.replacement import read_replacement
 from coord.workers.pipelines.run import (
     Run,
     RunState,
@@ -22,7 +23,7 @@ from coord.workers.pipelines.run import (
     decode_run,
     stages_in,
 )
-from coord.workers.schedules.schedule import Overlap
+from coord.workers.schedules.schedule import Overlap, Schedule
 from coord.workers.schedules.scheduler.firing import ScheduleSnapshot
 
 
@@ -35,12 +36,13 @@ def is_idle(run: Run) -> bool:
 async def plan_turn_releases(
     job_space: JobSpace, snapshot: ScheduleSnapshot, watches: ConditionWatches
 ) -> list[PendingTxn]:
-    """Return a transaction for each run that waits only for approval, to free its turn.
+    """Free the turn of each run that waits only for approval, or whose replacement has succeeded.
 
     Also watch the unfinished runs, so that the schedule is checked again when they progress.
     """
     name = snapshot.schedule.name
-    if not (snapshot.standing and _can_release_turn(snapshot)):
+    releases_approvals = _can_release_turn(snapshot)
+    if not (snapshot.standing and (releases_approvals or _can_strand_runs(snapshot.schedule))):
         watches.follow(name, ())
         return []
     places = PipelinePlaces(job_space.places)
@@ -58,7 +60,10 @@ async def plan_turn_releases(
             continue
         waiting_stages = find_stages_at_gates(decode_pipeline(spec.value), run)
         approvals = [approval_names_of(stage.gate) for stage in waiting_stages]
-        if approvals and all(approvals):
+        is_released = releases_approvals and approvals and all(approvals)
+        if waiting_stages and not is_released:
+            is_released = (await read_replacement(job_space, pipeline, run)).state == "done"
+        if is_released:
             # If the approval arrives after the read and a stage opens, the run must keep its turn.
             unchanged = ops.modified(progress.key, "==", progress.mod_revision)
             releases.append(PendingTxn((unchanged,), (ops.delete(key),)))
@@ -78,6 +83,12 @@ def overtaking_warnings(snapshot: ScheduleSnapshot, corrections: int) -> list[st
         "area, they can overwrite its results, so approve and rerun one day at a time"
     )
     return [warning]
+
+
+def _can_strand_runs(schedule: Schedule) -> bool:
+    """Tell whether a replaced run might wait forever, for a signal that only its successor got."""
+    has_signals = schedule.pipeline is not None and bool(schedule.pipeline.signal_names)
+    return has_signals and schedule.overlap is not Overlap.CANCEL_OLD
 
 
 def _can_release_turn(snapshot: ScheduleSnapshot) -> bool:

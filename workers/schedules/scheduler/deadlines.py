@@ -100,7 +100,7 @@ async def _explain_miss(job_space: JobSpace, deadline: Deadline, runs: Sequence[
     if reached_runs:
         return "it was late"
     if runs:
-        return _REASONS[runs[-1].state]
+        return "it was rejected" if runs[-1].is_rejected else _REASONS[runs[-1].state]
     return "its due time was skipped or missed, or waited for the previous run"
 
 

@@ -263,6 +263,8 @@ class _Story:
         days = defaultdict[str, set[date]](set)
         for finding in self.app.wait(self._read_findings()):
             kind, _, name = finding.about.partition(" ")
+            if kind == "pipeline" and self.app.pipelines.explain(name).replaced_by:
+                continue  # it says nothing about the current results of its day
             if kind in ("schedule", "pipeline"):
                 self._note("findings", finding.about, finding.text)
                 schedule = name if kind == "schedule" else self.app.pipelines.status(name).schedule
