@@ -146,7 +146,6 @@ class Facts:
     members: tuple[Member, ...] = ()
     overview: Overview | None = None
     trouble: str = ""
-    refusal: Refused | None = None
     queues: tuple[QueueFacts, ...] = ()
     limits: tuple[LimitView, ...] = ()
     due_unix_ms: int | None = None
@@ -170,6 +169,7 @@ class Facts:
     limiting_workers: tuple[str, ...] = ()
     disk_usage: tuple[Finding, ...] = ()
     import_failures: tuple[ImportFailure, ...] = ()
+    refusal: Refused | None = None
 
 
 async def find_facts(

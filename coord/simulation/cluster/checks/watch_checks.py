@@ -42,11 +42,11 @@ class WatchRecord:
     """Set if the watch ended because of a compaction."""
     cut_off: bool = False
     """Set if its application stopped."""
-    seen_revision: int = 0
-    """The highest revision in the answers that its client had when it made the watch."""
 
     told_ms: list[float] = attrs.field(factory=list)
     """The time of each batch."""
+    seen_revision: int = 0
+    """The highest revision in the answers that its client had when it made the watch."""
 
     def observe(self, events: tuple[Event, ...], revision: int, now_ms: float = 0.0) -> None:
         """Note one batch."""
