@@ -122,7 +122,7 @@ class Signature:
             # The plain form of most dicts and lists is restored to an equal value.
             if name in self._plain_names and _is_equal(restored, given[name]):
                 continue
-            if note := self._write_note(name, given[name], plain[name]):
+            if note := self.write_note(name, given[name], plain[name]):
                 notes[name] = note
         if not self._with_number_sets:
             return with_argument_notes(plain, notes) if notes else plain
@@ -137,11 +137,11 @@ class Signature:
         arguments.for_keys = plain
         arguments.unsorted = unsorted
         arguments.notes = {
-            name: self._write_note(name, given[name], arguments[name]) for name in notes
+            name: self.write_note(name, given[name], arguments[name]) for name in notes
         }
         return arguments
 
-    def _write_note(self, name: str, value: object, plain: object) -> str:
+    def write_note(self, name: str, value: object, plain: object) -> str:
         """Return an argument's type note; warn if its annotation does not allow its classes."""
         parameter = self._get_parameter_name(name)
         hint = self._hints.declared(parameter)

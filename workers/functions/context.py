@@ -32,6 +32,7 @@ from coord.workers.jobs.calls.checks import TIME_MS_MAX, check_whole
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.limit_names import limit_name
+from coord.workers.jobs.fields.type_notes import without_notes
 from coord.workers.jobs.job import WAITS_FOR, Job, JobId
 from coord.workers.jobs.run_info import RunInfo, is_shared_by_runs, run_of
 
@@ -406,7 +407,7 @@ class Context(HidesPlumbing):
     @property
     def headers(self) -> Mapping[str, str]:
         """The headers of the job."""
-        return self._running.job.headers
+        return without_notes(self._running.job.headers)
 
     @property
     def has_run(self) -> bool:

@@ -4,7 +4,9 @@ A note only chooses among the members of the receiver's annotation and their loa
 Nothing is imported, and the chosen class is validated.
 """
 
+import sys
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from enum import Enum
 from typing import Any
 
@@ -150,7 +152,14 @@ class _Builder:
                 return from_plain(plain, cls if issubclass(member.cls, Enum) else member.hint)
             except msgspec.ValidationError:  # its message may quote a secret
                 reason = "that class does not accept the stored value"
-        raise _NotAllowed(f"it was sent with a {node.name.rpartition(':')[2]}, and {reason}")
+        problem = f"it was sent with a {node.name.rpartition(':')[2]}, and {reason}"
+        if not self._choices[allowed, node.name] and (only := _find_only_class(allowed, node)):
+            # As after a rename. The object gets this class anyway, and can keep its unset fields.
+            with suppress(msgspec.ValidationError):
+                built = self._build_object(plain, only.cls, only, node)
+                warn_of_lost_types(self._subject, problem)
+                return built
+        raise _NotAllowed(problem)
 
     def _build_container(
         self, plain: Any, member: Member, node: TypeNode, read_part: _ReadPart
@@ -201,6 +210,14 @@ class _Builder:
         return model
 
 
+def _find_only_class(allowed: Allowed, node: TypeNode) -> Member | None:
+    """Return the only member of an annotation, if both it and the node are data classes."""
+    is_object = bool(node.unset) or isinstance(node.parts, dict)
+    if is_object and len(allowed.members) == 1 and is_data_class(allowed.members[0].cls):
+        return allowed.members[0]
+    return None
+
+
 def _list_unordered_items(plain: Any) -> list[Any]:
     return [part for pair in plain.items() for part in pair] if type(plain) is dict else list(plain)
 
@@ -245,6 +262,11 @@ def _list_choices(allowed: Allowed, name: str) -> list[tuple[Member, type]]:
     ]
     if exact := [(member, cls) for member, cls in choices if class_name(cls) == name]:
         return exact
+    # A renamed class is still found if its old name remains as an alias.
+    module, _, attribute = name.partition(":")
+    alias = getattr(sys.modules.get(module), "__dict__", {}).get(attribute)
+    if renamed := [(member, cls) for member, cls in choices if cls is alias]:
+        return renamed
     # The class may have moved, or be in `__main__` in one of the programs.
     namesakes = [
         choice for choice in choices if _bare_name(class_name(choice[1])) == _bare_name(name)

@@ -45,7 +45,7 @@ class NoteWriter:
             is_needed = allowed.is_union and allowed.checked is not Any
             is_member = is_needed and any(member.cls is cls for member in allowed.members)
             return TypeNode(class_name(cls)) if is_member else None
-        if allowed.is_plain and _is_plain_value(value, with_tuples=True):
+        if allowed.is_plain and is_plain_value(value, with_tuples=True):
             return None
         member = _find_member(cls, allowed)
         if member is None or (cls is not member.cls and _is_converted_to(cls, member)):
@@ -77,7 +77,7 @@ class NoteWriter:
         return None if _is_like_scalar(value) else TypeNode(class_name(cls))
 
     def _describe_container(self, value: Any, container: type, member: Member | None) -> TypeNode:
-        if member is None and _is_plain_value(value, with_tuples=False):
+        if member is None and is_plain_value(value, with_tuples=False):
             return TypeNode(container.__name__)
         items = items_of(value, container)
         hints = member.item_hints(items) if member else [UNKNOWN] * len(items)
@@ -144,7 +144,7 @@ def _is_like_scalar(value: object) -> bool:
     return (is_builtin or is_number or hasattr(value, "tolist")) and not isinstance(value, Enum)
 
 
-def _is_plain_value(value: Any, *, with_tuples: bool) -> bool:
+def is_plain_value(value: Any, *, with_tuples: bool) -> bool:
     """Tell whether a value consists only of scalars, lists and dicts."""
     cls = type(value)
     if cls is dict:
@@ -152,13 +152,13 @@ def _is_plain_value(value: Any, *, with_tuples: bool) -> bool:
     elif cls is not list and not (with_tuples and cls is tuple):
         return cls in SCALARS
     return SCALARS.issuperset(map(type, value)) or all(
-        _is_plain_value(item, with_tuples=with_tuples) for item in value
+        is_plain_value(item, with_tuples=with_tuples) for item in value
     )
 
 
 def _find_custom_class(value: Any) -> type | None:
     """Return the first class within a value that is neither built in nor like a built-in one."""
-    if _is_plain_value(value, with_tuples=True):
+    if is_plain_value(value, with_tuples=True):
         return None
     cls: type = type(value)
     if container := container_of(cls):

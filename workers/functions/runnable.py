@@ -53,6 +53,7 @@ from coord.workers.jobs.fields.headers import MODULE
 from coord.workers.jobs.fields.type_notes import (
     notes_of,
     with_argument_notes,
+    without_notes,
 )
 from coord.workers.jobs.fleet.functions import Parameters
 from coord.workers.jobs.job import NOTED_JOURNAL_FORMAT, Job, JobId, own_args, type_notes_of
@@ -525,6 +526,7 @@ def _run_late_enqueue_hooks(
         priority=JobId.parse(context.stored_id).priority,
         unique=None,
         group="" if job.is_staged else job.group,
+        headers=without_notes(job.headers),
     )
     # A copy, because the function's arguments may have passed the hooks in a template.
     call: Call[object] = Call(job.name, copy.deepcopy(own_args(args)), options, checked=True)

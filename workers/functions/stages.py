@@ -12,13 +12,14 @@ from functools import cache, partial
 from typing import Any
 
 import msgspec
+from attrs import evolve
 from msgspec.structs import replace
 
 from coord.errors import ErrorCode, Misuse
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.type_notes import seal_note
 from coord.workers.functions.call import Call as AppCall
-from coord.workers.functions.call import unique_hash
+from coord.workers.functions.call import keep_notes, unique_hash
 from coord.workers.functions.function import JobType
 from coord.workers.functions.hooks import Hooks, select_enqueue_hooks
 from coord.workers.gates.conditions import Arrived
@@ -26,7 +27,12 @@ from coord.workers.jobs.calls.options import BUILD_UNIQUE, JobOptions, options_l
 from coord.workers.jobs.fields.headers import split_header_tag
 from coord.workers.jobs.fields.partition_names import name_or_template, uses_any
 from coord.workers.jobs.fields.templates import fill_known_limits, templates_not_using
-from coord.workers.jobs.fields.type_notes import notes_in_headers, notes_of
+from coord.workers.jobs.fields.type_notes import (
+    notes_in_headers,
+    notes_of,
+    with_argument_notes,
+    without_notes,
+)
 from coord.workers.pipelines.checks import check
 from coord.workers.pipelines.passed_types import with_notes
 from coord.workers.pipelines.spec import (
@@ -192,7 +198,7 @@ def _apply_hooks(call: JobTemplate, stage: Stage, hooks: Sequence[Hooks]) -> Job
     """Return a job template after passing it through each hook's `before_enqueue`."""
     checked = isinstance(call, CheckedCall)
     tags, headers = split_header_tag(call.tags)
-    options = options_like(call, tags=tags, headers=headers)
+    options = options_like(call, tags=tags, headers=without_notes(headers))
     hooked_call: AppCall[object] = AppCall(call.name, dict(call.args), options, checked=checked)
     for hook in hooks:
         try:
@@ -201,6 +207,9 @@ def _apply_hooks(call: JobTemplate, stage: Stage, hooks: Sequence[Hooks]) -> Job
             # A hook that needs an argument from the pipeline sees the whole job on its worker.
             if not any(error.args == (name,) for name in stage.added_args):
                 raise
+    old_args = with_argument_notes(dict(call.args), notes_in_headers(headers))
+    if not notes_of(hooked_call.args):
+        hooked_call = evolve(hooked_call, args=keep_notes(old_args, hooked_call.args))
     return listed(hooked_call)[0]
 
 

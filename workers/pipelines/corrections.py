@@ -11,7 +11,7 @@ For each change to a stage, a repair does this:
   stage if it has the same arguments or source, and also the same function or position in the graph.
 - different functions or arguments: uses the new calls if the stage has no completed jobs or
   restarts anyway. Otherwise the stage keeps its original jobs, with a warning and an entry in
-  `lacks`.
+  `lacks`. Another class of an argument counts too, if the run's definition records any classes.
 """
 
 from collections.abc import Callable, Collection, Mapping
@@ -23,8 +23,10 @@ from msgspec.structs import replace
 
 from coord.errors import Refused
 from coord.workers.codecs.chain import Codecs
+from coord.workers.codecs.type_notes import unseal_note_headers
 from coord.workers.jobs.fields.encoded import is_encoded
 from coord.workers.jobs.fields.names import NAME_CHARS_MAX
+from coord.workers.jobs.fields.type_notes import comparable_notes, notes_in_headers
 from coord.workers.pipelines.renames import detect_renames, with_names
 from coord.workers.pipelines.run import STAGE_ENDED, Run, StageRun, StageState, encode
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
@@ -92,6 +94,8 @@ def adapt_definition(
         for renamed_stage in (with_names(stage, name_map) for stage in new.stages)
     }
     rerun_stages = redone(replace(new, stages=tuple(stages.values())), name_map)
+    # A definition without notes may be from 0.10.0, which did not record classes.
+    has_notes = any(notes_in_headers(call.headers) for stage in old.stages for call in stage.calls)
     changed_stages = []
     outworn_stages = []
     for old_stage in (stage for stage in old.stages if run.stages[stage.name].opened_unix_ms):
@@ -105,7 +109,10 @@ def adapt_definition(
             if name not in finished and not _should_keep_jobs(stage_run, old_stage, new_stage):
                 changed_stages.append(name)
             run = run.with_stage(name, _without_failure(stage_run, is_finished=name in finished))
-        elif not _has_different_jobs(old_stage, new_stage, stage_run, codecs):
+        elif not (
+            _has_different_jobs(old_stage, new_stage, stage_run, codecs)
+            or (has_notes and _list_classes(old_stage, codecs) != _list_classes(new_stage, codecs))
+        ):
             continue
         elif name not in rerun_stages and (
             name in finished or _should_keep_jobs(stage_run, old_stage, new_stage)
@@ -131,6 +138,12 @@ def _has_different_jobs(old: Stage, new: Stage, stage_run: StageRun, codecs: Cod
     orders = [[call.order for call in stage.calls] for stage in (old, new)]
     is_reordered = stage_run.state is not StageState.DONE and orders[0] != orders[1]
     return is_reordered or _build_work_signature(old, codecs) != _build_work_signature(new, codecs)
+
+
+def _list_classes(stage: Stage, codecs: Codecs | None) -> list[object]:
+    """Return the classes and unset fields of each call's arguments, in a comparable form."""
+    headers = (unseal_note_headers(codecs, call.name, call.headers) for call in stage.calls)
+    return [comparable_notes(notes_in_headers(call_headers)) for call_headers in headers]
 
 
 def _should_keep_jobs(stage_run: StageRun, old: Stage, new: Stage | None) -> bool:

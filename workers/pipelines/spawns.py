@@ -13,6 +13,7 @@ from coord.protocol.requests import TxnOp
 from coord.workers.jobs.calls.new_job import WhenTaken
 from coord.workers.jobs.fields.fillings import digest_in, template_hash
 from coord.workers.jobs.fields.headers import SCHEDULE_RULE
+from coord.workers.jobs.fields.type_notes import without_notes
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.run_info import inherit_run
@@ -35,9 +36,8 @@ def joined(own: Job, job: Job, stage: str = "", when_taken: WhenTaken = WhenTake
             new job is delayed, which is not possible for a job that waits for a stage.
     """
     if own.headers:
-        inherited_headers = {
-            name: own.headers[name] for name in own.headers if name != SCHEDULE_RULE
-        }
+        inherited_headers = without_notes(own.headers)  # notes describe only its own arguments
+        inherited_headers.pop(SCHEDULE_RULE, None)
         job = inherit_run(
             own, msgspec.structs.replace(job, headers=inherited_headers | job.headers)
         )

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Iterable, Mapping
 from enum import Enum
-from typing import Any, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
 from attrs import frozen
 
@@ -27,6 +27,13 @@ class Difference:
     field: str
     stored: Any
     declared: Any
+
+
+class Attachment(NamedTuple):
+    """A group of a field and another one that describes its value, such as a type note."""
+
+    owner: str
+    description: str
 
 
 def differences(stored: Fields, declared: Fields) -> tuple[Difference, ...]:
@@ -78,7 +85,19 @@ def merge(
     """
     edited = changed_fields(base, stored)
     redeclared = changed_fields(base, declared)
+    groups = list(groups)
     for group in groups:
+        if isinstance(group, Attachment) and group.owner in edited:
+            owner, description = group
+            if description not in stored or description not in edited:
+                # The edit gave only a value. The source may describe it if it has the same value.
+                edited.discard(description)
+                if same(stored.get(owner, ABSENT), declared.get(owner, ABSENT)):
+                    redeclared.add(description)
+                elif description in redeclared:
+                    redeclared.remove(description)
+                    redeclared.update([owner] if description in base else [])
+                continue
         for side in (edited, redeclared):
             if not side.isdisjoint(group):
                 side.update(group)
@@ -89,4 +108,10 @@ def merge(
     }
     return {
         name: merged_value for name, merged_value in merged.items() if merged_value is not ABSENT
-    }, fields_to_update & edited
+    }, without_implied(fields_to_update & edited, groups)
+
+
+def without_implied(names: Collection[str], groups: Iterable[Collection[str]]) -> set[str]:
+    """Return the names of fields, except for attachments whose owners are among them."""
+    attachments = (group for group in groups if isinstance(group, Attachment))
+    return {*names} - {description for owner, description in attachments if owner in names}

@@ -17,7 +17,13 @@ from attrs import frozen
 
 from coord.errors import Misuse
 from coord.workers.reconcile.kind import Definition, Kind, LastDeclared, T
-from coord.workers.reconcile.merge import Difference, changed_fields, differences, merge
+from coord.workers.reconcile.merge import (
+    Difference,
+    changed_fields,
+    differences,
+    merge,
+    without_implied,
+)
 
 EXISTS = "exists"  # the field of a difference in which only one side has the definition
 
@@ -148,7 +154,12 @@ def drift_of(
 def _diff_versions(kind: Kind[T], stored: T | None, declared: T | None) -> tuple[Difference, ...]:
     if stored is None or declared is None:
         return differences({EXISTS: stored is not None}, {EXISTS: declared is not None})
-    return differences(kind.fields(stored), kind.fields(declared))
+    stored_fields = kind.fields(stored)
+    declared_fields = kind.fields(declared)
+    found = differences(stored_fields, declared_fields)
+    groups = kind.groups(stored_fields, declared_fields)
+    reported = without_implied({difference.field for difference in found}, groups)
+    return tuple(difference for difference in found if difference.field in reported)
 
 
 def _merge_definition(

@@ -22,8 +22,10 @@ from coord.workers.jobs.calls.order import split_order, with_order, with_partiti
 from coord.workers.jobs.fields.bad_arguments import BadArguments
 from coord.workers.jobs.fields.encoded import SEAL, marks_of, split_encoded
 from coord.workers.jobs.fields.templates import limit_of, templates_not_using
+from coord.workers.jobs.fields.type_notes import add_note_headers, notes_in_headers, without_notes
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.lifecycle import retry_time
+from coord.workers.schedules.argument_types import select_fitting_notes
 from coord.workers.schedules.schedule import NO_JOB, Schedule
 
 _OPTIONS_STORED_IN_JOB = (*STORED, "group")
@@ -61,6 +63,7 @@ def with_job(schedule: Schedule, settings: Mapping[str, Any], catalog: Catalog) 
     kept_options = job_options_of(schedule) | _recover_limit_templates(
         old_job, declared_options, catalog
     )
+    kept_options["headers"] = without_notes(old_job.headers)
     if name != old_job.name:
         catalog.require(name)
         kept_options = {
@@ -71,6 +74,9 @@ def with_job(schedule: Schedule, settings: Mapping[str, Any], catalog: Catalog) 
     changes = kept_options | {
         option: settings[option] for option in JOB_OPTIONS if option in settings
     }
+    notes = notes_in_headers(old_job.headers | changes.get("headers", {}))
+    if "headers" in changes:
+        changes["headers"] = without_notes(changes["headers"])
     retry_for_ms = old_job.retry_for_ms
     # With another backoff, the function's declared `retry_for` becomes the schedule's own.
     if name == old_job.name and changes["backoff"] != old_job.backoff:
@@ -102,6 +108,8 @@ def with_job(schedule: Schedule, settings: Mapping[str, Any], catalog: Catalog) 
             for option in (*_OPTIONS_STORED_IN_JOB, "skip_if_dead")
         },
     )
+    if notes := select_fitting_notes(old_job, job, notes, catalog):
+        job = replace(job, headers=add_note_headers(name, job.headers, notes))
     if options.partition or name != old_job.name:
         job = replace(job, partition=rebuilt_job.partition, latest_wins=rebuilt_job.latest_wins)
     else:

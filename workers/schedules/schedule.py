@@ -20,7 +20,11 @@ from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.unit_warning import looks_like_months
 from coord.workers.jobs.calls.new_job import NewJob
-from coord.workers.jobs.fields.type_notes import add_note_headers
+from coord.workers.jobs.fields.type_notes import (
+    add_note_headers,
+    comparable_notes,
+    notes_in_headers,
+)
 from coord.workers.jobs.fields.unknown_fields import Rewritten, decode_as
 from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, is_json
 from coord.workers.jobs.run_info import RunOutcome
@@ -237,7 +241,10 @@ class Schedule(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, metac
         own_calls, other_calls = (
             (schedule.runs, _job_args_of(schedule), schedule.params) for schedule in (self, other)
         )
-        return same(own_calls, other_calls)
+        own_notes, other_notes = map(_type_notes_of, (self, other))
+        # A schedule without notes may be from 0.10.0, which did not record classes.
+        has_other_classes = any(own_notes) and own_notes != other_notes
+        return same(own_calls, other_calls) and not has_other_classes
 
 
 def schedule_for(name: str, rule: Rule, new: NewJob, **settings: Any) -> Schedule:
@@ -513,6 +520,13 @@ def rule_header(rule: Rule) -> str:
 def decode(value: bytes, kind: type[T]) -> T | None:
     """Deserialize a stored value as the type `kind`; None if it is not of this type."""
     return decode_as(value, kind)
+
+
+def _type_notes_of(schedule: Schedule) -> list[dict[str, object]]:
+    """Return the comparable type notes of each call in a schedule."""
+    stages = schedule.pipeline.stages if schedule.pipeline else ()
+    headers = [schedule.job.headers, *(call.headers for stage in stages for call in stage.calls)]
+    return [comparable_notes(notes_in_headers(call_headers)) for call_headers in headers]
 
 
 def _job_args_of(record: Kept) -> object:

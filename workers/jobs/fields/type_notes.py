@@ -154,6 +154,31 @@ def notes_in_headers(headers: Mapping[str, str]) -> dict[str, str]:
     }
 
 
+def without_notes(headers: Mapping[str, str]) -> dict[str, str]:
+    """Return the headers that are not notes."""
+    return {name: text for name, text in headers.items() if not name.startswith(NOTE_HEADER)}
+
+
+def comparable_notes(notes: Mapping[str, str]) -> dict[str, object]:
+    """Return notes in a form that stays equal when a class moves to another module."""
+    forms: dict[str, object] = {}
+    for name, note in notes.items():
+        decoded = decode_note(note)
+        forms[name] = _strip_modules(decoded[1]) if decoded else note
+    return forms
+
+
+def _strip_modules(node: TypeNode | None) -> TypeNode | None:
+    if node is None:
+        return None
+    parts = node.parts
+    if isinstance(parts, dict):
+        parts = {name: _strip_modules(part) or part for name, part in parts.items()}
+    elif parts:
+        parts = list(map(_strip_modules, parts))
+    return TypeNode(node.name.partition(":")[2] or node.name, parts, node.unset)
+
+
 @functools.lru_cache(1024)
 def warn_of_lost_types(subject: str, reason: str) -> None:
     """Log, once per process, that a value is restored from its annotation alone."""

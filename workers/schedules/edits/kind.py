@@ -11,13 +11,13 @@ from coord.workers.codecs.params import decode_run_params
 from coord.workers.codecs.type_notes import unseal_note_headers
 from coord.workers.functions.catalog import Catalog
 from coord.workers.jobs.fields.encoded import SEAL, is_encoded, marks_of, split_encoded
-from coord.workers.jobs.fields.type_notes import notes_in_headers
+from coord.workers.jobs.fields.type_notes import NOTE_HEADER, notes_in_headers
 from coord.workers.jobs.lifecycle import retry_time
 from coord.workers.jobs.lifecycle.transitions import PendingTxn
 from coord.workers.pipelines.passed_types import with_notes
 from coord.workers.pipelines.spec import JobTemplate, map_calls
 from coord.workers.reconcile.kind import Definition, Kind
-from coord.workers.reconcile.merge import Fields
+from coord.workers.reconcile.merge import Attachment, Fields
 from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule
 from coord.workers.schedules.edits.edits import EditAuthor, EditContext, report_warnings
 from coord.workers.schedules.edits.history import pauses_in_force, read_history
@@ -28,6 +28,7 @@ from coord.workers.schedules.settings import MAPPINGS, WHEN, settings_of, with_s
 
 # This field is not a setting. Only a call sets it, and it applies while the attempts match it.
 _RETRY_FOR = "retry_for_ms"
+_NOTE_FIELD = f"headers.{NOTE_HEADER}"
 
 
 @frozen
@@ -126,6 +127,9 @@ class ScheduleKind(Kind[Schedule]):
 
     def groups(self, stored: Fields, declared: Fields) -> Iterable[Collection[str]]:
         """Yield the fields that merge as a unit, so that unlike rules or jobs are not mixed."""
+        for field_name in {*stored, *declared}:
+            if field_name.startswith(_NOTE_FIELD):
+                yield Attachment(f"args.{field_name.removeprefix(_NOTE_FIELD)}", field_name)
         yield ("holidays", "working_days", "days_off")
         if stored.keys() & WHEN != declared.keys() & WHEN:
             yield WHEN

@@ -5,11 +5,18 @@ from functools import partial
 from typing import Any
 
 from attrs import frozen
+from msgspec.structs import replace
 
 from coord.client import ops
 from coord.protocol.requests import RangeReply
+from coord.workers.functions.catalog import Catalog
 from coord.workers.jobs.activity import recorded
 from coord.workers.jobs.fields.names import check_name
+from coord.workers.schedules.argument_types import (
+    list_type_warnings,
+    with_given_types,
+    with_noted_objects,
+)
 from coord.workers.schedules.bulk_actions.action_plans import Planned
 from coord.workers.schedules.checks import as_meant, check_schedule, not_permitted
 from coord.workers.schedules.edits.edits import EditAuthor, job_space_of, report_warnings, there
@@ -83,7 +90,10 @@ class ScheduleEdits(ScheduleReads):
         old, _ = await self._context.read(schedule.name)
         if not (schedule.pipeline or schedule.job.checked or (old and old.job == schedule.job)):
             schedule = with_declared_options(schedule, await self._catalog())
-        job = schedule.job
+        app_catalog = Catalog(self._app)
+        job = with_noted_objects(schedule.job, app_catalog)
+        report_warnings(schedule.name, list_type_warnings(app_catalog), None)
+        schedule = replace(schedule, job=job)
         declared = (await self._catalog()).options(job.name) if job.retry_for_ms else None
         schedule = without_declared_retry(schedule, declared)
         await self._context.check_storable(old, schedule)
@@ -139,9 +149,11 @@ class ScheduleEdits(ScheduleReads):
         unset_names = [unset] if isinstance(unset, str) else unset
 
         def change(old: Schedule | None) -> Schedule:
-            return with_settings(
-                name, old, with_entries(there(old, name), valid_settings, unset_names), catalog
-            )
+            old = there(old, name)
+            changes = with_given_types(old.job, settings, valid_settings, catalog)
+            new = with_settings(name, old, with_entries(old, changes, unset_names), catalog)
+            report_warnings(name, list_type_warnings(catalog), None)
+            return new
 
         return await self.update(
             name, change, by=by, why=why, revision=revision, next_period=next_period
@@ -182,8 +194,10 @@ class ScheduleEdits(ScheduleReads):
             ScheduleChanged: there already is a schedule `new_name`.
         """
         template = gaps.copy_of((await self.find(name)).schedule, self.timer.now_unix_ms())
-        changes = with_entries(template, checked_settings(settings), ())
-        new = with_settings(new_name, template, changes, await self._catalog())
+        catalog = await self._catalog()
+        changes = with_given_types(template.job, settings, checked_settings(settings), catalog)
+        new = with_settings(new_name, template, with_entries(template, changes, ()), catalog)
+        report_warnings(new_name, list_type_warnings(catalog), None)
         return await self.update(new_name, lambda _: new, by=by, why=why, revision=0)
 
     async def preview(

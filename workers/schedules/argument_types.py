@@ -1,0 +1,115 @@
+"""Keeps the type notes of a schedule's job in step with its arguments. No I/O.
+
+A schedule stores a note only for the value that it describes. An argument that is edited as an
+object gets a new note. One that is edited as JSON loses its note, with a warning.
+"""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any
+
+from msgspec.structs import replace
+
+from coord.workers.codecs.codec import Undecodable
+from coord.workers.codecs.type_notes import seal_note, unseal_note
+from coord.workers.functions.catalog import Catalog
+from coord.workers.functions.note_writer import UNKNOWN, NoteWriter, is_plain_value
+from coord.workers.functions.plain import to_plain
+from coord.workers.jobs.fields.encoded import is_encoded, marks_of
+from coord.workers.jobs.fields.type_notes import (
+    NOTE_HEADER,
+    add_note_headers,
+    checksum_of,
+    decode_note,
+    encode_note,
+    notes_in_headers,
+    without_notes,
+)
+from coord.workers.jobs.job import Job, type_notes_of
+from coord.workers.reconcile.merge import same
+
+_EDITED = (
+    "was edited as JSON, so its annotation alone decides its class, and all its fields count as"
+    " set; to avoid this, give the object in Python"
+)
+
+
+def with_given_types(
+    old: Job, given: Mapping[str, Any], settings: dict[str, Any], catalog: Catalog
+) -> dict[str, Any]:
+    """Return checked settings with note headers for the arguments that were `given` as objects.
+
+    An object that needs no note gets an empty header, which deletes its earlier note.
+    """
+    function = settings.get("job", old.name)
+    signature = catalog.signature(function) if catalog.app and catalog.app.find(function) else None
+    headers = {}
+    for name, value in (given.get("args") or {}).items():
+        plain = settings["args"].get(name)
+        if not is_plain_value(value, with_tuples=True):
+            headers[NOTE_HEADER + name] = (
+                signature.write_note(name, value, plain)
+                if signature
+                else encode_note(NoteWriter().describe(value, UNKNOWN), plain)
+            )
+    return settings | {"headers": settings.get("headers", {}) | headers} if headers else settings
+
+
+def with_noted_objects(job: Job, catalog: Catalog) -> Job:
+    """Return a job that a program has built itself, with notes that fit its arguments."""
+    if not type_notes_of(job) and is_plain_value(job.args, with_tuples=True):
+        return job
+    plain = {name: to_plain(value) for name, value in job.args.items()}
+    settings = {"job": job.name, "args": plain}
+    headers = with_given_types(job, {"args": job.args}, settings, catalog).get("headers", {})
+    notes = notes_in_headers(job.headers | headers) | job._type_notes
+    notes = select_fitting_notes(job, replace(job, args=plain), notes, catalog)
+    headers = add_note_headers(job.name, without_notes(job.headers), notes)
+    return replace(job, headers=headers, _type_notes={})
+
+
+def select_fitting_notes(
+    old: Job, new: Job, notes: Mapping[str, str], catalog: Catalog
+) -> dict[str, str]:
+    """Return those `notes` that describe the arguments of `new`, encoded like these arguments.
+
+    Args:
+        old: the job before the change; its function has encoded the notes.
+        new: the changed job.
+        notes: by argument, as they are stored.
+        catalog: has the codecs, and collects a warning for each outdated note.
+    """
+    author = old.name or new.name
+    fitting = {}
+    for name, stored in notes.items():
+        if not stored or name not in new.args:
+            continue
+        note = unseal_note(catalog.codecs(author), author, name, stored)
+        decoded = decode_note(note)
+        argument = _decode(new, name, catalog)
+        if decoded and not is_encoded(argument):
+            is_fitting = decoded[0] == checksum_of(argument)
+        else:  # without the key, only the stored bytes show a change
+            is_fitting = not old.name or same(old.args.get(name), new.args[name])
+        if not is_fitting:
+            catalog.warnings.add(f"job {new.name}: argument {name!r} {_EDITED}")
+        elif author == new.name and is_encoded(stored):
+            fitting[name] = stored  # encrypting it again would look like a change
+        else:
+            codecs = catalog.codecs(new.name) if is_encoded(new.args[name]) else None
+            fitting[name] = seal_note(codecs, new.name, name, note)
+    return fitting
+
+
+def list_type_warnings(catalog: Catalog) -> list[str]:
+    """Return the warnings that `select_fitting_notes` has collected."""
+    return sorted(warning for warning in catalog.warnings if warning.endswith(_EDITED))
+
+
+def _decode(job: Job, name: str, catalog: Catalog) -> object:
+    """Return an argument in plain form; as it is stored if it cannot be decoded here."""
+    stored = job.args.get(name)
+    with suppress(Undecodable):
+        if is_encoded(stored) and (codecs := catalog.codecs(job.name)):
+            return codecs.decode_args(job.name, {name: stored} | marks_of([str(stored)]))[name]
+    return stored
