@@ -129,7 +129,7 @@ class Packer:
                 self._pack_next(self._next, test, packing.block_keys)
                 return True
         for _ in range(_WRITES):
-            if space.packed.is_dirty:
+            if space.packed.is_dirty and space.packed.unsaved_bytes < unsaved_bytes_max:
                 space.packed.rewrite_dirty(packing.block_keys)
         return space.packed.is_dirty
 

@@ -147,7 +147,7 @@ def fixed_reserve(monkeypatch):
 @pytest.mark.usefixtures("fixed_reserve")
 @pytest.mark.parametrize(
     ("seed", "purges"),
-    [(11, False), (100, False), (151, True), (1121, True), (1151, False)],
+    [(11, False), (100, False), (151, True), (1014, True), (1121, True), (1151, False)],
 )
 def test_the_snapshot_that_would_free_a_disk_gets_the_reserve_of_the_log(seed, purges, monkeypatch):
     assert _fill_disks(monkeypatch, seed, purges) == ""

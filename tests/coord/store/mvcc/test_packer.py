@@ -29,6 +29,7 @@ from coord.store.packed.table import PackedKeys
 from coord.store.snapshots.blocks import PACKED_MAGIC, Block, End, Head, LeaseRows, PackedRows
 from coord.store.snapshots.blockstream import BlockReader, BlockWriter
 from coord.store.snapshots.restart import survey
+from tests.coord.store.on_disk import OnDisk
 
 GOLDEN = Path(__file__).parents[3] / "golden" / "store-2.snapshot"
 ALL = PackingSettings(unpacked_keys=1)
@@ -302,3 +303,15 @@ def test_a_claim_changes_each_packed_block_once_and_leaves_the_keys_that_it_skip
     assert [kv.key for kv in packed.first(DONE, DONE_END, 2)] == [DONE + b"00070", DONE + b"00200"]
     assert packed.count == 441
     assert packed.lease_counts == {1: 221, 2: 220}
+
+
+def test_no_block_is_rewritten_once_the_next_snapshot_has_no_room_for_more() -> None:
+    """On a full disk, a snapshot that does not fit can never free the space of deleted keys."""
+    feed = ended(640)
+    store = feed.store
+    assert OnDisk().save(store)
+    feed.many(*[DeleteRange(DONE + b"%05d" % number) for number in range(0, 640, 10)])
+    assert store.footprint.unsaved_bytes == 0
+    store.pack(ALL, store.revision + 1, store.time_ms, unsaved_bytes_max=1)
+    blocks = store._space.packed.blocks(b"", None)
+    assert sum(isinstance(block.rest, bytes) for block in blocks) == 1
