@@ -324,8 +324,10 @@ class Replica:
         """Save a slice of a snapshot, free a slice of compacted history, and pack some keys."""
         wanted = self._consensus.snapshot_wanted
         self._consensus.snapshot_wanted = None
-        if wanted is not None and (available := self.snapshotter.want(wanted)) is not None:
-            self._consensus.step(available)
+        if wanted is not None:
+            available = self.snapshotter.want(wanted, can_commit=self._consensus.can_commit)
+            if available is not None:
+                self._consensus.step(available)
         if self.snapshotter.busy:
             with self.applier.store.meter.pausing(self.applier.pause):
                 self.snapshotter.go_on()

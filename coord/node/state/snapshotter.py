@@ -157,15 +157,21 @@ class Snapshotter:
         self._demand.entry_at_ms = now_ms + _ENTRY_AGAIN_MS
         return True
 
-    def want(self, min_index: LogIndex) -> SnapshotAvailable | None:
+    def want(self, min_index: LogIndex, *, can_commit: bool = True) -> SnapshotAvailable | None:
         """Request a snapshot at least as new as `min_index`, for a peer.
+
+        Args:
+            min_index: the oldest index that the peer can use.
+            can_commit: whether entries are committed without that peer. If not, any format is
+                offered, because a snapshot in another one needs a new entry. A member whose
+                feature level was only lowered loads it, and an older one refuses it unharmed.
 
         Returns:
             The newest durable one if it is new enough; else None, and a new one is started.
         """
         is_readable = self._all_read(self._newest.format) is not False
         meta = self._newest.meta
-        if meta is not None and meta.index >= min_index and is_readable:
+        if meta is not None and meta.index >= min_index and (is_readable or not can_commit):
             return SnapshotAvailable(meta, self._newest.size_bytes)
         self._demand.min_index = max(self._demand.min_index, min_index)
         return None

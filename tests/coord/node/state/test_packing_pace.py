@@ -173,6 +173,13 @@ def test_a_packed_snapshot_stays_while_a_member_is_silent_but_is_not_offered_to_
     assert snapshotter.maybe_start(Feed().store, LogIndex(6), 1, _MEMBERS)
 
 
+def test_any_format_is_offered_to_a_member_without_which_nothing_is_committed() -> None:
+    snapshotter = _restarted(OneOfThree().settings)
+    snapshotter.readable.packed = False
+    assert snapshotter.want(LogIndex(5), can_commit=False) is not None
+    assert snapshotter.want(LogIndex(6), can_commit=False) is None
+
+
 def test_member_with_packing_disabled_replaces_its_packed_snapshot() -> None:
     snapshotter = _restarted(
         attrs.evolve(OneOfThree().settings, packing=PackingSettings(unpacked_keys=0))
