@@ -7,7 +7,8 @@ only on Redis is run once more, alone. Exit code 0: all that pass on Redis pass 
 `NOT_ON_COORD`. The whole takes about an hour, most of it waiting.
 
 Expected failures are a few tests that also fail on Redis, and tests that exceed their time limits
-on a busy machine. Before Celery 5.7, three tests expect a timeout but get the result.
+on a busy machine. For example, the test of errbacks `..._fail_multiple_on_body_failure` gives 42
+tasks about two seconds. Before Celery 5.7, three tests expect a timeout but get the result.
 """
 
 import importlib.metadata
