@@ -7,7 +7,7 @@ takes over for a shift. These rules are checked after each shift:
 - Unless a shop's last upload has failed, every stage has written the plain sum.
 - No run is outdated or has failed.
 - If nothing has gone wrong since the last version, identical files start no job, and an identical
-  total is neither mailed nor reported again.
+  total is not mailed again. It is reported again only if the report waits for the unversioned scan.
 """
 
 import atexit
@@ -162,7 +162,9 @@ class _Story:
                 raise Violation(f"identical files have started {events}")
         elif "total" in self._versioned and "changed total" not in events:
             self._note("shifts with an identical total")
-            if "mail" in events or "report" in events:
+            # The scan states no version, so each run of it counts as a change.
+            needs_report = self._state.awaited_stage == "scan" and "scan" in events
+            if "mail" in events or ("report" in events) != needs_report:
                 raise Violation(f"an identical total has started {events}")
 
     def _note(self, event: str, *details: object) -> None:
