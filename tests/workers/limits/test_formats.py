@@ -15,12 +15,13 @@ from coord.workers.jobs.job import decode_job
 from coord.workers.jobs.lifecycle.transitions import admit_if
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.bucket import Bucket
-from coord.workers.limits.ledger import settlement_ops
+from coord.workers.limits.ledger import refund_in, refund_op, settlement_ops, units_in
 from coord.workers.pipelines.spec import JobTemplate
 
 pytestmark = pytest.mark.quick
 
 LEDGER = json.loads((Path(__file__).parents[2] / "golden/ledger-1.json").read_text())
+REFUND = json.loads((Path(__file__).parents[2] / "golden/ledger-refund-1.json").read_text())
 GOLDEN = json.loads((Path(__file__).parents[2] / "golden/admission.json").read_text())
 LIMITS = ("api", "@order.account.7")
 NO_LONGER_READ = {"coord/feature/metered-starts/w", "coord/feature/order/w"}  # flags up to 0.5.0
@@ -70,3 +71,13 @@ async def test_a_direct_admission_is_written_as_in_the_golden_file():
     (kv,) = (await world.client.get(world.q.ready, prefix=True)).kvs
     job, golden = decode_job(kv.value), msgspec.json.decode(LEDGER["job"], type=Job)
     assert job == msgspec.structs.replace(golden, args={"n": 3}, limits=("api",))
+
+
+@in_loop
+async def test_a_refund_is_written_and_read_as_in_the_golden_file():
+    world = JobWorld()
+    await world.client.txn(success=[refund_op(world.places, "api", 3)])
+    (kv,) = (await world.client.get(world.places.ledger("api"), prefix=True)).kvs
+    assert {kv.key.decode(): kv.value.decode()} == REFUND
+    assert refund_in(kv.value) == 3
+    assert units_in(kv.value) == 0  # all that a steward of 0.10.0 reads
