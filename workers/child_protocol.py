@@ -188,6 +188,7 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
         progress_timeouts_ms: the `progress_timeout` of each function that has one.
         uses_index: whether the import or a hook has called `process_index`.
         unmatched_names: warnings about declarations that seem to apply to nothing.
+        temporary_folders: the path of each `TemporaryDirectory` of the import and the hooks.
     """
 
     functions: dict[str, str]
@@ -212,6 +213,7 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
     progress_timeouts_ms: dict[str, int] = {}
     uses_index: bool = False
     unmatched_names: tuple[str, ...] = ()
+    temporary_folders: tuple[bytes, ...] = ()
 
 
 class NotLoaded(msgspec.Struct, frozen=True, array_like=True, tag=18):

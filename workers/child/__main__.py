@@ -42,7 +42,7 @@ from coord.workers.child.concurrent import serve_concurrently
 from coord.workers.child.crash_stacks import show_crash_stacks
 from coord.workers.child.exception_text import import_failure
 from coord.workers.child.fork_server import run_program, serve_forks
-from coord.workers.child.inheritance import Inheritance
+from coord.workers.child.inheritance import Inheritance, list_temporary_folders
 from coord.workers.child.job_functions import loaded
 from coord.workers.child.log_lines import JobLogHandler
 from coord.workers.child.process import (
@@ -113,10 +113,16 @@ def main(arguments: list[str]) -> None:
             _limit_memory(int(memory_limit[0]), app, channel)
         loaded_message = loaded(functions)
         gc.collect()
+        folders = list_temporary_folders() if loaded_message.has_process_hook else ()
         gc.freeze()  # imported modules stay, so the garbage collector need not scan them
         uses_index = process_index_was_read.is_set()
         channel.send(
-            msgspec.structs.replace(loaded_message, rss_bytes=rss_bytes(), uses_index=uses_index)
+            msgspec.structs.replace(
+                loaded_message,
+                rss_bytes=rss_bytes(),
+                uses_index=uses_index,
+                temporary_folders=folders,
+            )
         )
         config = channel.first()
         if isinstance(config, Configure):

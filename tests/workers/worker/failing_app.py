@@ -10,6 +10,7 @@ from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import cache
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from coord.workers import App, AsyncFlow, Context, Hooks, Retry
 
@@ -35,12 +36,13 @@ class Database(Hooks):
             raise RuntimeError("no seat")
         if (switches / "foreign loop").exists():  # as synchronous Playwright does
             asyncio._set_running_loop(asyncio.new_event_loop())
-        with (switches / "device").open("w") as device:
+        with (switches / "device").open("w") as device, TemporaryDirectory(".own", dir=switches):
             if (switches / "exclusive").exists():
                 fcntl.flock(device, fcntl.LOCK_EX | fcntl.LOCK_NB)
             (switches / "scratch").touch()
             yield
             (switches / "scratch").unlink(missing_ok=True)
+            (switches / f"{os.getpid()}.cleaned").touch()
 
 
 def query(then: str = "") -> int:
@@ -61,13 +63,19 @@ def call_api(valid_from_s: float = 0) -> bool:
     return Path(os.environ["SWITCHES"], "scratch").exists()
 
 
+def flaky(ctx: Context) -> int:
+    if ctx.attempt < 3:
+        raise TimeoutError
+    return os.getpid()
+
+
 def pid() -> int:
     return os.getpid()
 
 
 plain = App(hooks=[Database()])
 shared = App(hooks=[Database()])
-for function in (query, call_api, pid):
+for function in (query, call_api, flaky, pid):
     plain.job(function)
     shared.job(run_in="thread")(function)
 

@@ -248,6 +248,8 @@ class ChildPool:
             AppNotLoaded: the import or a hook has failed in the new child.
         """
         await self._cancel_replacements()
+        for trial in [child for child in self._children if child.is_trial and not child.assigned]:
+            await trial.over()  # its cleanup could undo the setup of the new release
         if not self.application.has_process_hook:
             await self._reloads.switch(prepare, index=0)
         elif self._settings.overlap_hooks:
@@ -720,6 +722,8 @@ class ChildPool:
     def on_died(self, child: ChildProcess, jobs: list[HeldJob], cause: str) -> None:
         """Report a dead child's running jobs, return its waiting ones, and replace the child."""
         self._children.remove(child)
+        if child.skips_cleanup:
+            child.delete_temporary_folders()
         group = self._group_of(child)
         if child.functions is None and not self._is_started:
             self._load_error = cause

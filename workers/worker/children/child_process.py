@@ -6,11 +6,13 @@ running one. If the child dies, that job has failed, with the cause of death as 
 
 import asyncio
 import os
+import shutil
 import signal
 import sys
 from asyncio.subprocess import PIPE
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Protocol, cast
 
 import msgspec
@@ -313,6 +315,12 @@ class ChildProcess(asyncio.SubprocessProtocol):
                 EXIT_S, self.kill, "the child did not exit"
             )
             self._over.add_done_callback(lambda _: kill_timer.cancel())
+
+    def delete_temporary_folders(self) -> None:
+        """Delete, in the background, the folders that a killed child would have deleted on exit."""
+        delete = partial(shutil.rmtree, ignore_errors=True)
+        for folder in self.application.temporary_folders:
+            asyncio.get_running_loop().run_in_executor(None, delete, os.fsdecode(folder))
 
     def watch_loop(self, now_s: float) -> None:
         """Probe the child's event loop, or dump its stacks, if either is due."""

@@ -53,6 +53,7 @@ class Effort:
         used_s: when a job last had to wait, or has ended in the trial child.
         kept_until_s: until when the trial child stays for work that a successful job has left.
         is_outdated: whether a job is waiting because the trial child is not new enough.
+        is_overdue: whether no new child has started for so long that jobs no longer wait for one.
         has_made_room: whether the suspect was told to exit before a new child had started.
         changed: set when the task that starts the new children should look at these fields.
     """
@@ -65,6 +66,7 @@ class Effort:
     used_s: float = -math.inf
     kept_until_s: float = -math.inf
     is_outdated: bool = False
+    is_overdue: bool = False
     has_made_room: bool = False
     changed: asyncio.Event = Factory(asyncio.Event)
 

@@ -28,6 +28,7 @@ START_FACTOR = 5  # or so many times as long as the old child took
 RETRY_S_MIN = 2.0  # after a new child has failed to start; the delay then doubles
 RETRY_S_MAX = 30.0
 OUTAGE_S_MAX = 3600.0  # after that, the old child may be holding the last allowed connection
+WAIT_S_MAX = 3600.0  # after that, jobs that wait for a trial child run in the old one
 RECENT_START_S = 60.0  # for so long, one successor shows that the others can start too
 DRAIN_S = 5.0  # how long a switch waits for the jobs of the trial child
 CHECK_S = 1.0
@@ -100,6 +101,7 @@ class Replacements:
             if self._must_make_room(effort, refusal, loop_time_s() - began_s):
                 log.warning("the old child exits before a new one starts", cause=refusal.cause)
                 effort.is_starting = True
+                effort.is_overdue = False
                 effort.has_made_room = True
                 if suspect.function is None:
                     suspect.child.record.blocks_successor = True
@@ -109,6 +111,7 @@ class Replacements:
             if effort.is_starting and refusal is not _NO_OVERLAP:
                 log.warning("a new child cannot start, so the old one stays", cause=refusal.cause)
             effort.is_starting = False
+            effort.is_overdue = loop_time_s() - began_s >= WAIT_S_MAX
             if loop_time_s() >= retry_s:
                 break
             await asyncio.sleep(min(CHECK_S, retry_s - loop_time_s()))
@@ -152,14 +155,20 @@ class Replacements:
             if refusal is not None or (new_child := candidate.child) is None:
                 return
             self._successor_started_s = loop_time_s()
+            effort.is_overdue = False
             candidate.child = None
             try:
                 self._pool.add_trial(new_child)
                 await self._keep_on_trial(effort, new_child)
                 if effort.suspect.is_condemned and not effort.refusal and new_child.is_ready:
                     await self._switch(effort, old_child, new_child)
+                if (only_child := self._find_exposed_child(new_child)) is not None:
+                    log.info("restarting a child, because the hooks of its trial child clean up")
+                    await self._restart_after(only_child, new_child)
             finally:
                 effort.trial = None
+                if self._pool.is_stopping:  # no child needs its setup any more
+                    new_child.skips_cleanup = False
                 if new_child.is_trial:
                     new_child.retire()
             if new_child.is_trial and not new_child.assigned:
@@ -200,7 +209,12 @@ class Replacements:
         effort.trial = child
         effort.is_outdated = False
         while child.is_ready and effort.trial is child and not effort.suspect.is_condemned:
-            is_wanted = effort.is_needed(loop_time_s()) or loop_time_s() < effort.kept_until_s
+            exposed_child = self._find_exposed_child(child)
+            is_wanted = (
+                effort.is_needed(loop_time_s())
+                or loop_time_s() < effort.kept_until_s
+                or (exposed_child is not None and bool(exposed_child.assigned))
+            )
             if not child.assigned and (effort.is_outdated or not is_wanted):
                 break
             await _wait_for_change(effort)
@@ -227,10 +241,23 @@ class Replacements:
             await new_child.over()
             self._pool.replace(old_child)
         else:
-            # Either cleanup may undo the other child's setup, so a third child starts after both.
-            self._pool.replace(old_child, after=new_child)
+            await self._restart_after(old_child, new_child)
+
+    def _find_exposed_child(self, trial: ChildProcess) -> ChildProcess | None:
+        """Return the group's only child, if the trial child's cleanup may undo its setup."""
+        has_hook = trial.application.has_process_hook
+        if not (trial.is_trial and has_hook) or trial.skips_cleanup or self._settings.overlap_hooks:
+            return None
+        children = self._group.children
+        return children[0] if len(children) == 1 and not children[0].retiring else None
+
+    async def _restart_after(self, old_child: ChildProcess, trial: ChildProcess) -> None:
+        """Start a third child after both have exited, as either may undo the other's setup."""
+        must_wait = not old_child.is_busy_shared  # its jobs may never end
+        self._pool.replace(old_child, after=trial)
+        if must_wait:
             await old_child.over()
-            new_child.skips_cleanup = False
+        trial.skips_cleanup = False
 
     def exits_first(self, child: ChildProcess) -> bool:
         """Return whether no new child may start while this one is running."""

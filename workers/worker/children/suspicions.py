@@ -156,6 +156,7 @@ class Suspicions:
 
     def _on_trial_success(self, trial: ChildProcess, held: HeldJob) -> None:
         """Condemn the child in which the function has failed often enough to rule out chance."""
+        trial.skips_cleanup = False  # the cleanup may flush what the job has written
         effort = self._effort
         if effort is None or effort.trial is not trial or effort.suspect.is_condemned:
             return

@@ -28,6 +28,8 @@ def find_doubts(held: HeldJob, ready: list[ChildProcess], effort: Effort | None)
     is_exposed = any(_is_retry(job) or (spares_single and job.is_last_attempt) for job in jobs)
     if is_exposed and effort and effort.condemns_for(function):
         return [streak for streak in streaks if streak is effort.suspect.streak]
+    if effort and effort.is_overdue:
+        return []
     if any(child.record.blocks_successor and child.is_busy_shared for child in ready):
         return []  # the function has shown that it works in no other child while this one lives
     if not any(_is_at_risk(job, streaks, spares_single=spares_single) for job in jobs):

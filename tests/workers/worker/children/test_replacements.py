@@ -8,7 +8,8 @@ import pytest
 from coord.testing.local import in_loop
 from coord.workers import Backoff, Job, State
 from coord.workers.testing.running_worker import ended, result, shows, working
-from coord.workers.worker.children import replacements
+from coord.workers.worker.children import effort, replacements
+from coord.workers.worker.shutdown import Urgency
 from tests.waiting import until_async
 from tests.workers.worker.failing_app import STEPS
 
@@ -70,12 +71,53 @@ async def test_a_broken_child_exits_first_if_its_hook_holds_a_lock(store, switch
 
 @both_kinds
 @in_loop
-async def test_bad_input_replaces_no_child_and_undoes_no_setup(store, target):
+async def test_bad_input_replaces_no_child_and_undoes_no_setup(store, switches, target):
     async with working(store.client, target) as worker:
         pid = result(await ended(store, query()))
         assert (await ended(store, query("reject"))).state is State.DEAD
         await until_async(lambda: worker.pids == (pid,))
         assert result(await ended(store, Job("call_api"))) is True
+        await until_async(lambda: len(list(switches.glob("*.own"))) == 1)
+
+
+def flaky():
+    return Job("flaky", attempts_max=3, backoff=Backoff(base_ms=0))
+
+
+@both_kinds
+@in_loop
+async def test_a_trial_child_cleans_up_after_a_success(store, switches, target, monkeypatch):
+    monkeypatch.setattr(effort, "TRIAL_IDLE_S", 2.0)
+    async with working(store.client, target, crew={"leftover_wait_ms": 0}) as worker:
+        old_pid = result(await ended(store, Job("pid")))
+        trial_pid = result(await ended(store, flaky()))
+        assert trial_pid != old_pid
+        await until_async(lambda: trial_pid not in worker.pids)
+        assert (switches / f"{trial_pid}.cleaned").exists()
+        assert result(await ended(store, Job("call_api"))) is True
+
+
+@in_loop
+async def test_a_trial_child_cleans_up_when_the_worker_stops(store, switches):
+    async with working(store.client, "failing_app:plain", urgency=Urgency.DRAIN) as worker:
+        # The failure of another job keeps the trial child in use after the bad job is dead.
+        await ended(store, Job("query", {"then": "reject"}, attempts_max=1))
+        await ended(store, query("reject"))
+        pids = worker.pids
+    assert len(pids) == 2
+    assert {int(path.stem) for path in switches.glob("*.cleaned")} == set(pids)
+
+
+@in_loop
+async def test_a_bad_job_does_not_wait_indefinitely_for_a_busy_child(store, switches, monkeypatch):
+    monkeypatch.setattr(replacements, "WAIT_S_MAX", 0.0)
+    (switches / "exclusive").touch()
+    async with working(store.client, "failing_app:shared", slots=2):
+        neighbour = await store.enqueue("default", Job("neighbour"))
+        await shows(store, "running")
+        assert (await ended(store, query("reject"))).state is State.DEAD
+        (switches / "leave").write_text("")
+        assert (await store.wait(neighbour)).attempt == 1
 
 
 @in_loop
