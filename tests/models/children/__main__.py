@@ -10,8 +10,8 @@ import click
 import structlog
 from attrs import astuple, fields_dict
 
-from tests.workers.worker.children.model.scenarios import CELLS, Scenario
-from tests.workers.worker.children.model.world import Measures, World
+from tests.models.children.scenarios import CELLS, Scenario
+from tests.models.children.world import Measures, World
 
 structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
 first_seed, last_seed, *words = sys.argv[1:]

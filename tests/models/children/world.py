@@ -21,8 +21,8 @@ from coord.workers.limits.store import LimitStore
 from coord.workers.worker.children.child_pool import ChildPool
 from coord.workers.worker.children.run_times import RunTimes
 from coord.workers.worker.shutdown import Urgency
-from tests.workers.worker.children.model.children import Machine
-from tests.workers.worker.children.model.scenarios import JOB_GAPS_S
+from tests.models.children.children import Machine
+from tests.models.children.scenarios import JOB_GAPS_S
 
 FIRST_JOB_S = 30.0
 FAULT_S = 40.0

@@ -1,7 +1,7 @@
 """The rules for failing jobs and broken children, checked in the model on a virtual clock.
 
 Each run must keep the rules, and cost no more than the same run on 0.10.0. `model/0.10.0.txt` has
-those costs, as `python -m tests.workers.worker.children.model` printed them there.
+those costs, as `python -m tests.models.children` printed them there.
 """
 
 import logging
@@ -16,8 +16,8 @@ from coord.workers.worker.children import effort, trial_rules
 from coord.workers.worker.children.failure_streaks import Streak
 from coord.workers.worker.children.replacements import Replacements
 from coord.workers.worker.committing import settlement
-from tests.workers.worker.children.model.scenarios import EXCLUSIVE_HOOKS, Scenario
-from tests.workers.worker.children.model.world import Measures, World
+from tests.models.children.scenarios import EXCLUSIVE_HOOKS, Scenario
+from tests.models.children.world import Measures, World
 
 pytestmark = pytest.mark.quick
 
@@ -75,7 +75,7 @@ def quiet_log():
 
 
 def read_baseline():
-    _, *lines = (Path(__file__).parent / "model" / "0.10.0.txt").read_text().splitlines()
+    _, *lines = (Path(__file__).parent / "0.10.0.txt").read_text().splitlines()
     rows = (line.split() for line in lines)
     return {" ".join(row[:4]): Measures(*map(int, row[4:])) for row in rows}
 
