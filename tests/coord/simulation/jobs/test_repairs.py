@@ -83,7 +83,7 @@ async def _no_change(*_: object) -> str:
     ("owner", "name", "mistake", "finding"),
     [
         (corrections, "detect_renames", lambda *_: {}, "has succeeded 2 times"),
-        (outdated._ScheduleInputs, "_describe_change_since_opening", _no_change, "does not say so"),
+        (outdated._ScheduleInputs, "_describe_change", _no_change, "does not say so"),
     ],
 )
 def test_a_repair_that_repeats_or_hides_work_is_found(
