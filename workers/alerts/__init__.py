@@ -2,7 +2,7 @@
 
 alert, records       an alert, and what a receiver knows about it
 check, errors        turn the findings into alerts, with their kinds of errors
-series               combines failed runs
+series, dead_flows   combine failed runs, and dead durable jobs
 blind_spots          what a check cannot observe
 debounce             ignores brief changes
 tracking, changes    decide what a receiver has not been told yet

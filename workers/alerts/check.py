@@ -10,6 +10,7 @@ from coord.doctor.finding import Finding, Severity
 from coord.errors import CoordError
 from coord.workers.alerts.alert import EXAMPLES, Alert
 from coord.workers.alerts.blind_spots import BlindSpots
+from coord.workers.alerts.dead_flows import combine_dead_flows, read_dead_flows
 from coord.workers.alerts.errors import Error, find_errors, hash_of, with_errors
 from coord.workers.doctor.acknowledgements import problem_name
 from coord.workers.doctor.approvals import APPROVAL, find_approval_findings
@@ -19,6 +20,7 @@ from coord.workers.doctor.facts import build_outage_facts, find_facts, with_fail
 from coord.workers.doctor.findings import findings
 from coord.workers.doctor.isolation import CHECK_FAILED, Isolation
 from coord.workers.formatting.redaction import redacted
+from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.store import JobStore
 
 TEXT_CHARS_MAX = 1_000
@@ -62,8 +64,10 @@ async def run_check(store: JobStore, *, with_approvals: bool = True) -> Check:
     job_space = store.job_space
     isolation = Isolation(job_space)
     approvals = list[Finding]()
+    dead_flows = dict[Finding, JobStatus]()
     try:
         facts = await isolation.read("dead_functions", split_dead_jobs(job_space, facts), facts)
+        dead_flows = await isolation.read("dead_flows", read_dead_flows(job_space, facts.flows), {})
         if with_approvals:
             reading = find_approval_findings(job_space, facts)
             approvals = await isolation.read("approvals", reading, [])
@@ -80,8 +84,9 @@ async def run_check(store: JobStore, *, with_approvals: bool = True) -> Check:
         )
         for pipeline, run in facts.runs.failed
     }
+    alerts = combine_dead_flows(build_alerts(all_findings, approvals, series), dead_flows)
     return Check(
-        with_errors(build_alerts(all_findings, approvals, series), errors),
+        with_errors(alerts, errors),
         is_complete=not facts.trouble,
         blind_spots=BlindSpots(facts, all_findings),
         errors=errors,

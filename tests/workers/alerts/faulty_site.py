@@ -12,7 +12,7 @@ from coord.doctor.cluster_facts import ClusterFacts
 from coord.doctor.members import Member
 from coord.protocol.requests import BackupStatus, MachineStatus
 from coord.simulation.jobs.harness.samples import status
-from coord.workers import App, AsyncKit, PipelineBuilder, ProblemStore, Snooze
+from coord.workers import App, AsyncFlow, AsyncKit, PipelineBuilder, ProblemStore, Snooze
 from coord.workers.alerts.check import run_check
 from coord.workers.alerts.monitor import Monitor, MonitorSettings
 from coord.workers.alerts.receivers.pagers import Pager
@@ -98,11 +98,20 @@ class Site:
             if not self.is_retrying:
                 self.streak.clear()
 
+        async def book(error: str) -> None:
+            fail(error)
+
+        @app.job(queue="orders", max_attempts=1, undo_for=[])
+        async def order(flow: AsyncFlow, error: str) -> None:
+            flow.undo(book, error)
+            await flow.step(book, error)
+
         self.is_retrying = False
         self.functions = {
             name: app.job(queue="mail", name=name, max_attempts=1)(fail)
             for name in ("send", "charge")
         }
+        self.functions["order"] = order
         sync = PipelineBuilder("sync")
         sync.stage(load)()
         app.periodic("0 */4 * * *", sync.build(), finish_by=DEADLINE_MS / 1000)

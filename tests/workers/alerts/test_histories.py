@@ -123,8 +123,7 @@ async def test_an_upgrade_neither_resolves_open_alerts_nor_repeats_them(is_pager
         return evolve(check, alerts={n: replace(it, errors=()) for n, it in check.alerts.items()})
 
     async def listen():
-        messages = [message for _ in range(4) for message in await site.check()]
-        return [(item.status, item.about) for message in messages for item in message.items]
+        return [(item.status, item.about) for item in await listen_to(site)]
 
     async with open_site(1, is_pager, "shop") as site:
         with mock.patch("tests.workers.alerts.faulty_site.run_check", check_like_0_10_0):
@@ -161,6 +160,44 @@ async def test_failed_runs_keep_the_id_of_the_first_until_the_last_is_repaired()
         assert item.text.endswith("(with a new kind of error)")
         assert "and so has 1 later run" in item.text
         assert f"coord pipeline retry {second}" in item.text
+
+
+async def listen_to(site):
+    """Return the items that arrive within the delay."""
+    messages = [message for _ in range(4) for message in await site.check()]
+    return [item for message in messages for item in message.items]
+
+
+@pytest.mark.parametrize("is_pager", [False, True])
+@in_loop
+async def test_the_dead_jobs_of_a_durable_function_are_one_alert(is_pager):
+    async with open_site(1, is_pager) as site:
+        await site.fail_jobs("order", DOWN, 3)
+        (item,) = await listen_to(site)
+        assert item.id == "queue/orders/dead/order"
+        assert "undos have not run for 3" in item.text
+        await site.fail_jobs("order", DOWN)
+        assert await listen_to(site) == []
+        await site.acknowledge("queue orders")
+        await listen_to(site)
+        await site.kit.advance(days=2)
+        assert await listen_to(site) == []
+        assert not site.incidents
+        await site.fail_jobs("order", DOWN)
+        assert [item.id for item in await listen_to(site)] == ["queue/orders/dead/order"]
+
+
+@in_loop
+async def test_an_upgrade_keeps_the_alert_of_a_dead_durable_job_until_it_is_repaired():
+    async with open_site() as site:
+        with mock.patch("coord.workers.alerts.check.combine_dead_flows", lambda alerts, _: alerts):
+            (job,) = await site.fail_jobs("order", DOWN)
+            opened = {item.id for item in await listen_to(site)}
+            assert len(opened) == 2
+        assert await listen_to(site) == []
+        await site.kit.store.delete(job)
+        resolved = {item.id for item in await listen_to(site) if item.status == "resolved"}
+        assert resolved == opened
 
 
 @pytest.mark.parametrize("days", [3, pytest.param(30, marks=pytest.mark.campaign)])
