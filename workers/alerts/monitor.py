@@ -117,9 +117,10 @@ class _Channel:
         may_send = await self._synchronize(store) if check.is_complete else True
         now_unix_ms = store.job_space.timer.now_unix_ms()
         records = self._ledger.records
-        active = {name: record.alert for name, record in records.items() if not record.has_ended}
+        known = {name: record.alert for name, record in records.items()}
+        active = {name: alert for name, alert in known.items() if not records[name].has_ended}
         acknowledged = {alert.about for alert in check.alerts.values() if alert.is_acknowledged}
-        check = evolve(check, alerts=combine_series(check, active))
+        check = evolve(check, alerts=combine_series(check, known))
         begun, ended = self._debouncer.observe(check, active)
         unexplained = self._debouncer.observe_unexplained(
             check, find_unexplained(records, check.alerts, acknowledged, now_unix_ms)

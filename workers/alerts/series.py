@@ -11,7 +11,7 @@ from coord.workers.alerts.errors import select_kinds
 from coord.workers.doctor.backlog import FIX
 
 
-def combine_series(check: Check, active: Mapping[str, Alert]) -> dict[str, Alert]:
+def combine_series(check: Check, known: Mapping[str, Alert]) -> dict[str, Alert]:
     """Return the alerts of a check, with one for each series of failed runs.
 
     That alert keeps the name of its first run until the last run is repaired. Runs that 0.10.0 has
@@ -19,7 +19,7 @@ def combine_series(check: Check, active: Mapping[str, Alert]) -> dict[str, Alert
 
     Args:
         check: has an alert for each run.
-        active: the receiver's open alerts.
+        known: the receiver's open alerts, and those whose end it has not been told yet.
     """
     members = defaultdict[str, list[str]](list)
     for name in sorted(check.alerts):  # the oldest run first
@@ -29,19 +29,19 @@ def combine_series(check: Check, active: Mapping[str, Alert]) -> dict[str, Alert
     effects = defaultdict[str, list[str]](list)
     for name, alert in alerts.items():
         effects[alert.cause].append(name)
-    leaders = {alert.series: name for name, alert in active.items() if alert.series in members}
+    leaders = {alert.series: name for name, alert in known.items() if alert.series in members}
     taken = set(leaders.values())
     for series, names in members.items():
         available = [name for name in names if name not in taken]
-        leader = leaders.get(series) or _choose_leader(available, active) or f"{names[0]}/{series}"
-        separate = {name for name in available if name in active and name != leader}
+        leader = leaders.get(series) or _choose_leader(available, known) or f"{names[0]}/{series}"
+        separate = {name for name in available if name in known and name != leader}
         alerts |= {name: replace(check.alerts[name], series="") for name in separate}
         if combined := [name for name in names if name not in separate]:
             cause = _combine(check, combined)
             affected = [effect for name in names for effect in effects[check.alerts[name].about]]
             alerts |= {name: replace(alerts[name], cause=cause.about) for name in affected}
             # Each change of severity pages, and the next failure would raise it again.
-            if leader in active and active[leader].severity == "error":
+            if leader in known and known[leader].severity == "error":
                 cause = replace(cause, severity="error")
             alerts[leader] = cause.with_effects(
                 [alerts[name].about for name in affected],
@@ -50,10 +50,10 @@ def combine_series(check: Check, active: Mapping[str, Alert]) -> dict[str, Alert
     return alerts
 
 
-def _choose_leader(names: Sequence[str], active: Mapping[str, Alert]) -> str | None:
+def _choose_leader(names: Sequence[str], known: Mapping[str, Alert]) -> str | None:
     """Return the run whose open alert is the most severe and newest, or else the oldest run."""
-    if reported := [name for name in reversed(names) if name in active]:
-        return min(reported, key=lambda name: SEVERITIES.index(active[name].severity))
+    if reported := [name for name in reversed(names) if name in known]:
+        return min(reported, key=lambda name: SEVERITIES.index(known[name].severity))
     return next(iter(names), None)
 
 

@@ -35,6 +35,12 @@ CASES = {
         ("hang_run", {}),
     ],
     "identical_runs": [("fail_runs", {"error": DOWN, "count": 11})],
+    "runs_fail_again_while_the_receiver_is_down": [
+        ("fail_runs", {"error": DOWN, "count": 1}),
+        ("change_receiver", {}),
+        ("repair_runs", {"keep": 0}),
+        ("fail_runs", {"error": DOWN, "count": 1}),
+    ],
     "broken_sender": [
         ("fail_jobs", {"function": "send"}),
         ("change_sender", {"index": 0}),
