@@ -1,6 +1,5 @@
 """Leaves dead durable jobs to the alert of their function, although the doctor lists each."""
 
-from collections import Counter
 from collections.abc import Iterable, Mapping
 from functools import partial
 
@@ -40,19 +39,15 @@ def combine_dead_flows(
     They are not removed, because that would resolve the ones that 0.10.0 has already sent.
     """
     combined = dict(alerts)
-    not_undone = Counter[str]()
+    # Undos that have not run are a problem of their own.
+    not_undone = {
+        job.id for finding, job in dead_flows.items() if finding.detail == undo_advice(job.id)
+    }
     for finding, job in dead_flows.items():
-        queue = f"queue {job.id.queue}"
-        function_name = problem_name(queue, "dead", job.name)
-        function_alert = alerts.get(function_name)
         name = problem_name(finding.about, finding.problem)
-        if alert := alerts.get(name):
-            is_covered = function_alert is not None and function_alert.is_acknowledged
-            is_acknowledged = alert.is_acknowledged or is_covered
+        if job.id not in not_undone and (alert := alerts.get(name)):
+            queue = f"queue {job.id.queue}"
+            cause = alerts.get(problem_name(queue, "dead", job.name))
+            is_acknowledged = alert.is_acknowledged or bool(cause and cause.is_acknowledged)
             combined[name] = replace(alert, cause=queue, is_acknowledged=is_acknowledged)
-        if function_alert and finding.detail == undo_advice(job.id):
-            not_undone[function_name] += 1
-    for name, count in not_undone.items():
-        text = f"{alerts[name].text} (undos have not run for {count}; see coord doctor)"
-        combined[name] = replace(alerts[name], text=text)
     return combined

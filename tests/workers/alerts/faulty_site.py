@@ -101,9 +101,11 @@ class Site:
         async def book(error: str) -> None:
             fail(error)
 
-        @app.job(queue="orders", max_attempts=1, undo_for=[])
+        @app.job(queue="orders", max_attempts=1, total_limit=600)
         async def order(flow: AsyncFlow, error: str) -> None:
-            flow.undo(book, error)
+            if not error:  # it reaches its time limit
+                flow.undo(book, error)
+                await flow.wait("never")
             await flow.step(book, error)
 
         self.is_retrying = False

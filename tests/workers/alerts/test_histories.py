@@ -181,7 +181,6 @@ async def test_the_dead_jobs_of_a_durable_function_are_one_alert(is_pager):
         await site.fail_jobs("order", DOWN, 3)
         (item,) = await listen_to(site)
         assert item.id == "queue/orders/dead/order"
-        assert "undos have not run for 3" in item.text
         await site.fail_jobs("order", DOWN)
         assert await listen_to(site) == []
         await site.acknowledge("queue orders")
@@ -191,6 +190,10 @@ async def test_the_dead_jobs_of_a_durable_function_are_one_alert(is_pager):
         assert not site.incidents
         await site.fail_jobs("order", DOWN)
         assert [item.id for item in await listen_to(site)] == ["queue/orders/dead/order"]
+        (job,) = await site.fail_jobs("order", "")
+        await site.kit.advance(minutes=11)
+        texts = {item.about: item.text for item in await listen_to(site)}
+        assert "has not run 1 of its undos" in texts[f"job {job}"]
 
 
 @in_loop
