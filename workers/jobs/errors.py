@@ -5,6 +5,7 @@ from typing import Self, cast
 from coord.errors import ERROR_TEXT, CoordError, ErrorCode, Misuse, NotDone, Refused
 from coord.workers.jobs.fields.bad_arguments import BadArguments
 from coord.workers.jobs.fields.fillings import template_in
+from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
 from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import Job, JobId, JobOutcome
 from coord.workers.jobs.quota import Quota
@@ -104,13 +105,14 @@ class SignalRefused(Refused):
 class JobFailed(CoordError):
     """A job did not succeed; `ending` says how it ended and why.
 
-    The message is one line; the full cause, with the traceback, is added as a note.
+    The message is one line, without the passwords of URLs. The full cause, with the traceback, is
+    added as a note.
     """
 
     def __init__(self, job_id: JobId, ending: JobOutcome) -> None:
         attempt_text = f" at attempt {ending.attempt}" if ending.attempt else ""
         cause = ending.cause.strip("\n")
-        line = headline(cause) or "no cause is known"
+        line = hide_url_secrets(headline(cause)) or "no cause is known"
         super().__init__(f"job {job_id} ended {ending.state.value}{attempt_text}: {line}")
         if line != cause:
             self.add_note(cause)

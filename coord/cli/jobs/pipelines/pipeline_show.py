@@ -16,6 +16,7 @@ from coord.errors import ErrorCode, Unavailable
 from coord.process.terminal import clear_screen
 from coord.workers.errors import PipelineFailed
 from coord.workers.formatting.pipeline_text import explanation_json, run_json
+from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
 from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.explanation import PipelineExplanation
 from coord.workers.pipelines.gating.outdated import warn_if_outdated
@@ -50,7 +51,7 @@ async def show(store: JobStore, form: Format, id_: str, watch: bool) -> None:
         if form is Format.JSON:
             print_json(explanation_json(explanation))
         else:
-            click.echo("\n".join(explanation.lines()))
+            click.echo(hide_url_secrets("\n".join(explanation.lines())))
         sys.stdout.flush()
         return explanation
 
@@ -96,7 +97,9 @@ async def wait(
     else:
         click.echo(run.state.value)
     if run.state is not RunState.DONE:
-        raise PipelineFailed(f"pipeline {id_} ended {run.state.value}: {run.cause}")
+        raise PipelineFailed(
+            f"pipeline {id_} ended {run.state.value}: {hide_url_secrets(run.cause)}"
+        )
 
 
 async def _wait_with_progress(pipelines: PipelineStore, pipeline: str) -> Run:

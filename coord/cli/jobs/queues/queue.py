@@ -16,6 +16,7 @@ from coord.cli.output import Format, print_json, print_table, warn_cut, write_ou
 from coord.cli.recipes.items import under_former_name
 from coord.errors import Refused
 from coord.workers.formatting.job_text import job_json, when
+from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
 from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.operations.cancellation import WAITING
@@ -283,7 +284,7 @@ def _print_dead(jobs: Sequence[JobStatus], form: Format) -> None:
     rows = []
     for status in jobs:
         outcome = status.ending
-        cause = headline(outcome.cause) if outcome else ""
+        cause = hide_url_secrets(headline(outcome.cause)) if outcome else ""
         ended = when(outcome.ended_unix_ms) if outcome else ""
         rows.append((str(status.id), status.name, outcome.attempt if outcome else "", ended, cause))
     if form is Format.TABLE:

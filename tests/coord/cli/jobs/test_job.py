@@ -366,3 +366,7 @@ def test_the_password_of_a_url_is_hidden_in_a_shown_error_except_in_json(
         assert "ann:(hidden)@db" in shown
         assert "hunter2" not in shown
     assert url in coord_command("job", "show", job_id, "-w", "json").stdout
+    for command in ("job", "wait", job_id), ("job", "list", "mail"), ("queue", "dead", "mail"):
+        shown = coord_command(*command).output
+        assert "ann:(hidden)@db" in shown
+        assert "hunter2" not in shown

@@ -34,6 +34,9 @@ SPEC = {
 }
 
 
+CAUSE = "OSError: cannot reach postgres://ann:hunter2@db"
+
+
 class _At:
     """A steward that works when it is told to, and a worker."""
 
@@ -61,7 +64,7 @@ class _At:
         count = 0
         while held := await worker.take():
             for job in held:
-                done = await (worker.bury(job) if fail else worker.complete(job))
+                done = await (worker.bury(job, CAUSE) if fail else worker.complete(job))
                 count += done
             await settle()
         return count
@@ -124,6 +127,9 @@ def test_failed_pipeline_makes_wait_exit_1_and_can_be_retried(
     assert waited.exit_code == 1
     assert json.loads(waited.stdout)["state"] == "failed"
     assert "stage load failed" in waited.stderr
+    for shown in waited.stderr, coord_command("pipeline", "show", made).stdout:
+        assert "ann:(hidden)@db" in shown
+        assert "hunter2" not in shown
     assert coord_command("pipeline", "retry", made, "--stage", "nothing").exit_code == 2
     assert "continue " in coord_command("pipeline", "retry", made, "--dry-run").output
     retried = coord_command("pipeline", "retry", made)
