@@ -36,6 +36,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalProcesses
         with coord.connect(cluster.endpoints) as client:
             people = (
                 *user_ops("viewer", "viewer", *roles.viewer(at)),
+                *user_ops("stranger", "stranger", *roles.viewer(b"other/")),
                 *user_ops("enqueuer", "enqueuer", *roles.enqueuer(at)),
                 *user_ops("mailer", "mailer", *roles.enqueuer(at, ("mail",))),
                 *user_ops("team", "team", *roles.viewer(at, ("team",))),
@@ -71,6 +72,14 @@ def test_without_a_login_all_requests_are_refused(browser: Browser) -> None:
     for action in ("retry", "cancel", "delete", "wake"):
         browser.post(f"/api/jobs/{action}", 401, ids=["mail:5000000000000012a0000"])
     assert not browser.get("/api/session")["logged_in"]
+
+
+def test_problems_are_refused_to_a_user_who_may_not_read_them(browser: Browser) -> None:
+    browser.http.headers.update(browser.headers)  # without them, the cookie is ignored
+    log_in(browser, "stranger")
+    assert "permission denied" in browser.get("/api/v1/problems", 403)["error"]
+    log_in(browser, "viewer")
+    assert "does not answer" not in str(browser.get("/api/v1/problems"))
 
 
 def test_edits_are_recorded_with_the_name_of_the_user(browser: Browser) -> None:
