@@ -25,6 +25,7 @@ class Alert(msgspec.Struct, frozen=True, omit_defaults=True):
         is_acknowledged: whether somebody has marked the problem as known.
         errors: the hashes of its kinds of errors; empty if they are unknown.
         series: the same for all runs of a pipeline that have failed in the same stages; else "".
+        expires_unix_ms: when the first of its runs may be deleted without a repair; 0 for never.
     """
 
     severity: str
@@ -36,6 +37,7 @@ class Alert(msgspec.Struct, frozen=True, omit_defaults=True):
     is_acknowledged: bool = False
     errors: Annotated[tuple[str, ...], Since(7, is_optional=True)] = ()
     series: Annotated[str, Since(7, is_optional=True)] = ""
+    expires_unix_ms: Annotated[int, Since(7, is_optional=True)] = 0
 
     @property
     def has_effects(self) -> bool:

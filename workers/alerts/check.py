@@ -22,6 +22,8 @@ from coord.workers.doctor.isolation import CHECK_FAILED, Isolation
 from coord.workers.formatting.redaction import redacted
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.store import JobStore
+from coord.workers.pipelines.run import Run
+from coord.workers.pipelines.spec import KEEP_MS_DEFAULT
 
 TEXT_CHARS_MAX = 1_000
 
@@ -86,7 +88,7 @@ async def run_check(store: JobStore, *, with_approvals: bool = True) -> Check:
     }
     alerts = combine_dead_flows(build_alerts(all_findings, approvals, series), dead_flows)
     return Check(
-        with_errors(alerts, errors),
+        with_errors(_with_expiry(alerts, facts.runs.failed), errors),
         is_complete=not facts.trouble,
         blind_spots=BlindSpots(facts, all_findings),
         errors=errors,
@@ -138,6 +140,21 @@ def build_alerts(
         if stall := stalled.get(about):
             alerts[stall] = replace(alerts[stall], is_acknowledged=True)
     return alerts
+
+
+def _with_expiry(
+    alerts: Mapping[str, Alert], failed: Iterable[tuple[str, Run]]
+) -> dict[str, Alert]:
+    """Return the alerts with `expires_unix_ms`. Only a short retention deletes a failed run."""
+    expiries = {
+        problem_name(f"pipeline {pipeline}", "failed"): run.ended_unix_ms + run.keep_ms
+        for pipeline, run in failed
+        if run.ended_unix_ms and run.keep_ms < KEEP_MS_DEFAULT
+    }
+    return {
+        name: replace(alert, expires_unix_ms=expiries.get(name, 0))
+        for name, alert in alerts.items()
+    }
 
 
 def _rank_as_cause(finding: Finding) -> tuple[bool, ...]:

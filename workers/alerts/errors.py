@@ -12,10 +12,10 @@ from coord.doctor.cluster_findings import DISK_SPACE, own_statuses
 from coord.workers.alerts.alert import Alert
 from coord.workers.doctor.acknowledgements import problem_name
 from coord.workers.doctor.facts import Facts
-from coord.workers.jobs.lifecycle.error_kinds import kind_of_error
+from coord.workers.jobs.lifecycle.error_kinds import class_and_codes, kind_of_error
 from coord.workers.pipelines.run import Run
 
-UNGROUPED_MAX = 2  # per source
+UNGROUPED_MAX = 2  # per source, exception class and error code
 ERRORS_MAX = 50  # per alert
 
 
@@ -73,17 +73,17 @@ def select_kinds(errors: Iterable[Error]) -> tuple[str, ...]:
     """Return the hashes of the kinds of errors whose appearance is a new problem.
 
     A message that quotes its input makes each failure a kind of its own. So of the kinds that have
-    occurred only once, only the oldest of each source and exception class count.
+    occurred only once, only the oldest of each source, exception class and error code count.
     """
     counts = Counter[tuple[str, str]]()
     for error in sorted(errors, key=lambda error: error.unix_ms):
         counts[error.source, error.text] += error.count
-    singles = Counter[tuple[str, str]]()
+    singles = Counter[tuple[str, ...]]()
     kinds = []
     for (source, text), count in counts.items():
-        exception = text.partition(": ")[0] if ": " in text else ""
-        singles[source, exception] += count == 1
-        if count > 1 or singles[source, exception] <= UNGROUPED_MAX:
+        family = source, *class_and_codes(text)
+        singles[family] += count == 1
+        if count > 1 or singles[family] <= UNGROUPED_MAX:
             kinds.append(hash_of(source, text))
     return tuple(sorted(kinds[-ERRORS_MAX:]))
 

@@ -26,7 +26,10 @@ _HEADINGS = {
     Status.MISSED: "resolved before it could be sent",
     Status.ACKNOWLEDGED: "acknowledged",
 }
-_TROUBLES = {"new_error": "with a new kind of error", "after_repair": "again after a repair"}
+_TROUBLES = {
+    "new_error": "with a new kind of error",
+    "after_repair": "again after a repair or an acknowledgement",
+}
 _PAGES = {
     "queue": "/queues/{}",
     "schedule": "/schedules/{}",

@@ -128,7 +128,9 @@ class _Channel:
         if may_send:
             self._ledger.update(track(records, check.alerts, begun, ended))
             absent = self._debouncer.absent
-            self._ledger.update(follow(self._ledger.records, check.alerts, absent, unexplained))
+            self._ledger.update(
+                follow(self._ledger.records, check.alerts, absent, unexplained, now_unix_ms)
+            )
         changes = find_changes(self._ledger.records, check.alerts, now_unix_ms)
         if may_send:
             await self._record(

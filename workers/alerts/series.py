@@ -72,5 +72,6 @@ def _combine(check: Check, names: Sequence[str]) -> Alert:
         oldest,
         text=text,
         extent=(len(runs), 0, retries, failed_unix_ms),
+        expires_unix_ms=min(filter(None, (run.expires_unix_ms for run in runs)), default=0),
         errors=select_kinds(error for name in names for error in check.errors[name]),
     )

@@ -52,6 +52,7 @@ def follow(
     alerts: Mapping[str, Alert],
     absent: Set[str],
     unexplained: Set[str],
+    now_unix_ms: int,
 ) -> Updates:
     """Return the updates for the open alerts that a check shows to have changed.
 
@@ -59,6 +60,7 @@ def follow(
         records, alerts: by name.
         absent: the alerts that are gone, but not yet for long enough to be resolved.
         unexplained: the effects that now count as new problems.
+        now_unix_ms: the time of the check.
     """
     followed = {}
     for name, record in records.items():
@@ -67,7 +69,7 @@ def follow(
         if name in unexplained:
             followed[name] = Record(alerts[name], incidents=record.incidents)
         elif name in alerts:
-            followed[name] = _follow_alert(record, alerts[name])
+            followed[name] = _follow_alert(record, alerts[name], now_unix_ms)
         elif name in absent and record.alert.problem in EVENTS:
             followed[name] = replace(record, is_repaired=True)
     # An effect is not sent, so its cause reports its trouble.
@@ -80,16 +82,17 @@ def follow(
     return {name: record for name, record in followed.items() if record != records[name]}
 
 
-def _follow_alert(record: Record, alert: Alert) -> Record:
+def _follow_alert(record: Record, alert: Alert, now_unix_ms: int) -> Record:
     """Return the record of an open alert after one more check."""
     extent = alert.own_extent
     seen_extent = record.seen_extent or record.alert.own_extent
     seen_errors = record.seen_errors or record.alert.errors
     has_grown = not is_within(extent, seen_extent)
     has_shrunk = not is_within(seen_extent, extent)
-    # The extent of lost work shrinks only by a repair. Other extents may vary by themselves.
+    # Lost work shrinks only by a repair or when it expires. Other extents may vary by themselves.
     is_event = alert.problem in EVENTS and len(extent) == len(seen_extent)
-    is_repaired = is_event and (record.is_repaired or has_shrunk)
+    has_expired = 0 < record.alert.expires_unix_ms <= now_unix_ms
+    is_repaired = is_event and (record.is_repaired or (has_shrunk and not has_expired))
     # A repair can reveal errors that `select_kinds` has omitted so far.
     may_be_new = seen_errors and (has_grown or not has_shrunk)
     trouble: Trouble = record.trouble
@@ -105,7 +108,7 @@ def _follow_alert(record: Record, alert: Alert) -> Record:
     errors = alert.errors or seen_errors
     return replace(
         record,
-        alert=replace(known, series=alert.series),
+        alert=replace(known, series=alert.series, expires_unix_ms=alert.expires_unix_ms),
         seen_extent=extent if is_event and extent != known.own_extent else (),
         seen_errors=errors if errors != known.errors else (),
         is_repaired=is_repaired and not has_grown,

@@ -24,7 +24,12 @@ DAY_MS = 24 * HOUR_MS
 PERIOD_MS = 4 * HOUR_MS  # of the schedule
 DEADLINE_MS = 5 * MINUTE_MS
 CHECKS = 3  # that confirm a change, a minute apart
-EXCEPTIONS = {"provider": ConnectionError, "key": PermissionError, "address": ValueError}
+EXCEPTIONS = {
+    "provider": ConnectionError,
+    "key": PermissionError,
+    "address": ValueError,
+    "HTTP": OSError,
+}
 
 
 class Chat:
@@ -116,6 +121,8 @@ class Site:
         self.functions["order"] = order
         sync = PipelineBuilder("sync")
         sync.stage(load)()
+        self.upload = PipelineBuilder("upload", keep="25m")
+        self.upload.stage(load)()
         app.periodic("0 */4 * * *", sync.build(), finish_by=DEADLINE_MS / 1000)
         self.kit = AsyncKit(app, start="2026-01-07T08:10")
 

@@ -209,6 +209,44 @@ async def test_an_upgrade_keeps_the_alert_of_a_dead_durable_job_until_it_is_repa
         assert resolved == opened
 
 
+@in_loop
+async def test_errors_with_different_codes_from_one_line_are_each_new():
+    async with open_site() as site:
+        for status in (500, 502, 401):
+            await site.fail_jobs("send", f"HTTP {status}")
+            assert len(await listen_to(site)) == 1
+        heard = []
+        for user in ("ann", "bob", "eve", "joe"):
+            await site.kit.advance(hours=1)
+            await site.fail_jobs("send", f"HTTP 404 for {user}")
+            heard.append(len(await listen_to(site)))
+        assert heard == [1, 1, 0, 0]
+
+
+@in_loop
+async def test_a_failed_run_that_is_deleted_after_its_retention_is_no_repair():
+    async def fail_run():
+        site.run_error = DOWN
+        pipeline = await site.kit.pipelines.start(site.upload.build())
+        await site.kit.run()
+        site.run_error = ""
+        return pipeline
+
+    async with open_site(1, is_pager=True) as site:
+        runs = []
+        for _ in range(5):
+            runs.append(await fail_run())
+            await listen_to(site)
+            await site.kit.advance(minutes=6)
+            await site.check()
+        assert [topic_of(message.items[0]) for message in site.messages].count("runs") == 1
+        await site.retry_run(runs[-1])
+        await site.check()
+        await fail_run()
+        (item,) = [item for item in await listen_to(site) if topic_of(item) == "runs"]
+        assert item.text.endswith("(again after a repair or an acknowledgement)")
+
+
 @pytest.mark.parametrize("days", [3, pytest.param(30, marks=pytest.mark.campaign)])
 @pytest.mark.parametrize("is_grouped", [True, False])
 @in_loop

@@ -69,6 +69,13 @@ def kind_of_error(name: str, cause: str) -> ErrorKind:
     return ErrorKind(name, text[:TEXT_CHARS_MAX], origin(cause)[:TEXT_CHARS_MAX])
 
 
+def class_and_codes(text: str) -> tuple[str, ...]:
+    """Return the exception class in the text of a kind, or "", and then its error codes."""
+    exception_name = _EXCEPTION.match(text)
+    start = exception_name.end() if exception_name else 0
+    return text[:start], *_CODE.findall(text[start:])
+
+
 def _mask_variable_parts(message: str, *, keeps_quotes: bool) -> str:
     """Replace the ids, numbers and paths in a message with "#", keeping error codes."""
 
