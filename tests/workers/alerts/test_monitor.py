@@ -309,7 +309,9 @@ async def test_the_stored_form_of_unsent_trouble_and_of_the_line_is_stable():
 
     async def see(count, *errors):
         alerts = build_alerts([DEAD.named("dead", count)])
-        alerts = {name: replace(it, errors=errors) for name, it in alerts.items()}
+        alerts = {
+            name: replace(it, errors=errors, expires_unix_ms=2**41) for name, it in alerts.items()
+        }
         await monitor.notify(installation.store, Check(alerts))
 
     await installation.see(DEAD)
