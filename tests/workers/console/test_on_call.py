@@ -64,14 +64,13 @@ def test_four_clicks_lead_from_an_alert_to_its_cause_and_a_retry(served, page):
     page.open(served.address)
     page.run("window.clicks = 0; addEventListener('click', () => window.clicks++, true)")
     page.wait_for(".need", "HTTP Error 503")
-    page.click(".need summary", "5 charge jobs failed")
     page.click(".need a", "Show the errors")
     page.click(".error summary", "503")
     page.wait_for("pre", 'File "shop.py", line 7')
     page.confirm("button", "Retry these 3")
     page.wait_for("#message", "done")
     counts = served.do(lambda jobs: jobs.counts("payments"))
-    assert (counts[State.READY], counts[State.DEAD], page.run("return clicks")) == (3, 2, 5)
+    assert (counts[State.READY], counts[State.DEAD], page.run("return clicks")) == (3, 2, 4)
 
 
 def test_the_overview_opens_with_the_last_hour_and_folds_equal_needs(served, page):

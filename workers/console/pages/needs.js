@@ -6,7 +6,7 @@ import { askInForm, beforeAndAfter, change, emptyText, errorText, foldedLine, no
 import { hasVariants } from "./errors.js";
 import { formatNumber, plural, runTitle } from "./format.js";
 import { icon } from "./icons.js";
-import { offerButton, reasonField } from "./questions.js";
+import { offerButton, reasonField, RETRY } from "./questions.js";
 import { unsentLink } from "./schedule_parts.js";
 
 const ROWS = 6; // further problems are folded, unless they wait for an approval or a resend
@@ -174,12 +174,17 @@ function row(need, all, refresh) {
   const page = pageOf(need);
   const open = (href, label) => h("a", { class: "button", href }, label);
   const acknowledge = acknowledgeButton([need], all, refresh);
+  // Different errors have different causes, so retrying all of them is not the first step.
+  const hasSeveralErrors = need.errors?.filter(({ dead }) => dead > 0).length > 1;
+  const isSecondary = (offer) => hasSeveralErrors && offer.path === RETRY;
+  const buttons = (offers) => offers.map((offer) => offerButton(offer, refresh));
   const [main, ...others] = [
     need.severity === "acknowledged" && acknowledge,
     need.unsent?.length > 0 && unsentLink(need.unsent),
-    ...need.offers.map((offer) => offerButton(offer, refresh)),
+    ...buttons(need.offers.filter((offer) => !isSecondary(offer))),
     need.kind === "queue" &&
       (hasErrors ? open(`/errors?${queue}`, "Show the errors") : open(`/jobs?${queue}`, "Show the jobs")),
+    ...buttons(need.offers.filter(isSecondary)),
     page && open(page, `Show the ${need.kind === "steward" ? "workers" : need.kind}`),
     need.severity !== "acknowledged" && acknowledge,
   ].filter(Boolean);
