@@ -16,6 +16,7 @@ from coord.workers.jobs.states import State
 
 _ITEM_CHARS = 21  # the part of a job's ID after its queue
 _ID_PART = re.compile(f".*:[0-9a-f]*|[0-9a-f]{{{_ITEM_CHARS}}}")
+_DECIMAL = re.compile(r"-?[0-9]+\.[0-9]+")
 Argument = Annotated[str, msgspec.Meta(pattern="^[^=]+=", examples=["customer=42"])]
 
 
@@ -73,7 +74,10 @@ class Match(msgspec.Struct, frozen=True, forbid_unknown_fields=True, dict=True):
     @cached_property
     def may_match(self) -> Callable[[KeyValue], bool]:
         """A cheap test on an undecoded job. It has false positives, but no false negatives."""
-        values = (condition.partition("=")[2].removesuffix("*") for condition in self.argument)
+        values = (
+            _strip_zeros(condition.partition("=")[2].removesuffix("*"))
+            for condition in self.argument
+        )
         return _make_prefilter(
             self.text or max(values, key=len, default="") or self.tag or self.worker or self.name
         )
@@ -83,14 +87,27 @@ def _has_argument(status: JobStatus, condition: str) -> bool:
     """Tell whether a job meets a condition NAME=VALUE. Hidden values never match."""
     name, _, wanted = condition.casefold().partition("=")
     return any(
-        text.startswith(wanted[:-1]) if wanted.endswith("*") else text == wanted
-        for path, text in _iter_values(redacted(as_json(status.args or {}), full=True))
+        _is_wanted(value, wanted)
+        for path, value in _iter_values(redacted(as_json(status.args or {}), full=True))
         if path.endswith(f".{name}")
     )
 
 
-def _iter_values(value: object, path: str = "") -> Iterator[tuple[str, str]]:
-    """Yield the case-folded path, such as ".order.customer", and text of each plain value."""
+def _is_wanted(value: object, wanted: str) -> bool:
+    """Compare a plain value with case-folded text. A number also matches with trailing zeros."""
+    text = (value if isinstance(value, str) else msgspec.json.encode(value).decode()).casefold()
+    if wanted.endswith("*"):
+        return text.startswith(wanted[:-1])
+    return text == wanted if isinstance(value, str) else _strip_zeros(text) == _strip_zeros(wanted)
+
+
+def _strip_zeros(text: str) -> str:
+    """Return "3.9" for "3.90", and "15" for "15.0". Text that is no decimal number is unchanged."""
+    return text.rstrip("0").removesuffix(".") if _DECIMAL.fullmatch(text) else text
+
+
+def _iter_values(value: object, path: str = "") -> Iterator[tuple[str, object]]:
+    """Yield each plain value with its case-folded path, such as ".order.customer"."""
     if isinstance(value, dict):
         for name, member in value.items():
             yield from _iter_values(member, f"{path}.{name}")
@@ -98,8 +115,7 @@ def _iter_values(value: object, path: str = "") -> Iterator[tuple[str, str]]:
         for element in value:
             yield from _iter_values(element, path)
     else:
-        text = value if isinstance(value, str) else msgspec.json.encode(value).decode()
-        yield path.casefold(), text.casefold()
+        yield path.casefold(), value
 
 
 def _is_in_error_group(status: JobStatus, group_id: str) -> bool:

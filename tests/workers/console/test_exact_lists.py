@@ -27,6 +27,7 @@ def test_a_search_by_argument_compares_whole_values_and_a_number_matches_no_id(b
         "plain": {"customer": 42, "amount": 5000},
         "longer": {"customer": 420, "note": "customer=42"},
         "nested": {"order": {"customer": "Änn B", "items": ["a", "b"]}, "paid": True},
+        "decimal": {"kg": 150.0, "price": 3.9, "version": "1.10"},
         "secret": {"password": "swordfish"},
     }
     jobs = [NewJob("mail", Job(name, args)) for name, args in calls.items()]
@@ -38,6 +39,10 @@ def test_a_search_by_argument_compares_whole_values_and_a_number_matches_no_id(b
         "argument=customer=42*&argument=amount=5000": ["plain"],
         "argument=order.customer=änn b": ["nested"],
         "argument=items=b&argument=paid=true": ["nested"],
+        "argument=kg=150&argument=price=3.90": ["decimal"],
+        "argument=customer=42.00": ["plain"],
+        "argument=kg=15": [],
+        "argument=version=1.1": [],
         "argument=mer=42": [],
         "argument=password=s*": [],
         "text=5000": ["plain"],
