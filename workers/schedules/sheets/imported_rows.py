@@ -157,8 +157,9 @@ def who_edited(kind: ScheduleKind, history: Sequence[Version], names: Collection
 
 
 def labels(names: Collection[str]) -> str:
-    """Return the names of fields for a message."""
-    return ", ".join(sorted(map(field_label, names)))
+    """Return the names of fields for a message. Most sheets write `cron` as days and a time."""
+    found = sorted(map(field_label, names))
+    return ", ".join("day or time (cron)" if label == "cron" else label for label in found)
 
 
 _Step: TypeAlias = tuple[Schedule | None, Schedule | None]  # before and after an edit

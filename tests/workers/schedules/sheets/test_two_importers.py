@@ -60,6 +60,13 @@ def test_a_correction_by_file_is_a_conflict_until_the_planner_chooses(
     assert text_of(store, "a") == ("Tea for 4.20" if is_kept else planned)
 
 
+def test_a_conflict_about_the_time_names_it(store):
+    load(store, "ann", PLAN)
+    load(store, "bob", "name,time\na,9.30\n")
+    (conflict,) = load(store, "ann", PLAN)[0].conflicts
+    assert conflict.reason.endswith("the file has a different day or time (cron)")
+
+
 @pytest.mark.parametrize(
     ("importer", "second_person", "text"),
     [
