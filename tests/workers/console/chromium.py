@@ -117,6 +117,11 @@ class Page:
         feature = {"name": "prefers-color-scheme", "value": scheme}
         self._tell("Emulation.setEmulatedMedia", features=[feature])
 
+    def set_headers(self, headers: dict[str, str]) -> None:
+        """Add these headers to all further requests, as a proxy would."""
+        self._tell("Network.enable")
+        self._tell("Network.setExtraHTTPHeaders", headers=headers)
+
     def heap_mb(self) -> float:
         """Return what the page's scripts keep in memory, after a collection of garbage."""
         self._tell("HeapProfiler.collectGarbage")

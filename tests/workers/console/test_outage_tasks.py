@@ -12,13 +12,25 @@ from tests.waiting import until
 from tests.workers.console.chromium import chromium
 from tests.workers.console.daily_app import APP
 from tests.workers.console.gallery import SIZES
-from tests.workers.console.served import IN_BROWSER, bury
+from tests.workers.console.served import IN_BROWSER, bury, serving
 from tests.workers.console.shop import running_worker
 from tests.workers.console.test_accessible import axe  # noqa: F401
 from tests.workers.console.test_daily_tasks import User
 from tests.workers.console.test_day_and_sheet_pages import do
 
 pytestmark = [*IN_BROWSER, pytest.mark.campaign, pytest.mark.timeout(900)]
+WATCH_LEAVING = """const send = fetch;
+    window.mayLeave = () => dispatchEvent(new Event("beforeunload", {cancelable: true}));
+    window.fetch = (url, options) => {
+        if (String(url).endsWith("/stop-runs")) window.mayLeaveAtStop = mayLeave();
+        return send(url, options);
+    };"""
+
+
+@pytest.fixture
+def served(endpoints, tmp_path):
+    with serving(endpoints, tmp_path, options=["--person-header", "X-Person"]) as found:
+        yield found
 
 
 @pytest.fixture(params=SIZES)
@@ -54,6 +66,7 @@ def test_marketing_sends_and_skips_pushes_while_no_worker_runs(user):
     due = add_overdue(served, "pool", "sauna", "gym", "bar", "court", "shop")
     user.open("schedules/pool")
     user.see(".obstacle", "No worker is running. Nothing is sent until one starts. 6 schedules")
+    assert not user.page.shows("main", "Run now")
     user.page.click(".obstacle a", "Show the overdue runs")
     user.see("td .badge", "6 overdue")
 
@@ -61,6 +74,7 @@ def test_marketing_sends_and_skips_pushes_while_no_worker_runs(user):
     user.page.click("button", "Send now")
     user.see("dialog .obstacle", "No worker is running")
     user.page.click("dialog button", "Send now")
+    user.page.wait_for("#message", "is queued")
     user.page.wait_for(".obstacle", "5 schedules are overdue")
     for hidden in ("Minute, hour", "Backfill", "Durable"):
         assert not user.page.shows("main :is(label, h3)", hidden)
@@ -116,10 +130,57 @@ def test_marketing_corrects_a_push_that_is_retrying(user):
         user.page.click("form button", "Save")
         user.page.click("dialog [name=resend]")
         user.see("dialog", "send it now with these changes")
+        user.page.run(WATCH_LEAVING)
         user.page.click("dialog button", "Save")
-        user.page.wait_for("#message", "has started again with the changes")
+        user.page.wait_for("#message", "is queued again with the changes")
+        assert user.page.run("return [mayLeaveAtStop, mayLeave()]") == [False, True]
         until(lambda: runs_of(served, "pool") == [(due, "cancelled"), (due, "done")])
     assert user.count("push", State.LATER) == 0
+
+
+def test_marketing_imports_its_plan_after_a_correction_by_a_colleague(user):
+    page = user.page
+    headings = "name,job,days,time,zone,text\n"
+    pool = "pool,push,Mondays,9.30,UTC,Swim for 3.90\n"
+    sauna = "sauna,push,Tues,18.00,UTC,Sauna for 7.00\n"
+    gym = "gym,push,Fridays,7.15,UTC,Gym for 5.00\n"
+    bar = "bar,push,Sat,20.00,UTC,Bar\n"
+
+    def texts():
+        names = do(user.served, lambda store: store.names())
+        found = [do(user.served, lambda store, name=name: store.find(name)) for name in names]
+        return sorted(view.schedule.job.args["text"] for view in found)
+
+    page.set_headers({"X-Person": "ann"})
+    user.choose("plan.csv", headings + pool + sauna + gym + bar)
+    user.apply()
+    page.set_headers({"X-Person": "bob"})
+    user.choose("price.csv", headings + pool.replace("3.90", "4.20"))
+    user.apply()
+
+    page.set_headers({"X-Person": "ann"})
+    user.choose("plan (1).csv", headings + pool + sauna.replace("7.00", "8.00"))
+    user.see("#conflicts", "bob has edited it")
+    assert page.shows("#conflicts [aria-pressed=true]", "Keep current")
+    assert page.shows("#absent td button.danger", "Remove")
+    assert not page.shows("#apply .danger")
+    page.click("#absent button.danger", "Remove all 2")
+    user.see("#apply button.danger", "Apply to 3 schedules")
+    assert not page.shows("button.danger", "Keep")
+    user.apply()
+    assert texts() == ["Sauna for 8.00", "Swim for 4.20"]
+
+    user.open("schedules?search=sauna")
+    user.act_on_all(1, "Edit…")
+    page.type("[name=old]", "8.00")
+    page.type("[name=new]", "9.00")
+    page.click("[data-key=replace] button")
+    user.see(".changes", "Sauna for 9.00")
+    page.type("[name=new]", "8.50")
+    page.until("!document.querySelector('.changes')")
+    page.click("[data-key=replace] button")
+    user.apply()
+    assert texts() == ["Sauna for 8.50", "Swim for 4.20"]
 
 
 def test_an_engineer_deletes_the_matches_of_a_typed_search(user):

@@ -7,6 +7,7 @@ import { formatShortDuration, formatDue } from "./format.js";
 import { repairPlan } from "./questions.js";
 import { occurrenceButton } from "./schedule_occurrences.js";
 import { sendWarning } from "./schedule_readiness.js";
+import { isOverdue } from "./schedule_readiness.js";
 
 const RUNS_SHOWN = 7;
 const CAUSES = {
@@ -22,8 +23,10 @@ export const pageOf = (id) => (id.includes(":") ? `/jobs/${id}` : `/pipelines/${
 
 /** The runs, given oldest first; all but the newest are folded. */
 export function runList(schedule, runs, tools) {
-  if (!runs.length)
-    return section("Runs", emptyText("This schedule has not run yet. To try it before its time, press Run now."));
+  if (!runs.length) {
+    const hint = isOverdue(schedule) ? "" : " To try it before its time, press Run now.";
+    return section("Runs", emptyText(`This schedule has not run yet.${hint}`));
+  }
   const earlier = runs.slice(0, -RUNS_SHOWN);
   return section(
     "Runs",

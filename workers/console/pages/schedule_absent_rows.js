@@ -1,6 +1,6 @@
 // The start of an import's preview: what starts, stops and keeps sending, and the rows that are gone.
 
-import { link, table } from "./components.js";
+import { dangerClass, link, table } from "./components.js";
 import { h } from "./dom.js";
 import { formatNumber, formatTime, plural } from "./format.js";
 import { sheetName } from "./schedule_sheet_choice.js";
@@ -26,7 +26,8 @@ export function sendingSummary({ starting, stopping, continuing, absent }) {
 
 /** The sheet's schedules without a row. `revise(changes)` loads the preview of a changed request. */
 export function absentRows({ preview: { absent }, body: { source, remove = [] }, rowsShown }, revise) {
-  const button = (label, changes) => h("button", { type: "button", onclick: () => revise(changes) }, label);
+  const button = (label, changes) =>
+    h("button", { type: "button", class: dangerClass(label), onclick: () => revise(changes) }, label);
   const removing = (rows) => ({ remove: [...new Set([...remove, ...rows.map((row) => row.name)])] });
   const othersOf = (row) => row.sources.filter((other) => other && other !== source);
   const columns = [

@@ -147,7 +147,7 @@ export function runButton(schedule, onDone, style = "") {
     question: `${verb} ${nameOf(schedule)} now?`,
     details,
     subject: nameOf(schedule),
-    done: `A run of ${nameOf(schedule)} has started`,
+    done: `A run of ${nameOf(schedule)} is queued`,
     style,
     onDone,
   });

@@ -30,15 +30,20 @@ export const correctionChoice = (run) => [
 export async function resendCorrected(name, run, revision) {
   const path = apiPath({ name });
   const isAdditional = run.cause === "run" && run.due_unix_ms === run.fired_unix_ms;
+  // Leaving the page between the two requests would stop the push without sending it again.
+  const askBeforeLeaving = (event) => event.preventDefault();
+  addEventListener("beforeunload", askBeforeLeaving);
   try {
     const { unended_runs: runs } = await get(path).catch(withoutEffect);
     if (runs.length !== 1 || runs[0].id !== run.id) throw new Error("the runs of the schedule have changed meanwhile.");
     await post(`${path}/stop-runs`);
     if (isAdditional) return { text: "and its run was told to stop. If it is cancelled, press Run now", style: "bad" };
     await post(`${path}/run`, { due: run.due, repair: true, revision });
-    return { text: "and its run has started again with the changes", style: "good" };
+    return { text: "and its run is queued again with the changes", style: "good" };
   } catch (error) {
     const outcome = error.outcome === "maybe done" ? "may not have been" : "was not";
     return { text: `but its run ${outcome} sent again: ${error.message}`, style: "bad" };
+  } finally {
+    removeEventListener("beforeunload", askBeforeLeaving);
   }
 }

@@ -136,7 +136,7 @@ function columns(query, tools) {
   return [
     ["schedule", named],
     ["text", messageOf, "message"],
-    ["rule", (each) => each.rule_words],
+    ["rule", (each) => each.rule_words, "rule-words"],
     [`next, in ${zone}`, next],
     ["last run", lastRun],
     [

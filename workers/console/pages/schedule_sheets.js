@@ -426,6 +426,7 @@ function applyForm(work, draw) {
   };
   const stop = { checked: answers.stop_runs, onchange: ({ target }) => (answers.stop_runs = target.checked) };
   const why = { value: answers.why, oninput: ({ target }) => (answers.why = target.value) };
+  const style = countRemoved(work) > 0 ? "strong danger" : "strong";
   const onkeydown = (event) => {
     const isDestructive = countRemoved(work) > 0 || answers.stop_runs;
     if (event.key === "Enter" && isDestructive) event.preventDefault();
@@ -460,7 +461,7 @@ function applyForm(work, draw) {
       "form",
       { class: "filters", id: "apply", onsubmit },
       h("label", { class: "wide" }, "Reason (saved in the history)", h("input", { name: "why", onkeydown, ...why })),
-      h("button", { class: "strong" }, `Apply to ${plural(changes.length + countRemoved(work), "schedule")}`),
+      h("button", { class: style }, `Apply to ${plural(changes.length + countRemoved(work), "schedule")}`),
     ),
   ];
 }
