@@ -25,7 +25,7 @@ from coord.client import ops
 from coord.errors import ErrorCode, Refused
 from coord.simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from coord.testing.local_cluster import started_cluster
-from coord.workers import App, Gate, Pipeline, Signal, Stage
+from coord.workers import App, Approval, Gate, Pipeline, Signal, Stage
 from coord.workers.flows.plain_values import encode_value
 from coord.workers.flows.records import Kind, Record, Status, encode_record
 from coord.workers.jobs.fleet.format_level import announcing
@@ -145,6 +145,10 @@ class World:
     def pipeline(self, _queue: str) -> str:
         return self.app.pipelines.start(PIPELINE)
 
+    def approval(self, _queue: str) -> str:
+        stage = Stage("s", (JobTemplate("f"),), gate=Approval("go"))
+        return self.app.pipelines.start(Pipeline("p", (stage,)))
+
     def pipeline_file(self, _queue: str) -> str:
         (path := self.folder / "p.json").write_bytes(msgspec.json.encode(PIPELINE))
         return str(path)
@@ -224,6 +228,10 @@ OPERATIONS = (
               "pipeline start %", None),
     Operation("approve a stage", World.pipeline, lambda app, it: app.pipelines.signal(it, "go"),
               "pipeline signal % go", f"pipelines/%/signal {GO}"),
+    Operation("reject a stage", World.approval,
+              lambda app, it: app.pipelines.reject(it, "go", "wrong"),
+              "pipeline reject % go --reason wrong",
+              'v1/pipelines/%/reject {"name": "go", "reason": "wrong"}'),
     Operation("cancel a pipeline", World.pipeline, lambda app, it: app.pipelines.cancel(it),
               "pipeline cancel % --yes", "pipelines/%/cancel {}"),
     Operation("read a schedule", World.schedule, lambda app, it: app.schedules.find(it),
