@@ -23,6 +23,7 @@ from coord.workers.gates.gate import Gate, GateState, decode
 from coord.workers.jobs.job import JobId, decode_job, encode_outcome, enqueued_revision
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import ENDED, State
+from coord.workers.limits.ledger import refund_in
 from coord.workers.limits.rule import Rule, decode_rule
 
 _HISTORY_MIN = 30  # revisions that any simulated cluster keeps
@@ -63,6 +64,13 @@ class JobLog:
             if events:
                 self._take(revision, events)
 
+    def _has_refund(self, events: Sequence[Event], limit: str) -> bool:
+        """Whether a worker returns the token of a job that it postpones or leaves."""
+        ledger = self._places.ledger(limit)
+        return any(
+            event.kv.key.startswith(ledger) and refund_in(event.kv.value) for event in events
+        )
+
     def _take(self, revision: int, events: Sequence[Event]) -> None:
         spotted = [(event, parse_job_key(self._places, event.kv.key)) for event in events]
         changes = [(event, job_key) for event, job_key in spotted if job_key is not None]
@@ -83,7 +91,8 @@ class JobLog:
                 if event.kind is EventKind.PUT and event.kv.version == 1:  # not a reported start
                     rate.let_pass(job_key, now_ms)
                 elif event.kind is EventKind.DELETE:
-                    rate.let_go(job_key, is_unclaimed=job_key.job in were_ready)
+                    is_unused = job_key.job in were_ready or self._has_refund(events, job_key.of)
+                    rate.let_go(job_key, is_unused=is_unused)
             if job_key.kind is Kind.READY and event.cause is Cause.EXPIRED:
                 self.counts["claims that ended with a lease"] += 1
         for event, other in spotted:
@@ -246,9 +255,9 @@ class _Rate:
         self._passed = 0
         self._admitted: set[JobId] = set()
 
-    def let_go(self, job_key: JobKey, *, is_unclaimed: bool) -> None:
-        """Note the end of an admission; a job that no worker has claimed gives its token back."""
-        self._passed -= is_unclaimed and job_key.job in self._admitted
+    def let_go(self, job_key: JobKey, *, is_unused: bool) -> None:
+        """Note the end of an admission; an unclaimed or refunded job gives its token back."""
+        self._passed -= is_unused and job_key.job in self._admitted
         self._admitted.discard(job_key.job)
 
     def let_pass(self, job_key: JobKey, now_ms: float) -> None:
