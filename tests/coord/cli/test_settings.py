@@ -19,7 +19,7 @@ from coord.config import NodeConfig
 
 ROOT = Path(__file__).resolve().parents[3]
 # Tried in turn: one of them suits every option, and is no option's default.
-SAMPLES = ("7", "a:b", "error", "json", "none", "any", "127.0.0.1:7480", "1", "2", "3", "4", "5")
+SAMPLES = ("7", "a:b", "error", "json", "none", "any", "127.0.0.1:7480", "1", "2", "3", "4", "6")
 
 
 def _configurable(group: click.Group) -> Iterator[ConfigurableCommand]:
@@ -56,7 +56,7 @@ def sample(option: click.Option) -> str:
     if option.is_flag:
         return "true"
     context = click.Context(click.Command("any"))
-    for text in SAMPLES:
+    for text in (text for text in SAMPLES if text != str(option.default)):
         try:
             option.process_value(context, [text] if option.multiple else text)
         except click.BadParameter:
