@@ -23,6 +23,7 @@ ACTION_WORDS = {
     "purge": "Purged",
     "rebuild": "Requested a new version of",
     "redo": "Repeated steps of",
+    "reject": "Rejected",
     "remove": "Removed",
     "resize": "Changed the slots of",
     "resolve": "Resolved the suspended",
