@@ -1,8 +1,7 @@
 // A field for each argument of a function, by its JSON Schema. A value that its field could not hold is edited as JSON.
 
 import { h } from "./dom.js";
-import { isEncoded, parseTyped, toJson } from "./json.js";
-import { isObject, parseObject } from "./schedule_draft.js";
+import { isEncoded, isObject, parseObject, parseTyped, toJson } from "./json.js";
 
 const isText = (pattern) => (value) => typeof value === "string" && pattern.test(value);
 const isLine = isText(/^[^\r\n]*$/);

@@ -45,3 +45,12 @@ export const displayJson = (value, indent = 0) =>
   toJson(value, indent, (name, each) =>
     name.startsWith("@codec.") ? undefined : isEncoded(each) ? "(encoded)" : each,
   );
+
+/** Arguments or parameters from JSON. Throws if the text is not an object. */
+export function parseObject(text) {
+  const found = parseTyped(text || "{}");
+  if (!isObject(found)) throw new SyntaxError('The JSON must be an object, such as {"to": "all"}.');
+  return found;
+}
+
+export const isObject = (value) => typeof value === "object" && value !== null && !Array.isArray(value);

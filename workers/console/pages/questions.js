@@ -7,7 +7,6 @@ import { h } from "./dom.js";
 import { formatNumber, plural } from "./format.js";
 import { toJson } from "./json.js";
 import { approvalDetails, recomputationPlan } from "./run_questions.js";
-import { sendWarning } from "./schedule_readiness.js";
 
 /** For each action, the state afterwards and what follows from it. */
 const ACTIONS = {
@@ -163,7 +162,10 @@ export const reasonField = (required = true) =>
     h("input", { name: "reason", required, maxlength: 500, pattern: ".*\\S.*", autocomplete: "off" }),
   );
 
-const scheduleWarning = async (path) => sendWarning([await get(path)]);
+async function scheduleWarning(path) {
+  const { sendWarning } = await import("./schedule_readiness.js"); // most pages never need it
+  return sendWarning([await get(path)]);
+}
 
 /** The button for an action that the console has offered. */
 export const offerButton = ({ label, path, body, question, changes, effect, arguments: args, subject }, onDone) =>

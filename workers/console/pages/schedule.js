@@ -1,5 +1,6 @@
 // One schedule: its message, its form, which shows the due times during an edit, its runs, and its history.
 
+import { parseObject } from "./json.js";
 import { allowedNames, get, isAllowed, post, withoutEffect } from "./api.js";
 import { addApprovals, runState } from "./approvals.js";
 import { defaultsLeft, labelOf, withModels } from "./argument_fields.js";
@@ -38,7 +39,7 @@ import {
   switchButton,
 } from "./schedule_actions.js";
 import { correctionChoice, resendCorrected, staleRun } from "./schedule_corrections.js";
-import { Draft, mayHaveSecrets, parseObject } from "./schedule_draft.js";
+import { Draft, mayHaveSecrets } from "./schedule_draft.js";
 import { scheduleForm, verbOf } from "./schedule_form.js";
 import { historyList, signature } from "./schedule_history.js";
 import { occurrenceButton, skipOverdueButton } from "./schedule_occurrences.js";

@@ -3,7 +3,7 @@
 import { parseCron, toCron } from "./cron.js";
 import { wallTime } from "./dates.js";
 import { browserZone } from "./format.js";
-import { parseTyped, toJson } from "./json.js";
+import { parseObject, toJson } from "./json.js";
 
 export const UNITS_MS = { weeks: 604_800_000, days: 86_400_000, hours: 3_600_000, minutes: 60_000, seconds: 1000 };
 
@@ -81,15 +81,6 @@ function withUnit(typed) {
     );
   return text;
 }
-
-/** Arguments or parameters from JSON. Throws if the text is not an object. */
-export function parseObject(text) {
-  const found = parseTyped(text || "{}");
-  if (!isObject(found)) throw new SyntaxError('The JSON must be an object, such as {"to": "all"}.');
-  return found;
-}
-
-export const isObject = (value) => typeof value === "object" && value !== null && !Array.isArray(value);
 
 /** Whether the JSON of arguments may have a secret, which must not be stored in the browser. */
 export const mayHaveSecrets = (text, signature) =>

@@ -5,9 +5,9 @@ import { argumentFields, defaultsLeft, withModels } from "./argument_fields.js";
 import { formValues, h } from "./dom.js";
 import { askToConfirm, beforeAndAfter, change, errorText, notify } from "./components.js";
 import { draftPlace } from "./drafts.js";
-import { toJson } from "./json.js";
+import { toJson, parseObject } from "./json.js";
 import { argumentRows } from "./questions.js";
-import { mayHaveSecrets, parseObject } from "./schedule_draft.js";
+import { mayHaveSecrets } from "./schedule_draft.js";
 
 /** What `startForm` needs for a function, or for a copy of the job `like`. An empty queue is the declared one. */
 export async function startDraft({ name, args = {}, queue = "", like = "", signature = null }) {
