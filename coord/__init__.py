@@ -14,11 +14,13 @@ import sys
 from typing import TYPE_CHECKING
 
 from coord.lazy_names import public_dir
+from coord.old_names.import_hook import OldNamesFinder
 from coord.old_names.moved import MovedModules, moved_attribute
 from coord.version import VERSION as _VERSION
 
 __version__ = _VERSION
 
+sys.meta_path.insert(0, OldNamesFinder())
 sys.meta_path.append(MovedModules())
 
 if TYPE_CHECKING:

@@ -13,7 +13,6 @@ import sys
 from dataclasses import dataclass
 from typing import Any
 
-from coord.old_names.renamed import add_old_names
 from coord.transport.base import TransportError
 from coord.transport.unpatched import unpatched
 
@@ -276,6 +275,3 @@ def _listening(sock: network.socket, target: Any) -> network.socket:
     sock.listen(_LISTEN_BACKLOG)
     sock.setblocking(False)
     return sock
-
-
-add_old_names(__name__)

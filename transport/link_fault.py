@@ -3,7 +3,6 @@
 import os
 from collections.abc import Callable
 
-from coord.old_names.renamed import add_old_names
 from coord.transport.zmtp_connection import ConnectionEnded
 
 # The operating system accepted the connection, but the process did not respond. Diagnostics look
@@ -51,6 +50,3 @@ def _worded(reason: ConnectionEnded | str) -> str:
     if isinstance(cause, OSError) and cause.errno:
         return os.strerror(cause.errno).lower()
     return str(reason) or "the other side closed the connection"
-
-
-add_old_names(__name__)

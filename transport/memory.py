@@ -8,7 +8,6 @@ and breaks as a whole. All queues have the same limits as in production.
 from collections.abc import Callable
 from random import Random
 
-from coord.old_names.renamed import add_old_names
 from coord.transport.memory_clients import (
     ClientNetwork,
     MemoryChannel,
@@ -125,6 +124,3 @@ class MemoryNetwork:
     def break_links(self, one: str, other: str) -> None:
         """Break every client connection between two hosts; their channels reconnect."""
         self._network.break_links(one, other)
-
-
-add_old_names(__name__)

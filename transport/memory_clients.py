@@ -8,7 +8,6 @@ lost. The channel then reconnects automatically, with another route.
 from collections import deque
 from collections.abc import Callable
 
-from coord.old_names.renamed import add_old_names
 from coord.transport.base import LinkEvent, SendResult, TransportError
 from coord.transport.framing import FramingError, size_fault
 from coord.transport.memory_faults import Space
@@ -347,6 +346,3 @@ class MemoryDialer:
         """Close all connections."""
         for channel in self._channels:
             channel.close()
-
-
-add_old_names(__name__)

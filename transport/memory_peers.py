@@ -3,7 +3,6 @@
 from collections import deque
 from collections.abc import Callable
 
-from coord.old_names.renamed import add_old_names
 from coord.transport.base import PeerState, TransportError
 from coord.transport.framing import FramingError, size_fault
 from coord.transport.memory_faults import Space
@@ -181,6 +180,3 @@ class MemoryPeers:
     def count_arrived(self, address: str) -> None:
         """Count a delivered or lost message."""
         self._under_way[address] -= 1
-
-
-add_old_names(__name__)

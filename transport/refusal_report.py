@@ -2,7 +2,6 @@
 
 import time
 
-from coord.old_names.renamed import add_old_names
 from coord.transport.base import OnRefused, Refusal
 
 _REPORTS_PER_SECOND = 1
@@ -29,6 +28,3 @@ class RefusalReport:
         self._on_refused(
             Refusal(port=self._port, reason=reason, remote=remote, unreported=unreported)
         )
-
-
-add_old_names(__name__)

@@ -4,7 +4,6 @@ import struct
 
 import zmq
 
-from coord.old_names.renamed import add_old_names
 from coord.transport.zeromq_socket import NOBLOCK, POLLIN, Socket, is_ready
 
 _HEAD = struct.Struct("=HI")  # event, value
@@ -48,6 +47,3 @@ class Monitor:
         self.take()  # libzmq's thread holds a lock while it waits for room
         self._watched.disable_monitor()
         self._socket.close()
-
-
-add_old_names(__name__)

@@ -8,7 +8,6 @@ from typing import TypeAlias
 
 import zmq
 
-from coord.old_names.renamed import add_old_names
 from coord.transport.base import TransportError
 from coord.transport.framing import HEADER_BYTES
 from coord.transport.settings import LinkSettings
@@ -102,6 +101,3 @@ def borrowed(descriptor: int) -> Iterator[network.socket]:
         yield stream
     finally:
         stream.detach()
-
-
-add_old_names(__name__)

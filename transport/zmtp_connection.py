@@ -12,7 +12,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from itertools import islice
 
-from coord.old_names.renamed import add_old_names
 from coord.transport.settings import LinkSettings
 from coord.transport.tcp_counts import TcpCounts, tcp_counts
 from coord.transport.tls import Incomplete, TlsStream
@@ -290,6 +289,3 @@ def _on_its_way(stream: network.socket | TlsStream) -> int:
     except (ImportError, OSError):
         return 0
     return int(_INT.unpack(kept)[0])
-
-
-add_old_names(__name__)

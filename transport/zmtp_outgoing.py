@@ -9,7 +9,6 @@ import socket as network
 from collections.abc import Callable
 from typing import Any
 
-from coord.old_names.renamed import add_old_names
 from coord.transport.addresses import Address, begin_to_connect, local_target, parse, reason_of
 from coord.transport.beat import next_beat_ms
 from coord.transport.link_fault import ACCEPTED_ONLY, LinkFault
@@ -445,6 +444,3 @@ def _unanswered(connection: Connection, waited_ms: float) -> str:
     # The other system accepts connections also for a process that is frozen or has too many.
     what = ACCEPTED_ONLY if connection.has_sent else "no answer"
     return f"{what} within {waited_ms:.0f} ms"
-
-
-add_old_names(__name__)

@@ -13,7 +13,6 @@ from collections.abc import Callable
 from operator import attrgetter
 from typing import Any, Protocol
 
-from coord.old_names.renamed import add_old_names
 from coord.transport import kqueue
 from coord.transport.kqueue import READABLE as READABLE
 from coord.transport.kqueue import WRITABLE as WRITABLE
@@ -189,6 +188,3 @@ class Poller:
             self._is_closed = True
             self._inner.close()
             self._waker.close()
-
-
-add_old_names(__name__)

@@ -10,7 +10,6 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from coord.old_names.renamed import add_old_names
 from coord.transport.base import TransportError
 
 _SIGNATURE = b"\xff" + bytes(8) + b"\x7f"
@@ -300,6 +299,3 @@ def _ping(body: bytes) -> Ping:
     if len(body) < 7 or len(context) > _PING_CONTEXT_BYTES_MAX:
         raise ZmtpError(f"sent a PING of {len(body)} bytes")
     return Ping(int.from_bytes(body[5:7], "big") * _TTL_UNIT_MS, context)
-
-
-add_old_names(__name__)

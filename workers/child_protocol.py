@@ -16,7 +16,6 @@ from typing import Protocol
 import msgspec
 
 from coord.client.config.connection import Connection
-from coord.old_names.renamed import add_old_names
 from coord.workers.events.subscription import Subscription
 from coord.workers.jobs.calls.new_job import WhenTaken
 from coord.workers.jobs.fields import cause_codes
@@ -716,6 +715,3 @@ step_log: ContextVar[Tail | None] = ContextVar("step log", default=None)
 
 def _decode_output(data: bytes) -> str:
     return data.decode(errors="backslashreplace")
-
-
-add_old_names(__name__)

@@ -9,7 +9,6 @@ import msgspec
 from attrs import frozen
 
 from coord.client import ops
-from coord.old_names.renamed import add_old_names
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore, only
@@ -316,6 +315,3 @@ async def read_unrunnable(
         items = frozenset(kv.key.rpartition(b"/")[2].decode() for kv in reply.kvs)
         unrunnable_kinds.append((wanted, items))
     return unrunnable_kinds
-
-
-add_old_names(__name__)

@@ -16,7 +16,6 @@ from coord.celery.keys import Keys, priority_of, space_prefix, unquoted
 from coord.celery.prefix_reads import list_keys, read_prefix
 from coord.celery.stored_message import decode_message
 from coord.client import ops
-from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply, TxnOp
 from coord.recipes.parts.interfaces import KeyStore
@@ -160,6 +159,3 @@ def _task(kv: KeyValue, queue: str, where: TaskLocation) -> TaskView:
         eta=str(headers.get("eta") or ""),
         sent_by=str(headers.get("origin") or ""),
     )
-
-
-add_old_names(__name__)

@@ -9,7 +9,6 @@ import os
 import click
 
 from coord.client.config.settings import ENDPOINTS_VARIABLE, embedded_home, endpoints_from
-from coord.old_names.renamed import add_old_names
 
 HELPER = "store-declarations"
 _READ_ONLY = frozenset(
@@ -49,6 +48,3 @@ def is_helper() -> bool:
 def own_store() -> str:
     """Describe the store that is used without an endpoint."""
     return f"the embedded store in {embedded_home(os.environ)}"
-
-
-add_old_names(__name__)

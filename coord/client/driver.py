@@ -34,7 +34,6 @@ from coord.client.waiting_claim import Carrier
 from coord.client.watch import Watch, WatchFeed
 from coord.client.watchdog import Watchdog
 from coord.errors import CoordError, ErrorCode, Misuse, error_from
-from coord.old_names.renamed import add_old_names
 from coord.process import forks as process
 from coord.protocol.frames import WatchCreate
 from coord.protocol.requests import CloseWriter, Range, ReadOp, Txn, WriteOp
@@ -655,6 +654,3 @@ def _delay_s(due_in_ms: float) -> float:
     """Return the delay for a timer. An idle client would wake twice if its timer fired early."""
     margin_ms = TIMER_ERROR_MS if due_in_ms > 2 * TICK_MS else 0.0
     return max(due_in_ms + margin_ms, 0.0) / 1000.0
-
-
-add_old_names(__name__)

@@ -9,7 +9,6 @@ from collections.abc import Iterator, Mapping
 
 from attrs import frozen
 
-from coord.old_names.renamed import add_old_names
 from coord.protocol.requests import MembersReply, MemberState, StatusReply
 
 _FRESH_MS = 30_000  # running nodes identify themselves every few seconds
@@ -87,6 +86,3 @@ def reported_members(answers: Mapping[str, StatusReply]) -> MembersReply:
             )
         )  # fmt: skip
     return MembersReply(own, tuple(states))
-
-
-add_old_names(__name__)

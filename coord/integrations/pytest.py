@@ -13,6 +13,8 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from coord.old_names.import_hook import with_old_names
+
 if TYPE_CHECKING:
     from coord.workers.app.app import App
     from coord.workers.app.connections import Connections
@@ -108,7 +110,10 @@ class _PlainImports:
     def find_spec(
         self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        return PathFinder.find_spec(name, path, target) if name.startswith("coord.") else None
+        if not name.startswith("coord."):
+            return None
+        # This finder is ahead of `OldNamesFinder`, so it has to do that work too.
+        return with_old_names(PathFinder.find_spec(name, path, target))
 
     def uninstall(self) -> None:
         if self in sys.meta_path:

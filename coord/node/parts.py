@@ -17,7 +17,6 @@ from coord.node.membership.memory_policy import MemoryPolicy
 from coord.node.settings import NodeSettings
 from coord.node.state.applier import Applier
 from coord.node.state.snapshotter import Snapshotter
-from coord.old_names.renamed import add_old_names
 
 
 @attrs.frozen(eq=False)
@@ -41,6 +40,3 @@ class NodeParts:
         return MemoryPolicy(
             self.settings, self.consensus, self.applier, self.directory, self.host_stats.report
         )
-
-
-add_old_names(__name__)

@@ -7,7 +7,6 @@ from enum import IntEnum, IntFlag
 
 import msgspec
 
-from coord.old_names.renamed import add_old_names
 from coord.protocol.codec import Codec
 from coord.raft.messages import Member, Message
 
@@ -196,6 +195,3 @@ NodeFrame = (
 PeerFrame = Message | NodeFrame
 
 peer_frames: Codec[PeerFrame] = Codec(PeerFrame)
-
-
-add_old_names(__name__)

@@ -11,7 +11,6 @@ import msgspec
 from msgspec import Meta
 
 from coord.errors import ERROR_TEXT, CoordError, ErrorCode, ProtocolError
-from coord.old_names.renamed import add_old_names
 from coord.protocol import limits
 from coord.protocol.codec import Codec, client_frames, node_frames
 from coord.protocol.expansion import expansion_bytes
@@ -195,6 +194,3 @@ def refusal_of(error: CoordError) -> ErrorReply:
 def rejection(code: ErrorCode, detail: str) -> bytes:
     """Encode the answer to an invalid frame."""
     return node_frames.encode(FrameRejected(code, detail))
-
-
-add_old_names(__name__)

@@ -1,6 +1,6 @@
 """Keeps every import path of a released version working.
 
-`moved` lists the modules that have moved, and `renamed` lists the renamed objects in them.
+`moved` lists moved modules, and `renamed` the renamed objects that `import_hook` adds to modules.
 `older_forms` lists the public names that have better replacements. `adapters` implements old
 methods whose replacements take different arguments. `top_level` lets programs import `workers`,
 `recipes` and `transport` without the `coord.` prefix.

@@ -1,8 +1,6 @@
 """Keeps the released names of classes, functions and methods that were renamed or moved.
 
-A module with such names ends with `add_old_names(__name__)`. If the module itself has moved,
-importing it by its old path makes that call. Type checkers do not see the old names, so new code
-cannot use them.
+Type checkers do not see the old names, so new code cannot use them.
 """
 
 import functools
@@ -14,64 +12,14 @@ from coord.old_names import adapters
 
 RENAMED: dict[str, str] = {
     "coord.celery.overview": "Where=TaskLocation",
-    "coord.cli.demo.index.display": "Bars.say=log Lines.say=log",
-    "coord.cli.demo.index.summary": "in_words=summary_lines",
     "coord.cli.embedded_warning": "tell_own_store=warn_own_store",
-    "coord.cli.jobs.bars": "Drawn=LiveBars",
-    "coord.cli.jobs.job": (
-        "cancel=coord.cli.jobs.job_actions:cancel retry=coord.cli.jobs.job_actions:retry "
-        "list_=coord.cli.jobs.job_list:list_ logs=coord.cli.jobs.job_logs:logs "
-        "show=coord.cli.jobs.job_show:show"
-    ),
-    "coord.cli.jobs.parts.known_names": (
-        "tell_unknown=warn_unknown tell_if_nobody_runs=warn_if_unrunnable"
-    ),
-    "coord.cli.jobs.schedules.schedule_options": "Said=GivenOptions",
-    "coord.cli.jobs.workers.reload": "LOOK_S=POLL_S",
-    "coord.cli.jobs.workers.worker_start": (
-        "GC_THRESHOLD=coord.cli.jobs.workers.worker_process:GC_THRESHOLD"
-    ),
-    "coord.cli.recipes.command_runner": "say=write_lines",
-    "coord.cli.recipes.connection": "until_told=until_signalled",
-    "coord.cli.recipes.queue_consumer": "Taking=ItemConsumer Tell=Reporter",
     "coord.client.concurrency.portal": "Portal.tell=call_soon",
     "coord.client.driver": "Driver.keep=start_renewing",
-    "coord.client.sans_io.authenticator": "LogIns=Authenticator",
     "coord.client.sans_io.core": "ClientCore.keep=start_renewing",
     "coord.client.sans_io.leases": "LeaseKeeper.keep=start_renewing",
     "coord.client.sans_io.packets": "WritePacket.keep=subset",
     "coord.client.sans_io.routes": "Routes.heard=mark_active Routes.shut_out=on_auth_failure",
     "coord.doctor.clusters": "Foreigner=ForeignNode",
-    "coord.node.clients.guard": (
-        "Guard.judge_reads=authorize_reads Guard.judge_watch=authorize_watch"
-    ),
-    "coord.node.clients.hasher": "Hashing=Hasher",
-    "coord.node.clients.intake": "Intake.spread_news=broadcast_changes",
-    "coord.node.clients.outbox": "Outbox.note_errors=count_errors",
-    "coord.node.clients.proposer": "Proposing=Proposer",
-    "coord.node.clients.read_server": "Answering=ReadServer",
-    "coord.node.clients.streams": (
-        "Streams.heard=mark_active Streams.let_go_silent=expire_silent "
-        "Streams.tell_progress=send_progress Streams.judge_again=reauthorize"
-    ),
-    "coord.node.clients.write_authorizer": (
-        "Screening=WriteAuthorizer Screened=AuthorizedWrites "
-        "WriteAuthorizer.changes_users=@changes_users"
-    ),
-    "coord.node.clients.writes": "Drain=WriteBatch",
-    "coord.node.log.consensus": (
-        "Consensus.send_news=send_commits Consensus.standing_changed=soft_state_changed "
-        "Consensus.standing=soft_state"
-    ),
-    "coord.node.membership.bootstrap": "Arrival=Bootstrap Newcomer=JoinOptions",
-    "coord.node.membership.directory": "Directory.has_heard_all=all_introduced",
-    "coord.node.membership.host_stats": "Vitals=HostStats HostStats.note=sample",
-    "coord.node.membership.loop_latency": "Turns=LoopLatency LoopLatency.note=record",
-    "coord.node.membership.members": "Members.hear=on_peer_frame",
-    "coord.node.membership.non_members": (
-        "Callers=NonMembers NonMembers.note=record NonMembers.told=recent"
-    ),
-    "coord.node.membership.silence": "Silence=SilenceLog SilenceLog.look=check",
     "coord.node.parts": (
         "NodeParts(vitals)=host_stats NodeParts.vitals=host_stats NodeParts(turns)=loop_latency "
         "NodeParts.turns=loop_latency NodeParts(saving)=snapshotter NodeParts.saving=snapshotter "
@@ -81,43 +29,12 @@ RENAMED: dict[str, str] = {
         "Knock=JoinRequest KnockReply=JoinReply Dismissal=NotAMember Verdict=JoinDecision"
     ),
     "coord.node.refusals": "mend_write_frame=sanitize_write_frame",
-    "coord.node.server.round_trips": "RoundTrips.note=record",
-    "coord.node.state.applier": "Applying=Applier",
-    "coord.node.state.maintenance": "Chores=Maintenance",
-    "coord.node.state.snapshotter": "Saving=Snapshotter",
-    "coord.process.echo": "say_if_read=write_nonblocking Echo.say=write",
     "coord.raft.messages": "Standing=SoftState",
     "coord.raft.progress": "Window=Inflights Shipment=SnapshotTransfer Progress.shipment=transfer",
     "coord.recipes.gates.condition_reads": "judge=evaluate_leaf",
     "coord.recipes.gates.conditions": "verdict=evaluate",
     "coord.recipes.parts.line": "first_of=read_first",
     "coord.recipes.parts.timer": "LOOK_S=RECHECK_S",
-    "coord.recipes.parts.waits": "until_told=until_set",
-    "coord.simulation.chaos.jobs.campaign": "LOOK_S=POLL_INTERVAL_S",
-    "coord.simulation.chaos.jobs.checks": "judge=verify",
-    "coord.simulation.chaos.jobs.observer": "Witness=Observer",
-    "coord.simulation.cluster.checks.watch_checks": (
-        "WatchRecord.told=observe WatchWish=PlannedWatch"
-    ),
-    "coord.simulation.cluster.faults": "MemberWish=MemberAction Blow=FaultAction",
-    "coord.simulation.cluster.harness.storm": "Character=FaultProfile",
-    "coord.simulation.cluster.report": "tell_campaign=print_campaign tell_run=print_run",
-    "coord.simulation.cluster.workload": (
-        "Workload.told=observe ReadWish=PlannedRead Wish=PlannedRequest WriteWish=PlannedWrite"
-    ),
-    "coord.simulation.cluster.world": "World.judge=verify",
-    "coord.simulation.jobs.checks": "judged=verify_history",
-    "coord.simulation.jobs.harness.schedule_world": "ScheduleWorld.steward(term)=tenure",
-    "coord.simulation.jobs.job_keys": "Spot=JobKey spot_of=parse_job_key",
-    "coord.simulation.jobs.play": "Wish=PlannedJob",
-    "coord.simulation.recipes.cancellations": "asked=request_with_cancellations",
-    "coord.simulation.recipes.hold_checks": "Told=Observations",
-    "coord.simulation.recipes.journal": "Glance=ProgressSample",
-    "coord.simulation.recipes.key_history": "lives=key_lifetimes Life=KeyLifetime",
-    "coord.simulation.recipes.player": "Manners=ProcessBehaviour",
-    "coord.simulation.recipes.world": "RecipeWorld.judge=verify",
-    "coord.store.dedup": "Writer.keep=record",
-    "coord.store.mvcc.history": "History.befores=prev_kvs",
     "coord.store.mvcc.keyspace": "Keyspace.tell_scans=notify_scans Keyspace.pause=@pause",
     "coord.store.mvcc.packer": "Packing=PackingSettings",
     "coord.store.snapshots.restart": "Survey=SnapshotSummary",
@@ -126,7 +43,6 @@ RENAMED: dict[str, str] = {
     "coord.transport.link_fault": "LinkFault.note=record",
     "coord.transport.memory": "Weather=FaultRates",
     "coord.transport.memory_clients": "ClientField=ClientNetwork",
-    "coord.transport.memory_faults": "Weather=FaultRates",
     "coord.transport.memory_peers": (
         "MemoryPeers.note_departure=count_sent MemoryPeers.note_arrival=count_arrived"
     ),
@@ -143,7 +59,6 @@ RENAMED: dict[str, str] = {
     "coord.wal.growth": "Growth=LogGrowth",
     "coord.workers.app.app": "P=coord.workers.app.registry:P R=coord.workers.app.registry:R",
     "coord.workers.app.load": "NAMES_TOLD=NAMES_LISTED",
-    "coord.workers.app.registry": "Declaring=JobDecorator",
     "coord.workers.child.attempt": (
         "REPORTS_APART_S=coord.workers.child.job_context:REPORTS_APART_S "
         "Reports=coord.workers.child.job_context:Reports "
@@ -169,7 +84,6 @@ RENAMED: dict[str, str] = {
         "WAITED_MS=coord.workers.retired.thresholds:WAITED_MS CAUSES_TOLD=CAUSES_LISTED"
     ),
     "coord.workers.functions.context": "said_to_wait=report_wait SAY_AFTER_S=REPORT_AFTER_S",
-    "coord.workers.functions.function": "Enqueuing=Enqueuer",
     "coord.workers.functions.runnable": "told=published_parameters",
     "coord.workers.gates.chore": (
         "GateChore.run(term)=tenure GateUpdater(term)=tenure GateUpdater.term=tenure "
@@ -178,63 +92,10 @@ RENAMED: dict[str, str] = {
     "coord.workers.gates.conditions": "words=condition_text Given=SignalRecord",
     "coord.workers.gates.gate": "Note=GateEvent GateKeys=GatePlaces",
     "coord.workers.gates.store": "Standing=GateStatus",
-    "coord.workers.jobs.fields.templates": (
-        "named_early=fill_known_limits without=templates_not_using"
-    ),
-    "coord.workers.jobs.job": (
-        "headline=coord.workers.jobs.fields.tracebacks:headline "
-        "BadArguments=coord.workers.jobs.fields.bad_arguments:BadArguments "
-        "not_kept=coord.workers.jobs.fields.bad_arguments:not_kept encode_ending=encode_outcome "
-        "decode_ending=decode_outcome ending_prefix=outcome_prefix"
-    ),
-    "coord.workers.jobs.job_space": (
-        "KNOWN_MAX=coord.workers.retired.free_slots:KNOWN_MAX "
-        "QUEUES_MAX=coord.workers.retired.free_slots:QUEUES_MAX "
-        "RELEASES_MAX=coord.workers.retired.free_slots:RELEASES_MAX "
-        "FreeSlots=coord.workers.retired.free_slots:FreeSlots JobSpace.slots=@slots Site=JobSpace"
-    ),
-    "coord.workers.jobs.keys": "QueuePlaces=QueueKeys",
-    "coord.workers.jobs.lifecycle.transitions": (
-        "tell=announce_left tell_no_more=retract_left Slot=coord.workers.retired.free_slots:Slot "
-        "HANDED_BYTES_MAX=coord.workers.retired.free_slots:HANDED_BYTES_MAX "
-        "assign=coord.workers.retired.free_slots:assign "
-        "slot_of=coord.workers.retired.free_slots:slot_of Move=PendingTxn"
-    ),
-    "coord.workers.jobs.operations.cancellation": (
-        "CHUNK_JOBS=coord.workers.jobs.operations.purge:CHUNK_JOBS "
-        "REASON=coord.workers.jobs.operations.purge:REASON "
-        "purge=coord.workers.jobs.operations.purge:purge "
-        "drop=coord.workers.jobs.operations.purge:drop"
-    ),
-    "coord.workers.jobs.operations.enqueue": (
-        "BUILT_AT_ONCE=coord.workers.jobs.operations.bulk_enqueue:BUILT_AT_ONCE "
-        "CHUNK_BYTES=coord.workers.jobs.operations.bulk_enqueue:CHUNK_BYTES "
-        "enqueue_many=coord.workers.jobs.operations.bulk_enqueue:enqueue_many "
-        "has_key=coord.workers.jobs.queries.business_keys:key_holder"
-    ),
-    "coord.workers.jobs.queries.listing": (
-        "LOOKED_AT_MAX=coord.workers.jobs.queries.search:SCANNED_MAX "
-        "READ_AT_ONCE=coord.workers.jobs.queries.search:READ_AT_ONCE "
-        "search=coord.workers.jobs.queries.search:search"
-    ),
-    "coord.workers.jobs.queries.lookup": (
-        "standing=status_from_key Found=coord.workers.jobs.queries.status:Found"
-    ),
-    "coord.workers.jobs.queries.waits": (
-        "LOOK_ENDINGS=READ_OUTCOMES LOOK_JOBS=READ_JOBS ending_of=outcome_of Told=IndexedOutcome"
-    ),
-    "coord.workers.jobs.states": "Step=Transition STEPS=TRANSITIONS",
-    "coord.workers.limits.chore": (
-        "AdmissionChore.run(term)=tenure park_ready(term)=tenure Attention=WorkQueue"
-    ),
     "coord.workers.limits.store": "Standing=LimitStatus",
-    "coord.workers.overview.reader": "look=read_overview",
     "coord.workers.overview.unrunnable": "look_for_unrun=find_unrunnable Unrun=UnrunnableGroup",
     "coord.workers.pipelines.cache": "PipelineCache.look_again=mark_changed",
     "coord.workers.pipelines.chore": "PipelineChore.run(term)=tenure",
-    "coord.workers.pipelines.cleanup": "forget_for_ever(term)=tenure",
-    "coord.workers.pipelines.explanation": "FAILED_TOLD=FAILED_LISTED",
-    "coord.workers.pipelines.keys": "PipelineKeys=PipelinePlaces",
     "coord.workers.pipelines.plan": (
         "next_look=next_check_unix_ms verdict=evaluate_stage Revive=RetryFailedJobs"
     ),
@@ -243,10 +104,6 @@ RENAMED: dict[str, str] = {
     "coord.workers.pipelines.stage_jobs": (
         "StageJobs(term)=tenure StageJobs.term=tenure StageJobs(site)=job_space "
         "StageJobs.site=job_space"
-    ),
-    "coord.workers.pipelines.stepper": (
-        "Stepper(term)=tenure ID_CHARS=coord.workers.pipelines.cache:ID_CHARS "
-        "View=coord.workers.pipelines.cache:PipelineCache"
     ),
     "coord.workers.retired.fetcher": (
         "OFFERS_MAX=coord.workers.retired.offers:OFFERS_MAX "
@@ -260,10 +117,6 @@ RENAMED: dict[str, str] = {
     "coord.workers.retired.offers": (
         "Offers.let_go=@let_go note_of=assignment_key Offers.standing=is_published"
     ),
-    "coord.workers.schedules.edits.edits": (
-        "Signed=EditAuthor Desk=EditContext EditContext.undo=@undo_edit"
-    ),
-    "coord.workers.schedules.keys": "ScheduleKeys=SchedulePlaces",
     "coord.workers.schedules.manual_runs": (
         "BACKFILL_MAX=coord.workers.schedules.manual_runs.single_run:BACKFILL_MAX "
         "backfill=coord.workers.schedules.manual_runs.single_run:backfill "
@@ -271,13 +124,6 @@ RENAMED: dict[str, str] = {
         "known_schedule=coord.workers.schedules.manual_runs.single_run:known_schedule "
         "run=coord.workers.schedules.manual_runs.single_run:run"
     ),
-    "coord.workers.schedules.manual_runs.single_run": (
-        "known_schedule(desk)=context run(desk)=context "
-        "backfill=coord.workers.schedules.manual_runs.backfills:backfill backfill(desk)=context "
-        "count_to_fill=coord.workers.schedules.manual_runs.backfill_plan:count_to_fill "
-        "BACKFILL_MAX=coord.workers.schedules.schedule:BACKFILL_MAX"
-    ),
-    "coord.workers.schedules.schedule": "State=ScheduleState Firing=Interval",
     "coord.workers.schedules.scheduler.chore": (
         "ScheduleChore.run(term)=tenure cancel_previous(term)=tenure "
         "cancel_standing=cancel_previous Agenda=CheckTimes"
@@ -289,7 +135,6 @@ RENAMED: dict[str, str] = {
         "MOVES_BYTES=TXNS_BYTES make_moves=commit_txns MOVES_MAX=TXNS_MAX"
     ),
     "coord.workers.steward.due": "DueChore.run(term)=tenure DueSteps(term)=tenure",
-    "coord.workers.timetable.times": "count_dues=count_due_times",
     "coord.workers.worker.children.child_pool": (
         "ChildPool.tell_log=request_log Pace=RunTimes RunTimes.note=record "
         "ChildPool.started=on_started ChildPool.reported=on_progress "
@@ -350,8 +195,166 @@ RENAMED: dict[str, str] = {
 }
 """For each module: `OLD=NEW`, `OLD=module:NEW`, `Class.OLD=NEW` or `Class.OLD=@ADAPTER`.
 
-A renamed parameter of a function, method or constructor is `callable(OLD)=NEW`.
+A renamed parameter of a function, method or constructor is `callable(OLD)=NEW`. These modules had
+the old names under their present path, so every import adds them; see `import_hook`.
 """
+
+RENAMED_IN_MOVED: dict[str, str] = {
+    "coord.cli.demo.index.display": "Bars.say=log Lines.say=log",
+    "coord.cli.demo.index.summary": "in_words=summary_lines",
+    "coord.cli.jobs.bars": "Drawn=LiveBars",
+    "coord.cli.jobs.job": (
+        "cancel=coord.cli.jobs.job_actions:cancel retry=coord.cli.jobs.job_actions:retry "
+        "list_=coord.cli.jobs.job_list:list_ logs=coord.cli.jobs.job_logs:logs "
+        "show=coord.cli.jobs.job_show:show"
+    ),
+    "coord.cli.jobs.parts.known_names": (
+        "tell_unknown=warn_unknown tell_if_nobody_runs=warn_if_unrunnable"
+    ),
+    "coord.cli.jobs.schedules.schedule_options": "Said=GivenOptions",
+    "coord.cli.jobs.workers.reload": "LOOK_S=POLL_S",
+    "coord.cli.jobs.workers.worker_start": (
+        "GC_THRESHOLD=coord.cli.jobs.workers.worker_process:GC_THRESHOLD"
+    ),
+    "coord.cli.recipes.command_runner": "say=write_lines",
+    "coord.cli.recipes.connection": "until_told=until_signalled",
+    "coord.cli.recipes.queue_consumer": "Taking=ItemConsumer Tell=Reporter",
+    "coord.client.sans_io.authenticator": "LogIns=Authenticator",
+    "coord.node.clients.guard": (
+        "Guard.judge_reads=authorize_reads Guard.judge_watch=authorize_watch"
+    ),
+    "coord.node.clients.hasher": "Hashing=Hasher",
+    "coord.node.clients.intake": "Intake.spread_news=broadcast_changes",
+    "coord.node.clients.outbox": "Outbox.note_errors=count_errors",
+    "coord.node.clients.proposer": "Proposing=Proposer",
+    "coord.node.clients.read_server": "Answering=ReadServer",
+    "coord.node.clients.streams": (
+        "Streams.heard=mark_active Streams.let_go_silent=expire_silent "
+        "Streams.tell_progress=send_progress Streams.judge_again=reauthorize"
+    ),
+    "coord.node.clients.write_authorizer": (
+        "Screening=WriteAuthorizer Screened=AuthorizedWrites "
+        "WriteAuthorizer.changes_users=@changes_users"
+    ),
+    "coord.node.clients.writes": "Drain=WriteBatch",
+    "coord.node.log.consensus": (
+        "Consensus.send_news=send_commits Consensus.standing_changed=soft_state_changed "
+        "Consensus.standing=soft_state"
+    ),
+    "coord.node.membership.bootstrap": "Arrival=Bootstrap Newcomer=JoinOptions",
+    "coord.node.membership.directory": "Directory.has_heard_all=all_introduced",
+    "coord.node.membership.host_stats": "Vitals=HostStats HostStats.note=sample",
+    "coord.node.membership.loop_latency": "Turns=LoopLatency LoopLatency.note=record",
+    "coord.node.membership.members": "Members.hear=on_peer_frame",
+    "coord.node.membership.non_members": (
+        "Callers=NonMembers NonMembers.note=record NonMembers.told=recent"
+    ),
+    "coord.node.membership.silence": "Silence=SilenceLog SilenceLog.look=check",
+    "coord.node.server.round_trips": "RoundTrips.note=record",
+    "coord.node.state.applier": "Applying=Applier",
+    "coord.node.state.maintenance": "Chores=Maintenance",
+    "coord.node.state.snapshotter": "Saving=Snapshotter",
+    "coord.process.echo": "say_if_read=write_nonblocking Echo.say=write",
+    "coord.recipes.parts.waits": "until_told=until_set",
+    "coord.simulation.chaos.jobs.campaign": "LOOK_S=POLL_INTERVAL_S",
+    "coord.simulation.chaos.jobs.checks": "judge=verify",
+    "coord.simulation.chaos.jobs.observer": "Witness=Observer",
+    "coord.simulation.cluster.checks.watch_checks": (
+        "WatchRecord.told=observe WatchWish=PlannedWatch"
+    ),
+    "coord.simulation.cluster.faults": "MemberWish=MemberAction Blow=FaultAction",
+    "coord.simulation.cluster.harness.storm": "Character=FaultProfile",
+    "coord.simulation.cluster.report": "tell_campaign=print_campaign tell_run=print_run",
+    "coord.simulation.cluster.workload": (
+        "Workload.told=observe ReadWish=PlannedRead Wish=PlannedRequest WriteWish=PlannedWrite"
+    ),
+    "coord.simulation.cluster.world": "World.judge=verify",
+    "coord.simulation.jobs.checks": "judged=verify_history",
+    "coord.simulation.jobs.harness.schedule_world": "ScheduleWorld.steward(term)=tenure",
+    "coord.simulation.jobs.job_keys": "Spot=JobKey spot_of=parse_job_key",
+    "coord.simulation.jobs.play": "Wish=PlannedJob",
+    "coord.simulation.recipes.cancellations": "asked=request_with_cancellations",
+    "coord.simulation.recipes.hold_checks": "Told=Observations",
+    "coord.simulation.recipes.journal": "Glance=ProgressSample",
+    "coord.simulation.recipes.key_history": "lives=key_lifetimes Life=KeyLifetime",
+    "coord.simulation.recipes.player": "Manners=ProcessBehaviour",
+    "coord.simulation.recipes.world": "RecipeWorld.judge=verify",
+    "coord.store.dedup": "Writer.keep=record",
+    "coord.store.mvcc.history": "History.befores=prev_kvs",
+    "coord.transport.memory_faults": "Weather=FaultRates",
+    "coord.workers.app.registry": "Declaring=JobDecorator",
+    "coord.workers.functions.function": "Enqueuing=Enqueuer",
+    "coord.workers.jobs.fields.templates": (
+        "named_early=fill_known_limits without=templates_not_using"
+    ),
+    "coord.workers.jobs.job": (
+        "headline=coord.workers.jobs.fields.tracebacks:headline "
+        "BadArguments=coord.workers.jobs.fields.bad_arguments:BadArguments "
+        "not_kept=coord.workers.jobs.fields.bad_arguments:not_kept encode_ending=encode_outcome "
+        "decode_ending=decode_outcome ending_prefix=outcome_prefix"
+    ),
+    "coord.workers.jobs.job_space": (
+        "KNOWN_MAX=coord.workers.retired.free_slots:KNOWN_MAX "
+        "QUEUES_MAX=coord.workers.retired.free_slots:QUEUES_MAX "
+        "RELEASES_MAX=coord.workers.retired.free_slots:RELEASES_MAX "
+        "FreeSlots=coord.workers.retired.free_slots:FreeSlots JobSpace.slots=@slots Site=JobSpace"
+    ),
+    "coord.workers.jobs.keys": "QueuePlaces=QueueKeys",
+    "coord.workers.jobs.lifecycle.transitions": (
+        "tell=announce_left tell_no_more=retract_left Slot=coord.workers.retired.free_slots:Slot "
+        "HANDED_BYTES_MAX=coord.workers.retired.free_slots:HANDED_BYTES_MAX "
+        "assign=coord.workers.retired.free_slots:assign "
+        "slot_of=coord.workers.retired.free_slots:slot_of Move=PendingTxn"
+    ),
+    "coord.workers.jobs.operations.cancellation": (
+        "CHUNK_JOBS=coord.workers.jobs.operations.purge:CHUNK_JOBS "
+        "REASON=coord.workers.jobs.operations.purge:REASON "
+        "purge=coord.workers.jobs.operations.purge:purge "
+        "drop=coord.workers.jobs.operations.purge:drop"
+    ),
+    "coord.workers.jobs.operations.enqueue": (
+        "BUILT_AT_ONCE=coord.workers.jobs.operations.bulk_enqueue:BUILT_AT_ONCE "
+        "CHUNK_BYTES=coord.workers.jobs.operations.bulk_enqueue:CHUNK_BYTES "
+        "enqueue_many=coord.workers.jobs.operations.bulk_enqueue:enqueue_many "
+        "has_key=coord.workers.jobs.queries.business_keys:key_holder"
+    ),
+    "coord.workers.jobs.queries.listing": (
+        "LOOKED_AT_MAX=coord.workers.jobs.queries.search:SCANNED_MAX "
+        "READ_AT_ONCE=coord.workers.jobs.queries.search:READ_AT_ONCE "
+        "search=coord.workers.jobs.queries.search:search"
+    ),
+    "coord.workers.jobs.queries.lookup": (
+        "standing=status_from_key Found=coord.workers.jobs.queries.status:Found"
+    ),
+    "coord.workers.jobs.queries.waits": (
+        "LOOK_ENDINGS=READ_OUTCOMES LOOK_JOBS=READ_JOBS ending_of=outcome_of Told=IndexedOutcome"
+    ),
+    "coord.workers.jobs.states": "Step=Transition STEPS=TRANSITIONS",
+    "coord.workers.limits.chore": (
+        "AdmissionChore.run(term)=tenure park_ready(term)=tenure Attention=WorkQueue"
+    ),
+    "coord.workers.overview.reader": "look=read_overview",
+    "coord.workers.pipelines.cleanup": "forget_for_ever(term)=tenure",
+    "coord.workers.pipelines.explanation": "FAILED_TOLD=FAILED_LISTED",
+    "coord.workers.pipelines.keys": "PipelineKeys=PipelinePlaces",
+    "coord.workers.pipelines.stepper": (
+        "Stepper(term)=tenure ID_CHARS=coord.workers.pipelines.cache:ID_CHARS "
+        "View=coord.workers.pipelines.cache:PipelineCache"
+    ),
+    "coord.workers.schedules.edits.edits": (
+        "Signed=EditAuthor Desk=EditContext EditContext.undo=@undo_edit"
+    ),
+    "coord.workers.schedules.keys": "ScheduleKeys=SchedulePlaces",
+    "coord.workers.schedules.manual_runs.single_run": (
+        "known_schedule(desk)=context run(desk)=context "
+        "backfill=coord.workers.schedules.manual_runs.backfills:backfill backfill(desk)=context "
+        "count_to_fill=coord.workers.schedules.manual_runs.backfill_plan:count_to_fill "
+        "BACKFILL_MAX=coord.workers.schedules.schedule:BACKFILL_MAX"
+    ),
+    "coord.workers.schedules.schedule": "State=ScheduleState Firing=Interval",
+    "coord.workers.timetable.times": "count_dues=count_due_times",
+}
+"""The same for modules that had the old names under another path. Only that path adds them."""
 
 
 class _Alias:
@@ -393,7 +396,7 @@ def _accept_keyword(holder: object, name: str, old: str, new: str) -> None:
 
 
 def add_old_names(module_name: str) -> None:
-    """Give an imported module, and its classes, the old names that `RENAMED` has for them."""
+    """Give an imported module, and its classes, the old names that the tables list."""
     namespace = vars(sys.modules[module_name])
     elsewhere: dict[str, str] = {}
 
@@ -406,7 +409,8 @@ def add_old_names(module_name: str) -> None:
         add_old_names(home)  # the object may also have been renamed there, or have moved again
         return getattr(module, new)
 
-    for entry in RENAMED.get(module_name, "").split():
+    entries = RENAMED.get(module_name) or RENAMED_IN_MOVED.get(module_name, "")
+    for entry in entries.split():
         old, new = entry.split("=")
         owner, _, attribute = old.rpartition(".")
         if old.endswith(")"):

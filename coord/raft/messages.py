@@ -8,7 +8,6 @@ from enum import IntEnum
 
 import msgspec
 
-from coord.old_names.renamed import add_old_names
 from coord.protocol.ids import LogIndex, NodeId, Term
 from coord.protocol.limits import SNAPSHOT_CHUNK_BYTES
 
@@ -464,6 +463,3 @@ class Effects(msgspec.Struct, frozen=True):
     Its disk has lost acknowledged entries, so it must not continue under its old number.
     """
     entries_wanted: tuple[EntriesWanted, ...] = ()
-
-
-add_old_names(__name__)

@@ -12,7 +12,6 @@ from enum import IntEnum
 
 import attrs
 
-from coord.old_names.renamed import add_old_names
 from coord.protocol import limits
 from coord.raft.messages import EntriesWanted, SnapshotMeta
 
@@ -236,6 +235,3 @@ class Progress:
         self.next = max(self.match + 1, min(prev_index, probe_index + 1))
         self.is_probing = False
         return True
-
-
-add_old_names(__name__)

@@ -11,7 +11,6 @@ from collections.abc import Iterable
 import attrs
 import msgspec
 
-from coord.old_names.renamed import add_old_names
 from coord.protocol.folders import in_subfolder
 from coord.protocol.model import Event, EventKind
 from coord.store.spans import high_of, prefix_end
@@ -245,6 +244,3 @@ def select(spec: WatchSpec, events: Iterable[Event]) -> tuple[Event, ...]:
     alone.add(0, spec)
     matches = alone.match(events)
     return matches[0].events if matches else ()
-
-
-add_old_names(__name__)

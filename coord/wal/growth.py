@@ -2,7 +2,6 @@
 
 from collections import deque
 
-from coord.old_names.renamed import add_old_names
 from coord.protocol import limits
 
 _STEP_BYTES = limits.MIB  # granularity: keeps the record small and the result accurate enough
@@ -32,6 +31,3 @@ class LogGrowth:
         """Remove the entries covered by a snapshot up to `index`."""
         while self._steps and self._steps[0][0] <= index:
             self._bytes -= self._steps.popleft()[1]
-
-
-add_old_names(__name__)

@@ -12,7 +12,6 @@ from attrs import frozen
 
 from coord.client import ops
 from coord.client.concurrency.tasks import first_of
-from coord.old_names.renamed import add_old_names
 from coord.protocol.model import Event, EventKind, KeyValue
 from coord.protocol.requests import RangeReply, Reply, TxnOp
 from coord.recipes.gates.conditions import Leaf, Met, Opened, Present, Signal, Size, Time
@@ -175,6 +174,3 @@ def _met_by(leaf: Leaf, kv: KeyValue, now_unix_ms: int) -> Met:
         case Opened(gate):
             by = gate
     return Met(kv.mod_revision, 1, by, now_unix_ms)
-
-
-add_old_names(__name__)

@@ -16,7 +16,6 @@ import msgspec
 from coord.aliases import ALIAS, AliasedMeta, Duration
 from coord.client import ops
 from coord.errors import CoordError, ErrorCode
-from coord.old_names.renamed import add_old_names
 from coord.recipes.errors import NeverOpens
 from coord.recipes.gates.condition_tree import Combination, refuse_namesakes, shape_error
 from coord.recipes.gates.condition_tree import leaves as leaves
@@ -218,6 +217,3 @@ def _check_name(name: str) -> None:
         raise NeverOpens(
             f"{name[:80]!r} cannot be the name of a key", ErrorCode.INVALID_OPTION
         ) from error
-
-
-add_old_names(__name__)

@@ -15,7 +15,6 @@ from attrs import frozen
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, MaybeDone, Misuse, error_from
-from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import (
     Compare,
@@ -225,6 +224,3 @@ async def wait_in_line(
         blocker, seen = nearest
         gone = until_gone(client, blocker.key, blocker.create_revision, seen)
         await while_kept(session, gone)
-
-
-add_old_names(__name__)

@@ -12,7 +12,6 @@ import time
 from typing import Protocol
 
 from coord.client.clock import boot_s
-from coord.old_names.renamed import add_old_names
 
 RECHECK_S = 10.0
 
@@ -70,6 +69,3 @@ class SteadyTimer(WallTimer):
         if self._ahead_of_boot_ms is None:
             return super()._shown_ms()
         return self._ahead_of_boot_ms + boot_s() * 1000
-
-
-add_old_names(__name__)

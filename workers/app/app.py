@@ -1,6 +1,5 @@
 """The application object, put together from its parts."""
 
-from coord.old_names.renamed import add_old_names
 from coord.workers.app.builds import Builds
 from coord.workers.app.declarations import Declarations
 from coord.workers.app.event_handlers import EventHandlers
@@ -20,6 +19,3 @@ class App(Builds, EventHandlers, Declarations):
     Creating an App opens no connection. Methods ending in `_async` are for event loops; the others
     block.
     """
-
-
-add_old_names(__name__)

@@ -6,7 +6,6 @@ from collections.abc import Iterable
 from pathlib import Path
 from types import ModuleType
 
-from coord.old_names.renamed import add_old_names
 from coord.workers.app.app import App
 from coord.workers.app.django_setup import DjangoConnections, lacks_settings, set_up_django
 from coord.workers.app.importing import import_all, import_or_raise, make_not_found_error
@@ -102,6 +101,3 @@ def _find_spec(name: str) -> object:
         return importlib.util.find_spec(name)
     except (ImportError, ValueError):  # its parent is not a package
         return None
-
-
-add_old_names(__name__)

@@ -9,7 +9,6 @@ from collections.abc import Callable, Sequence
 import msgspec
 from attrs import define, field
 
-from coord.old_names.renamed import add_old_names
 from coord.process import forks
 from coord.workers.child.exception_text import (
     ANSWER_S,
@@ -351,6 +350,3 @@ def _requested_delay_ms(error: Retry | Snooze) -> int | None:
     """Return the wait that the error asks for; None if missing or invalid, as in subclasses."""
     after_ms = getattr(error, "after_ms", None)
     return after_ms if type(after_ms) is int and 0 <= after_ms <= TIME_MS_MAX else None
-
-
-add_old_names(__name__)

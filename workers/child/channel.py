@@ -18,7 +18,6 @@ from typing import Any
 import msgspec
 
 from coord.client.concurrency.greenlets import compute_aside
-from coord.old_names.renamed import add_old_names
 from coord.workers.child.programs import last_term
 from coord.workers.child_protocol import (
     Failed,
@@ -225,6 +224,3 @@ class _Arrivals:
     def has_any(self) -> bool:
         """Return whether the pipe is readable now, without blocking."""
         return bool(self._poller.poll(0))
-
-
-add_old_names(__name__)

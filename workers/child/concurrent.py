@@ -23,7 +23,6 @@ import msgspec
 
 from coord.client.concurrency.greenlets import thread_id
 from coord.client.concurrency.loop_caller import LoopCaller
-from coord.old_names.renamed import add_old_names
 from coord.workers.child import stacks
 from coord.workers.child.attempt import Execution, NotRunnable, is_coroutine, not_runnable
 from coord.workers.child.batch import prepare_execution
@@ -415,6 +414,3 @@ def _announce_exits(runner: ConcurrentRunner) -> None:
         end_process(status)
 
     wrap(os, "_exit", report_and_exit)
-
-
-add_old_names(__name__)

@@ -25,7 +25,6 @@ from operator import attrgetter
 from types import FrameType
 from typing import Any, NamedTuple, NoReturn
 
-from coord.old_names.renamed import add_old_names
 from coord.process.usage import own_memory
 from coord.workers.child.capture import JobLogs, StandardStreams
 from coord.workers.child.loggers import LoggerSettings, snapshot
@@ -258,6 +257,3 @@ def rss_bytes() -> int:
 def address_space_bytes() -> int:
     """Return the size of the address space, which RLIMIT_AS limits, in bytes; 0 if unknown."""
     return own_memory().address_space
-
-
-add_old_names(__name__)

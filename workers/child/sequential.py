@@ -19,7 +19,6 @@ from contextlib import contextmanager
 from types import FrameType
 from typing import Any, TypeVar
 
-from coord.old_names.renamed import add_old_names
 from coord.workers.child import stacks
 from coord.workers.child.attempt import Execution, NotRunnable, is_coroutine, not_runnable
 from coord.workers.child.batch import prepare_execution
@@ -390,6 +389,3 @@ class ReusedLoop:
     def close(self) -> None:
         """Cancel the remaining tasks and close the loop, if it was ever used."""
         self._runner.close()
-
-
-add_old_names(__name__)

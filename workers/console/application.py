@@ -5,7 +5,6 @@ from collections.abc import Iterable
 from starlette.applications import Starlette
 from starlette.middleware import Middleware
 
-from coord.old_names.renamed import add_old_names
 from coord.workers.app.app import App
 from coord.workers.console.bearer import BearerAuthentication
 from coord.workers.console.request_guard import RequestGuard
@@ -46,6 +45,3 @@ def console_application(
     application.state.application = app
     application.state.decodes = decodes
     return guard
-
-
-add_old_names(__name__)

@@ -11,7 +11,6 @@ from coord.doctor.cluster_facts import ClusterFacts, find_cluster_facts
 from coord.doctor.finding import Finding
 from coord.doctor.members import Member
 from coord.errors import CoordError, Refused
-from coord.old_names.renamed import add_old_names
 from coord.recipes.mirror import read_all
 from coord.workers.builds.reports import Builds, read_builds
 from coord.workers.doctor.acknowledgements import Acknowledgement, read_acknowledgements
@@ -457,6 +456,3 @@ async def _count_keys(store: JobStore) -> dict[str, int]:
         *(store.client.get(prefix, prefix=True, count_only=True) for prefix in prefixes.values())
     )
     return {name: reply.count for name, reply in zip(prefixes, replies, strict=True)}
-
-
-add_old_names(__name__)

@@ -16,7 +16,6 @@ from coord.doctor.cluster_findings import SLOW_TURN_MS as SLOW_TURN_MS
 from coord.doctor.cluster_findings import cluster_checks, off_text, version_findings
 from coord.doctor.finding import Finding, Severity, error, note, warning, with_scope
 from coord.durations import span_text
-from coord.old_names.renamed import add_old_names
 from coord.workers.builds.reports import build_findings
 from coord.workers.doctor.acknowledgements import as_acknowledged, name_of
 from coord.workers.doctor.backlog import (
@@ -436,5 +435,3 @@ CHECKS: dict[str, _Check] = {
     "builds": lambda facts: build_findings(facts.builds, facts.unix_ms),
 }
 """The checks that judge the facts, by name. See `READING_CHECKS` for those that read the store."""
-
-add_old_names(__name__)

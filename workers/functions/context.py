@@ -21,7 +21,6 @@ from attrs import frozen
 from coord.aliases import Duration, required, to_ms, warns_of_bare_ms
 from coord.errors import ErrorCode, Misuse
 from coord.old_names.moved import keep_module_name
-from coord.old_names.renamed import add_old_names
 from coord.recipes.parts.timer import Timer
 from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import BadArguments, Cancelled, WorkerStopping
@@ -786,9 +785,6 @@ def report_wait(job_id: str, timeout_s: float | None) -> Iterator[None]:
         timer.cancel()
         if is_reported:
             job.say(None)
-
-
-add_old_names(__name__)
 
 
 _RELEASED_MODULE = "coord.workers.app.context"

@@ -20,7 +20,6 @@ import msgspec
 from attrs import frozen
 
 from coord.errors import Misuse
-from coord.old_names.renamed import add_old_names
 from coord.recipes.parts.timer import Timer
 from coord.workers.codecs.chain import RESULT, Codecs, run_without_blocking
 from coord.workers.codecs.codec import StorageMisconfigured, StorageUnavailable, Undecodable
@@ -571,6 +570,3 @@ def _describe_hint(hint: object) -> str:
         return repr(validator.schema() if validator else msgspec.inspect.type_info(hint))
     except Exception:  # noqa: BLE001 - neither library can describe it, so use its name
         return repr(hint)
-
-
-add_old_names(__name__)

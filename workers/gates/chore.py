@@ -15,7 +15,6 @@ from attrs import define, field, frozen
 
 from coord.client import ops
 from coord.client.concurrency.tasks import first_of
-from coord.old_names.renamed import add_old_names
 from coord.process.lazy_log import LazyLog
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Compare, Put, TxnOp
@@ -576,6 +575,3 @@ async def forgetting(client: KeyStore, places: GatePlaces, name: str) -> list[Tx
         return []
     oldest_events = await client.get(prefix, prefix=True, limit=count - HISTORY_MAX)
     return [ops.delete(kv.key) for kv in oldest_events.kvs[:HISTORY_MAX]]
-
-
-add_old_names(__name__)

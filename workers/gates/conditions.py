@@ -16,7 +16,6 @@ import msgspec
 from coord.aliases import ALIAS, AliasedMeta, Duration, milliseconds, seconds
 from coord.durations import parse_ms
 from coord.errors import ErrorCode, error_from
-from coord.old_names.renamed import add_old_names
 from coord.recipes.gates.condition_tree import DEPTH_MAX as DEPTH_MAX
 from coord.recipes.gates.condition_tree import Combination, shape_error
 from coord.recipes.gates.condition_tree import leaves as leaves
@@ -672,6 +671,3 @@ def time_text(unix_ms: int) -> str:
     except (OverflowError, ValueError, OSError):
         return f"unix time {unix_ms} ms"
     return f"{moment:%Y-%m-%d %H:%M:%S}Z"
-
-
-add_old_names(__name__)

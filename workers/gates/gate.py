@@ -15,7 +15,6 @@ from attrs import frozen
 
 from coord.aliases import from_data
 from coord.errors import ErrorCode, error_from
-from coord.old_names.renamed import add_old_names
 from coord.recipes.gates.condition_tree import refuse_namesakes
 from coord.workers.gates.conditions import (
     Arrived,
@@ -239,6 +238,3 @@ def parse_condition(text: str | bytes) -> Condition:
     except (msgspec.MsgspecError, RecursionError) as error:
         raise error_from(ErrorCode.INVALID_OPTION, f"no condition: {error}") from None
     return condition
-
-
-add_old_names(__name__)

@@ -15,7 +15,6 @@ from coord.aliases import Duration, to_seconds
 from coord.client import ops
 from coord.client.reserve import using_reserve
 from coord.errors import Refused
-from coord.old_names.renamed import add_old_names
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Compare
 from coord.recipes.errors import Contended
@@ -362,6 +361,3 @@ class GateStore:
 
 def _describe_sender(by: str) -> tuple[str, ...]:
     return (f"by {by}",) if by else ()
-
-
-add_old_names(__name__)

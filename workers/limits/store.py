@@ -9,7 +9,6 @@ from attrs import evolve, frozen
 from coord.client import ops
 from coord.client.reserve import using_reserve
 from coord.errors import MaybeDone, Misuse, Unavailable
-from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply, TxnOp, TxnReply
 from coord.recipes.parts.expiry import ExpiryLeases
@@ -485,6 +484,3 @@ class LimitStore:
         own_key = self._places.waiting(limit) + str(job_id).encode()
         reply: RangeReply = await self._client.get(queue_prefix, range_end=own_key, count_only=True)
         return reply.count
-
-
-add_old_names(__name__)

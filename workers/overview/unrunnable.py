@@ -6,7 +6,6 @@ from functools import cache
 from attrs import evolve, frozen
 
 from coord.client import ops
-from coord.old_names.renamed import add_old_names
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.paging import read_each
 from coord.workers.events.subscription import Subscription, decode_subscription
@@ -138,6 +137,3 @@ def _will_start(listed: Listed) -> bool:
     state = listed.state
     has_pending = bool(state.owed or state.buffered_unix_ms or state.is_backfilling)
     return not listed.schedule.paused and (listed.next_unix_ms is not None or has_pending)
-
-
-add_old_names(__name__)

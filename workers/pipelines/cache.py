@@ -3,7 +3,6 @@
 import asyncio
 
 from coord.errors import Misuse
-from coord.old_names.renamed import add_old_names
 from coord.protocol.model import Event, KeyValue
 from coord.recipes.mirror import Mirror, read_all
 from coord.recipes.parts.interfaces import KeyStore, next_batch, only
@@ -186,6 +185,3 @@ class PipelineCache:
 
     def _parse_pipeline_id(self, key: bytes) -> str:
         return key.removeprefix(self._places.live)[:ID_CHARS].decode(errors="replace")
-
-
-add_old_names(__name__)

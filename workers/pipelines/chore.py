@@ -10,7 +10,6 @@ import structlog
 
 from coord.client.concurrency.tasks import first_of
 from coord.errors import CoordError
-from coord.old_names.renamed import add_old_names
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer
@@ -88,6 +87,3 @@ class PipelineChore:
         for outcome in outcomes:
             if isinstance(outcome, BaseException):
                 raise outcome
-
-
-add_old_names(__name__)

@@ -24,7 +24,6 @@ import msgspec
 from attrs import field, frozen
 
 from coord.durations import exact_text
-from coord.old_names.renamed import add_old_names
 from coord.workers.gates.condition_reads import Observation
 from coord.workers.gates.conditions import (
     AllOf,
@@ -719,6 +718,3 @@ def _describe_failures(tally: Tally) -> str:
     return f"job {first_job} is {tally.ended[first_job].value}{more_text}" + (
         f": {error}" if error else ""
     )
-
-
-add_old_names(__name__)

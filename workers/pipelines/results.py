@@ -21,7 +21,6 @@ from functools import partial
 import msgspec
 
 from coord.client import ops
-from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import Pages, ask
@@ -307,6 +306,3 @@ def result_of(ending: JobOutcome) -> object:
 
 def _parse_job_id(kv: KeyValue, prefix: bytes) -> str:
     return kv.key.removeprefix(prefix).decode(errors="replace")
-
-
-add_old_names(__name__)

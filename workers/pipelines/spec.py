@@ -16,7 +16,6 @@ import msgspec
 from msgspec.structs import astuple, replace
 
 from coord.aliases import ALIAS, AliasedMeta, Duration
-from coord.old_names.renamed import add_old_names
 from coord.workers.gates.conditions import (
     Condition,
     Ended,
@@ -467,6 +466,3 @@ def _with_calls(stage: Stage, calls: list[JobTemplate]) -> Stage:
     if stage.collect is not None:
         return replace(stage, collect=replace(stage.collect, call=calls[0]))
     return replace(stage, jobs=tuple(calls))
-
-
-add_old_names(__name__)

@@ -7,7 +7,6 @@ from attrs import frozen
 from msgspec.structs import replace
 
 from coord.client import ops
-from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.interfaces import only
@@ -236,6 +235,3 @@ def build_remove_failed_txn(
     if kv.key.startswith(job_space.places.queue(job_id.queue).dead):
         return purge_dead(job_space.places, job_id, kv, job)
     return PendingTxn((ops.modified(kv.key, "==", kv.mod_revision),), (ops.delete(kv.key),))
-
-
-add_old_names(__name__)

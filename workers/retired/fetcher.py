@@ -12,7 +12,6 @@ from coord.client.concurrency.tasks import join
 from coord.client.retrying import RETRY_S as RETRY_S
 from coord.client.retrying import pause_before_retry
 from coord.errors import CoordError, MaybeDone, Unavailable
-from coord.old_names.renamed import add_old_names
 from coord.protocol.limits import KEY_BYTES_MAX, REPLY_BYTES_MIN
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import ClaimReply, RangeReply, Reply, Txn, TxnOp, TxnReply
@@ -427,6 +426,3 @@ def shares(room: int, queues: int, turn: int, *, fair: bool) -> list[int]:
         return [room] + [0] * (queues - 1)
     each, left = divmod(room, queues)
     return [each + ((place - turn) % queues < left) for place in range(queues)]
-
-
-add_old_names(__name__)

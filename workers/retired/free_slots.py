@@ -13,7 +13,6 @@ from functools import lru_cache
 from attrs import frozen
 
 from coord.client import ops
-from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, Put, Range, RangeReply, TxnOpReply
 from coord.workers.jobs.fleet.functions import KnownFunctions, decode_functions
@@ -182,6 +181,3 @@ class FreeSlots:
 @lru_cache(maxsize=1024)
 def _read_slots(at: QueueKeys) -> Range:
     return ops.get(at.free, prefix=True, limit=KNOWN_MAX)
-
-
-add_old_names(__name__)

@@ -17,7 +17,6 @@ from coord.client import ops
 from coord.client.retrying import RETRY_S as RETRY_S
 from coord.client.retrying import pause_before_retry
 from coord.errors import CoordError, MaybeDone, Unavailable
-from coord.old_names.renamed import add_old_names
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import DeleteRange, RangeReply, TxnOp
 from coord.recipes.mirror import Mirror
@@ -197,6 +196,3 @@ def handed(at: QueueKeys, worker: str, note: KeyValue) -> tuple[bytes, KeyValue]
 def assignment_key(at: QueueKeys, worker: str, claimed: bytes) -> bytes:
     """Return the key of the note about a claimed job; only jobs handed over have one."""
     return at.handed_to(worker) + claimed.removeprefix(at.held_by(worker))
-
-
-add_old_names(__name__)

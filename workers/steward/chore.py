@@ -11,7 +11,6 @@ from typing import Protocol
 from attrs import field, frozen
 
 from coord.client.concurrency.tasks import first_of
-from coord.old_names.renamed import add_old_names
 from coord.protocol.limits import TXN_OPS_MAX
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, Put, Txn, TxnOp, TxnReply
@@ -307,6 +306,3 @@ class EarliestDueWatch:
         if self._soonest_unix_ms is None or unix_ms < self._soonest_unix_ms:
             self._soonest_unix_ms = unix_ms
             self._wakeup.set()
-
-
-add_old_names(__name__)

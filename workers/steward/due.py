@@ -16,7 +16,6 @@ from attrs import define, frozen
 
 from coord.client import ops
 from coord.errors import Misuse
-from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.paging import read_keys
@@ -266,6 +265,3 @@ def _parse_entry_time(places: Places, kv: KeyValue, now_unix_ms: int) -> int:
         return due_unix_ms(places, kv.key)
     except ValueError:
         return now_unix_ms
-
-
-add_old_names(__name__)

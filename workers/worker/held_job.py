@@ -11,7 +11,6 @@ from enum import Enum
 import msgspec
 from attrs import frozen
 
-from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
 from coord.workers.child_protocol import (
@@ -694,6 +693,3 @@ def _build_failed_attempt(
     """Build the history record of the current attempt, which has not succeeded."""
     stored_code = cause_codes.code_to_store(cause, code)
     return Attempt(held.attempt, cause, worker, held.started_unix_ms, now_unix_ms, log, stored_code)
-
-
-add_old_names(__name__)

@@ -19,7 +19,6 @@ import structlog
 
 from coord.client.concurrency.tasks import unless
 from coord.errors import CoordError
-from coord.old_names.renamed import add_old_names
 from coord.protocol.requests import TxnOp
 from coord.recipes.errors import SessionLost
 from coord.recipes.parts.interfaces import KeptLease
@@ -343,6 +342,3 @@ class WorkerSession:
     def on_settled(self, results: Sequence[Settlement]) -> None:
         """Forget and count the jobs whose outcomes the store has answered."""
         self._decision_writer.on_settled(results)
-
-
-add_old_names(__name__)

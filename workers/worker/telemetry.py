@@ -25,7 +25,6 @@ import structlog
 from attrs import Factory, define
 
 from coord.monitoring.histogram import Histogram, doubling
-from coord.old_names.renamed import add_old_names
 from coord.process.echo import LAST_WORDS_S, Echo
 from coord.process.terminal import escaped_for
 from coord.workers.jobs.fields.headers import trace_id_of
@@ -392,6 +391,3 @@ def _format_now() -> str:
 @functools.lru_cache(1)
 def _format_second(unix_s: int) -> str:
     return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(unix_s))
-
-
-add_old_names(__name__)

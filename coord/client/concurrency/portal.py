@@ -16,7 +16,6 @@ from coord.client.concurrency.greenlets import (
 )
 from coord.client.concurrency.loop_caller import LoopCaller
 from coord.errors import CoordError, ErrorCode, Misuse, error_from
-from coord.old_names.renamed import add_old_names
 from coord.process import forks as process
 
 R = TypeVar("R")
@@ -182,6 +181,3 @@ class Portal:
 
 def _closed() -> CoordError:
     return error_from(ErrorCode.STOPPING, "the client was closed")
-
-
-add_old_names(__name__)

@@ -17,7 +17,6 @@ from coord.client.sans_io.routes import Routes, Wire
 from coord.client.sans_io.watches import BatchReceipt, HeldWatch, WatchSink, WatchTable
 from coord.client.sans_io.writes import WriteLane
 from coord.errors import ErrorCode, ProtocolError, error_from
-from coord.old_names.renamed import add_old_names
 from coord.protocol.codec import node_frames
 from coord.protocol.frames import (
     Challenge,
@@ -306,6 +305,3 @@ class ClientCore:
 
     def _submit_renewal(self, op: LeaseKeepAlive, until_ms: float, renewal: Renewal) -> None:
         self.writes.submit(op, _RENEWAL_BYTES, until_ms, renewal)
-
-
-add_old_names(__name__)

@@ -13,7 +13,6 @@ import attrs
 
 from coord.client.sans_io.packets import NEVER_MS
 from coord.errors import CoordError, ErrorCode
-from coord.old_names.renamed import add_old_names
 from coord.protocol.requests import LeaseKeepAlive, LeaseKeepAliveReply
 
 RENEW_FRACTION = 3.0  # three renewals per time to live, like etcd's clients
@@ -200,6 +199,3 @@ class LeaseKeeper:
             (min(kept.due_ms, kept.lost_at_ms) for kept in self._kept.values()),
             default=NEVER_MS,
         )
-
-
-add_old_names(__name__)

@@ -4,7 +4,6 @@ import math
 
 from coord.client.sans_io.answers import Waiter, fail, late_error
 from coord.errors import ErrorCode
-from coord.old_names.renamed import add_old_names
 from coord.protocol.frames import work_of
 from coord.protocol.requests import ErrorReply, ReadOp, Reply, WriteOp
 
@@ -202,6 +201,3 @@ class ReadPacket(Packet):
 def has_error(replies: tuple[Reply, ...]) -> bool:
     """Whether any reply is an error; fast if there is none."""
     return ErrorReply in map(type, replies)
-
-
-add_old_names(__name__)

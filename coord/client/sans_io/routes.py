@@ -16,7 +16,6 @@ import attrs
 
 from coord.client.config.settings import Settings
 from coord.errors import ErrorCode
-from coord.old_names.renamed import add_old_names
 from coord.protocol import limits
 from coord.protocol.codec import client_frames
 from coord.protocol.frames import PROTOCOL_VERSION, AnswerCredit, Hello, HelloReply
@@ -639,6 +638,3 @@ class Routes:
 def _is_past(since_ms: float | None, for_ms: float, now_ms: float) -> bool:
     """Whether a condition has lasted this long; None: it is not true."""
     return since_ms is not None and now_ms - since_ms >= for_ms
-
-
-add_old_names(__name__)

@@ -21,7 +21,6 @@ from itertools import filterfalse, repeat
 from operator import attrgetter
 from typing import Any, cast
 
-from coord.old_names.renamed import add_old_names
 from coord.protocol.model import Cause, KeyValue
 from coord.store.budget import Account
 from coord.store.meter import no_pause as no_pause  # released here
@@ -882,6 +881,3 @@ def _same(_: bytes, kv: KeyValue) -> KeyValue:
 
 def _pair(key: bytes, origin: bytes) -> tuple[bytes, bytes]:
     return key, origin
-
-
-add_old_names(__name__)

@@ -21,7 +21,6 @@ from operator import gt
 
 import attrs
 
-from coord.old_names.renamed import add_old_names
 from coord.protocol import limits
 from coord.protocol.model import KeyValue
 from coord.store.large.values import INLINE_BYTES_MAX, location_of, move_to_memory
@@ -201,6 +200,3 @@ class Packer:
             else:
                 self._listed.remove(heappop(heap)[1])
         return True
-
-
-add_old_names(__name__)

@@ -17,7 +17,6 @@ import attrs
 from msgspec.structs import replace
 
 from coord.errors import ErrorCode, error_from
-from coord.old_names.renamed import add_old_names
 from coord.protocol.model import Cause, KeyValue
 from coord.store.snapshots.blocks import (
     UNDO_CAUSE_SHIFT,
@@ -241,6 +240,3 @@ def _kept(block: Block, bump: int) -> list[Block]:
 def nothing_deleted(key: bytes) -> Undo:
     """Return a change for the newest revision, because every kept revision must have one."""
     return Undo(key, UNDO_DELETE | Cause.DELETED << UNDO_CAUSE_SHIFT)
-
-
-add_old_names(__name__)

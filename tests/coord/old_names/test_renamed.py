@@ -11,12 +11,13 @@ from unittest.mock import Mock, call
 
 import pytest
 
-from coord.old_names.renamed import RENAMED, add_old_names
+from coord.old_names.renamed import RENAMED, RENAMED_IN_MOVED, add_old_names
 from coord.workers import Pipeline, RunDone, Stage
 
 
 def test_every_old_name_leads_to_something_and_hides_nothing() -> None:
-    for name, entries in RENAMED.items():
+    assert not RENAMED.keys() & RENAMED_IN_MOVED.keys()
+    for name, entries in (RENAMED | RENAMED_IN_MOVED).items():
         module = importlib.import_module(name)
         add_old_names(name)
         for entry in entries.split():

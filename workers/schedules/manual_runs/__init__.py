@@ -10,7 +10,3 @@ run_arguments       validates the days and parameters of manual runs and backfil
 skipped_intervals   the skipped times of a pipeline, which are listed as missing
 days                a signal to a day, and marking one as done
 """
-
-from coord.old_names.renamed import add_old_names
-
-add_old_names(__name__)

@@ -22,7 +22,6 @@ from attrs import evolve
 from coord.client import ops
 from coord.client.concurrency.tasks import first_of
 from coord.errors import Misuse, Refused
-from coord.old_names.renamed import add_old_names
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import only
@@ -566,6 +565,3 @@ class CheckTimes:
             del self._times[name]
             due_names.append(name)
         return due_names
-
-
-add_old_names(__name__)

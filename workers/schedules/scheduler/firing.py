@@ -23,7 +23,6 @@ from attrs import evolve, frozen
 
 from coord.client import ops
 from coord.errors import CoordError
-from coord.old_names.renamed import add_old_names
 from coord.process.lazy_log import LazyLog
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
@@ -629,6 +628,3 @@ def _build_trim_history_ops(
 def _still_active_guard(places: SchedulePlaces, schedule: Schedule, run_id: str) -> Compare:
     """Return the condition that a run still holds the schedule's unique key."""
     return ops.exists(places.standing(schedule.name) + run_id.encode())
-
-
-add_old_names(__name__)

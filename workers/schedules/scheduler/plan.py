@@ -17,7 +17,6 @@ import msgspec
 from attrs import evolve, field, frozen
 
 from coord.errors import Refused
-from coord.old_names.renamed import add_old_names
 from coord.workers.schedules.checks import is_large
 from coord.workers.schedules.pauses.gaps import agree_until, only_adds_skips, paused_until
 from coord.workers.schedules.schedule import (
@@ -443,6 +442,3 @@ def _ready_times(schedule: Schedule, state: ScheduleState, now_unix_ms: int) -> 
             break
         ready_times.append(due)
     return ready_times
-
-
-add_old_names(__name__)

@@ -21,7 +21,6 @@ from typing import Protocol
 import structlog
 from attrs import evolve
 
-from coord.old_names.renamed import add_old_names
 from coord.process.mark_guard import MarkGuard
 from coord.process.usage import resident_bytes
 from coord.recipes.parts.timer import Timer
@@ -883,6 +882,3 @@ class ChildPool:
     def _notify_capacity(self) -> None:
         if self.owner is not None:
             self.owner.on_capacity()
-
-
-add_old_names(__name__)

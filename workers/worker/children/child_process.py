@@ -19,7 +19,6 @@ import msgspec
 import structlog
 
 from coord.client.concurrency.shield import outlasting
-from coord.old_names.renamed import add_old_names
 from coord.process.echo import Echo
 from coord.process.mark_guard import MarkGuard
 from coord.process.parent_death import Guard
@@ -640,6 +639,3 @@ def _signal_name(number: int) -> str:
         return signal.Signals(number).name
     except ValueError:
         return f"signal {number}"  # real-time signals have no names
-
-
-add_old_names(__name__)

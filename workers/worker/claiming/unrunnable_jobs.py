@@ -33,7 +33,6 @@ from coord.client.concurrency.tasks import join
 from coord.client.retrying import RETRY_S as RETRY_S  # a released name
 from coord.client.retrying import pause_before_retry, until_answered
 from coord.errors import MaybeDone, Unavailable
-from coord.old_names.renamed import add_old_names
 from coord.protocol.limits import REPLY_BYTES_MIN
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, RangeReply, TxnOp
@@ -515,6 +514,3 @@ def _build_delete_op(entry: KeyValue) -> TxnOp:
 def _item_of(entry: KeyValue) -> bytes:
     """Return the last segment of an entry's key, which names the job in its queue."""
     return entry.key.rpartition(b"/")[2]
-
-
-add_old_names(__name__)

@@ -22,7 +22,6 @@ from msgspec.structs import replace
 from coord.client.concurrency.tasks import join
 from coord.client.retrying import RETRY_S, pause_after
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, Refused, Unavailable
-from coord.old_names.renamed import add_old_names
 from coord.protocol.expansion import expansion_bytes
 from coord.protocol.requests import Reply, Txn, TxnOp
 from coord.recipes.errors import SessionLost
@@ -504,6 +503,3 @@ def _iter_left_jobs(entries: Iterable[_Entry]) -> Iterator[tuple[str, Wanted]]:
         held = entry.held
         if isinstance(decision, Leave):
             yield held.id.queue, decision.wanted
-
-
-add_old_names(__name__)

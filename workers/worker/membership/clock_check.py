@@ -21,7 +21,6 @@ from typing import Protocol, runtime_checkable
 import structlog
 
 from coord.errors import CoordError
-from coord.old_names.renamed import add_old_names
 from coord.protocol.requests import StatusReply
 from coord.recipes.parts.timer import SteadyTimer, Timer
 
@@ -116,6 +115,3 @@ class ClockCheck:
         self.ahead_ms = ahead_ms
         if self._steady is not None:
             self._steady.put_right(ahead_ms)
-
-
-add_old_names(__name__)

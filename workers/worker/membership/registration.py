@@ -10,7 +10,6 @@ from coord.client.concurrency.beat import next_beat
 from coord.client.retrying import RETRY_S as RETRY_S  # a released name
 from coord.client.retrying import keep_running, until_answered
 from coord.errors import CoordError, ErrorCode, MaybeDone, Refused, Unavailable
-from coord.old_names.renamed import add_old_names
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import RangeReply, TxnOp
 from coord.recipes.errors import SessionLost, session_ends
@@ -289,6 +288,3 @@ class Registration:
         elif self._resize is not None and (slots := read_slots(value)):
             self._resize(slots)
         await self._client.txn(success=[ops.delete(self._command_key)])
-
-
-add_old_names(__name__)

@@ -9,7 +9,6 @@ import structlog
 from coord.client.retrying import RETRY_S as RETRY_S  # a released name
 from coord.client.retrying import until_answered
 from coord.errors import CoordError
-from coord.old_names.renamed import add_old_names
 from coord.protocol.model import Event, EventKind, KeyValue
 from coord.recipes.mirror import Mirror
 from coord.workers.child_protocol import LogChunk
@@ -150,6 +149,3 @@ class LogFeeds(Requests):
         """Return the requests of all followers of a job's log."""
         prefix = self._places.log_wish(job)
         return [kv for key, kv in self.requests.keys.items() if key.startswith(prefix)]
-
-
-add_old_names(__name__)
