@@ -20,9 +20,9 @@ class JobProgress(TypedDict):
             A job may be waiting for a relay, a worker, a limit, its start time, a retry or its
             children.
         done: the first number of the job's last `ctx.progress` call. For a durable function that
-            has made none and waits for its children, the number of children that have ended.
+            has made none, the number of children that have ended.
         total: the second number, or the number of children. Both are 0 if there is neither a report
-            nor a wait for children, and after the job has ended.
+            nor a child, and after the job has ended.
     """
 
     state: ProgressState
@@ -49,7 +49,7 @@ async def read_progress(handle: AsyncJobHandle[Any]) -> JobProgress:
 async def read_shown_progress(
     handle: AsyncJobHandle[Any], status: "JobStatus"
 ) -> "Progress | None":
-    """Return the job's own report, or else the progress of the children that it waits for."""
+    """Return the job's own report, or else the progress of its children."""
     # Imported late, like the job store.
     from coord.workers.jobs.queries.child_progress import read_child_progress
 

@@ -1,4 +1,4 @@
-"""A durable function that waits for its children shows their progress."""
+"""A durable function shows the progress of its children."""
 
 import json
 
@@ -63,7 +63,7 @@ def waits_for_a_signal(flow: Flow, count: int) -> None:
         (fan_out_async, 3, 5),
         (in_two_groups, 3, 5),
         (reports_itself, 1, 2),
-        (waits_for_a_signal, 0, 0),
+        (waits_for_a_signal, 3, 5),
     ],
 )
 def test_progress_after_three_of_five_children_have_ended(parent, done, total):
@@ -74,6 +74,29 @@ def test_progress_after_three_of_five_children_have_ended(parent, done, total):
         assert app.progress(job_id) == {"state": "waiting", "done": done, "total": total}
         kit.advance(minutes=10)
         assert app.progress(job_id) == {"state": "done", "done": 0, "total": 0}
+
+
+@app.job
+def summarises(flow: Flow, count: int) -> tuple[int, int]:
+    flow.fan_out(pages(count), concurrency=2)
+    during_step = flow.step(read_progress, flow.id)
+    flow.wait("approved")
+    return during_step
+
+
+def read_progress(job_id: str) -> tuple[int, int]:
+    progress = app.progress(job_id)
+    return progress["done"], progress["total"]
+
+
+def test_progress_stays_complete_in_the_steps_and_waits_after_a_fan_out():
+    with Kit(app) as kit:
+        handle = summarises.enqueue(3)
+        kit.advance(minutes=10)
+        assert app.progress(handle.id) == {"state": "waiting", "done": 3, "total": 3}
+        handle.signal("approved")
+        assert app.progress(handle.id) == {"state": "waiting", "done": 3, "total": 3}
+        assert handle.result() == (3, 3)
 
 
 @pytest.mark.long

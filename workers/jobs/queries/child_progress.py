@@ -1,4 +1,4 @@
-"""Counts the children of a durable function, as its progress while it waits for them.
+"""Counts the children of a durable function, as its progress.
 
 The members count the keys of the children's groups, so no child is read.
 """
@@ -11,7 +11,7 @@ from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.queries.lookup import range_replies
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.role_fallback import if_permitted
-from coord.workers.jobs.states import ENDED, State
+from coord.workers.jobs.states import ENDED
 
 GROUPS_MAX = 100  # each costs a request; a function has one for its body and one for each loop
 
@@ -19,19 +19,15 @@ GROUPS_MAX = 100  # each costs a request; a function has one for its body and on
 async def read_child_progress(job_space: JobSpace, parent: JobStatus) -> Progress | None:
     """Return how many of a job's children have ended, successfully or not.
 
-    Returns None if the job does not wait for children, if they are in more than GROUPS_MAX groups,
-    or if the user may not read groups.
+    Returns None if the job has ended or has no children, if they are in more than GROUPS_MAX
+    groups, or if the user may not read groups.
     """
     if parent.state in ENDED or parent.job is None or not parent.job.is_durable:
         return None
     keys = FlowKeys(job_space.places, parent.id)
     with if_permitted():
         ended, total = await _count_children(job_space, keys)
-        # A function stores what it waits for only when it leaves its worker.
-        is_waiting_on_worker = parent.state is State.RUNNING and ended < total
-        if is_waiting_on_worker or (
-            total and (await job_space.client.get(keys.awaited, count_only=True)).count
-        ):
+        if total:
             return Progress(ended, total, "child jobs have ended")
     return None
 
