@@ -134,6 +134,10 @@ class _Common:
 
     async def _report_failures(self, *, may_raise: bool = True) -> None:
         """Raise or log the failures that the test has not looked at."""
+        for name in self._world.functions.step_failures.unused_names():
+            logging.getLogger("coord.workers").warning(
+                "fail_step(%r) had no effect, because no step with that name or key started", name
+            )
         if failures := await self._world.unnoticed():
             error = build_failure_error(
                 UnnoticedFailure, "the test did not check this failure", failures
@@ -171,6 +175,24 @@ class _Common:
             UnknownFunction: the application has no function of this name.
         """
         self._world.functions.fail_next(name, error, times)
+
+    def fail_step(self, name: str, error: Exception, times: int | None = None) -> None:
+        """Make a step or an undo of any durable function raise an error instead of running.
+
+        The error is treated as if a library had raised it in the step, so retries, handlers and
+        undos follow as usual. Another call with the same name replaces this one. If no such step
+        starts, the kit logs a warning on exit.
+
+        Args:
+            name: the name of the step's function, or its `key` if it has one.
+            error: the exception to raise.
+            times: the number of attempts that fail, over all jobs. By default, all of them fail.
+                Pass 0 to let the step run again.
+
+        Raises:
+            Misuse: an argument is invalid. An earlier call stays in effect.
+        """
+        self._world.functions.step_failures.plan(name, error, times)
 
     def stop_next(self, name: str, after_checkpoints: int = 1) -> None:
         """Interrupt the next run of a job function as if its worker stopped; it then runs again.

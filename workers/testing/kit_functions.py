@@ -18,6 +18,7 @@ from coord.workers.functions.batch_function import BatchFunction
 from coord.workers.functions.hooks import Hooks
 from coord.workers.functions.runnable import Runnable
 from coord.workers.jobs.fleet.functions import Parameters
+from coord.workers.testing.kit_steps import StepFailures
 
 
 class KitFunctions:
@@ -38,6 +39,7 @@ class KitFunctions:
         self.failed_on_purpose: set[str] = set()
         """The jobs whose last attempt has raised an error of `fail_next`."""
         self._stops: dict[str, deque[int]] = {}
+        self.step_failures = StepFailures()
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -62,6 +64,9 @@ class KitFunctions:
         failures = self._failures.get(name, deque())
         stops = self._stops.get(name, deque())
         runnable = attrs.evolve(original, timer=self._timer)
+        if self.step_failures.is_active:
+            # It comes last, so that the application's hooks see the error as that of the step.
+            runnable = attrs.evolve(runnable, hooks=(*runnable.hooks, self.step_failures))
         # Only a coroutine can be stopped here. A timeout above the patience would delay
         # `StillRunning`, because the worker's checks for outages count as activity.
         if runnable.run_in != "loop" or runnable.progress_timeout_ms > self._patience_s * 1000:

@@ -199,7 +199,10 @@ class KitWorld:
         """Return the job failures that the test has neither checked nor injected."""
         failures = await self.failures.unnoticed(self.store.job_space, self.app.codecs)
         return [
-            failure for failure in failures if failure.id not in self.functions.failed_on_purpose
+            failure
+            for failure in failures
+            if failure.id not in self.functions.failed_on_purpose
+            and not self.functions.step_failures.has_caused(failure.id, failure.cause)
         ]
 
     async def found(self, queue: str | None, state: State | None) -> list[JobStatus]:
