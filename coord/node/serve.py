@@ -33,12 +33,13 @@ from coord.node.server.links import PEER_LINK as PEER_LINK
 from coord.node.server.links import Links, links_of
 from coord.node.server.logging import echo, make_log, report_to
 from coord.node.server.polling import Polling
-from coord.node.server.resources import Resources, memory_limit_bytes
+from coord.node.server.resources import Resources
 from coord.node.server.round_trips import RoundTrips
 from coord.node.server.survivors import others_have_quorum
 from coord.node.settings import NodeSettings
 from coord.process.clock import SystemClock, unix_ms
 from coord.process.file_sync import NO_SYNC_WARNING
+from coord.process.memory_limits import memory_limit_bytes
 from coord.process.usage import cpu_wait_ms
 from coord.protocol import limits
 from coord.protocol.ids import ClusterId, NodeId

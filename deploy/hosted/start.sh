@@ -33,7 +33,8 @@ stop() {
 export COORD_ENDPOINTS=tcp://127.0.0.1:${clients##*:}
 "${member[@]}" &
 member_pid=$!
-coord worker start --queues '*' --grace "${COORD_WORKER_GRACE:-20}" &
+coord worker start --queues '*' --grace "${COORD_WORKER_GRACE:-20}" \
+    --processes "${COORD_WORKER_PROCESSES:-auto}" &
 worker_pid=$!
 "$@" &
 web_pid=$!

@@ -6,7 +6,7 @@ import re
 import sys
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal
 
 from attrs import field, frozen
 from attrs.validators import and_, ge, le, matches_re
@@ -87,6 +87,11 @@ PLACES_OF_APP = Places()
 _TAG = re.compile(r"[^\s,]+")
 
 
+def _validate_processes(instance: object, attribute: object, value: int | str) -> None:
+    if value != "auto" and (isinstance(value, str) or not 0 <= value <= PROCESSES_MAX):
+        raise ValueError(f"'processes' must be 0 to {PROCESSES_MAX}, or 'auto': {value!r}")
+
+
 if TYPE_CHECKING:
 
     @frozen(kw_only=True)
@@ -116,7 +121,8 @@ class PoolSettings(_PoolSettingsAliases):
         preload: whether children are forked from a process that has imported the application. If
             that is not safe, or this is not Linux, a warning says so and each child imports it.
         processes: how many of the slots have a process for functions that run in a child, up to
-            1,024. With 0, there is one per slot, or one per CPU above 1,024 slots.
+            1,024. With 0, there is one per slot, or one per CPU above 1,024 slots. With "auto",
+            there is one at first, and more start while jobs wait for them, up to that number.
         child_memory_bytes_kill: a child whose resident memory exceeds this while a job runs is
             killed, and the attempt fails; 0 for never.
         job_log_bytes: how much of the end of an attempt's output is kept, 1 KiB to 256 KiB.
@@ -142,7 +148,7 @@ class PoolSettings(_PoolSettingsAliases):
     include: tuple[str, ...] = ()
     logs_json: bool = False
     preload: bool = False
-    processes: int = field(default=0, validator=and_(ge(0), le(PROCESSES_MAX)))
+    processes: int | Literal["auto"] = field(default=0, validator=_validate_processes)
     child_memory_bytes_kill: int = field(default=0, validator=ge(0))
     job_log_bytes: int = field(
         default=LOG_BYTES_MAX, validator=and_(ge(1024), le(JOB_LOG_BYTES_MAX))
@@ -158,9 +164,10 @@ class PoolSettings(_PoolSettingsAliases):
 
     @property
     def process_count(self) -> int:
-        """The number of children that run one job at a time, if any function needs them."""
+        """The most children that run one job at a time, if any function needs them."""
         default = self.slots if self.slots <= PROCESSES_MAX else usable_processors()
-        return min(self.slots, self.processes or default)
+        chosen = 0 if self.processes == "auto" else self.processes
+        return min(self.slots, chosen or default)
 
 
 CrewSettings = PoolSettings  # its former name

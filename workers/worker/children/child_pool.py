@@ -13,7 +13,7 @@ a reload with `--overlap-hooks`.
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from itertools import repeat
 from typing import Protocol
@@ -44,6 +44,7 @@ from coord.workers.worker.attempt_stop import AttemptStop
 from coord.workers.worker.children.child_group import ChildGroup
 from coord.workers.worker.children.child_process import IN_CHILD as IN_CHILD
 from coord.workers.worker.children.child_process import ChildProcess, find_child, last_output
+from coord.workers.worker.children.demand import Demand
 from coord.workers.worker.children.edit_gate import EditGate
 from coord.workers.worker.children.hook_reports import HookReports
 from coord.workers.worker.children.launcher import Launcher
@@ -122,7 +123,8 @@ class ChildPool:
         self._timer = timer
         self._pace = pace
         self._children: list[ChildProcess] = []
-        self._plain = ChildGroup(self._children, concurrent=False, size=settings.process_count)
+        self._plain = ChildGroup(self._children, concurrent=False, size=1)
+        self._demand = Demand(self._plain, settings)
         self._shared = ChildGroup(self._children, concurrent=True, size=1)
         self._groups = (self._plain, self._shared)
         self._stopping = False
@@ -176,6 +178,7 @@ class ChildPool:
         async with self._launcher.first_children():
             await self._start_child(concurrent=False)
             await self._is_loaded.wait()
+            self._demand.report_idle_processes(self.functions.values())
             self._spawn_missing()
             await asyncio.gather(*self._starts)
         await asyncio.gather(*(child.imported() for child in self._children))
@@ -316,7 +319,7 @@ class ChildPool:
         has_grown = slots > self.slots
         self._settings = evolve(self._settings, slots=min(slots, SLOTS_MAX))
         self.slots = self._settings.slots
-        self._plain.size = self._settings.process_count
+        self._demand.resize(self._settings.process_count)
         self._drop_spare_children()
         if has_grown and "thread" in self.functions.values():  # its threads are limited
             for child in self._shared.ready:
@@ -441,6 +444,19 @@ class ChildPool:
             if child.concurrent and child.assigned:
                 child.watch_loop(asyncio.get_running_loop().time())
         self.stopper.kill_due()
+
+    def watch_demand(self, waiting: Iterable[HeldJob]) -> None:
+        """Start more plain children if "auto" allows that and jobs wait; call this often."""
+        if not (self._plain.is_needed and self._demand.can_grow):
+            return
+        size = self._plain.size
+        waiting_count = sum(self.needs_process(held.job) for held in waiting)
+        waiting_count += sum(max(0, len(child.assigned) - 1) for child in self._plain.ready)
+        free_slots = max(0, self.slots - self.running)
+        self._demand.observe(min(waiting_count, free_slots), self._loop_time())
+        if self._plain.size > size:
+            log.info("starting more child processes for waiting jobs", processes=self._plain.size)
+            self._spawn_missing()
 
     def watch_memory(self) -> None:
         """Kill children with jobs that have outgrown their limit; call this often."""

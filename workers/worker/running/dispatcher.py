@@ -11,7 +11,7 @@ behind them wait too.
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
-from itertools import islice, takewhile
+from itertools import chain, islice, takewhile
 
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.fleet.functions import RELEASED
@@ -280,6 +280,7 @@ class Dispatcher:
         self._pool.take_back()
         self._pool.watch_loops()
         self._pool.watch_memory()
+        self._pool.watch_demand(chain(self.backlog, self._gatherer.calls))
         if self._has_waiting:
             self._review_waiting()
         if self._has_waiting or self._pool.running:

@@ -3,6 +3,7 @@
 import math
 import os
 import re
+from contextlib import suppress
 from typing import Any
 
 import click
@@ -42,6 +43,24 @@ class _Size(click.ParamType):  # type: ignore[type-arg]  # generic only in newer
         if not digits.isdecimal() or (unit and unit not in _UNITS):
             self.fail(f"{value!r} is not a size, such as 300M or 2G", param, ctx)
         return int(digits) * _UNITS.get(unit, 1)
+
+
+class _Processes(click.ParamType):  # type: ignore[type-arg]  # generic only in newer clicks
+    """A number of processes, or "auto"."""
+
+    name = "processes"
+
+    def convert(
+        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
+    ) -> int | str:
+        """Return the number, or "auto"."""
+        text = str(value).strip().lower()
+        if text == "auto":
+            return text
+        with suppress(ValueError):
+            if 1 <= int(text) <= PROCESSES_MAX:
+                return int(text)
+        self.fail(f"{value!r} is neither a number from 1 to {PROCESSES_MAX} nor auto", param, ctx)
 
 
 def _in_s(context: click.Context, parameter: click.Parameter, value: float) -> float:
@@ -123,9 +142,11 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
 )
 @click.option(
     "--processes",
-    type=click.IntRange(1, PROCESSES_MAX),
-    help="Number of child processes for plain def jobs. Async and thread jobs share one "
-    "additional process. Default: one per slot, or one per CPU above 1024 slots.",
+    type=_Processes(),
+    metavar="NUMBER|auto",
+    help="Number of child processes for plain def jobs, or auto to start them when jobs need them. "
+    "Async and thread jobs share one additional process. Default: one per slot, or one per CPU "
+    "above 1024 slots.",
 )
 @click.option(
     "--preload",

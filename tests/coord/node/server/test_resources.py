@@ -4,7 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from coord.node.server.resources import Resources, memory_left_bytes, memory_limit_bytes
+from coord.node.server.resources import Resources
+from coord.process.memory_limits import memory_left_bytes, memory_limit_bytes
 
 MIB = 2**20
 

@@ -1,0 +1,144 @@
+"""With `processes="auto"`, plain children start only when jobs wait for them."""
+
+import os
+from types import SimpleNamespace
+
+import click
+import pytest
+import structlog
+
+from coord.cli.jobs.workers.worker_start import start
+from coord.testing.local import in_loop
+from coord.workers import Job, Limit, PoolSettings, State
+from coord.workers.jobs.keys import Places
+from coord.workers.limits.ledger import units_in
+from coord.workers.limits.store import LimitStore
+from coord.workers.testing.running_worker import ended, shows, working
+from coord.workers.worker.children import demand
+from coord.workers.worker.children.child_group import ChildGroup
+from coord.workers.worker_registry import send_slots
+from tests.waiting import until_async
+from tests.workers.worker.test_neighbours import APP
+
+pytestmark = pytest.mark.quick
+
+AUTO = {"processes": "auto", "preload": True}
+CHILD_BYTES = 50 << 20
+
+
+class Fleet:
+    """A group whose children are ready as soon as they are wanted."""
+
+    def __init__(self, slots=8, processes="auto"):
+        self.children = []
+        self.group = ChildGroup(self.children, concurrent=False, size=1)
+        self.demand = demand.Demand(self.group, PoolSettings("app", slots, processes=processes))
+        self.now_s = 0.0
+
+    def observe(self, seconds, *, waiting, is_busy=True, starts=True):
+        while starts and len(self.children) < self.group.size:
+            application = SimpleNamespace(rss_bytes=CHILD_BYTES)
+            self.children.append(
+                SimpleNamespace(
+                    concurrent=False, is_trial=False, is_ready=True, application=application
+                )
+            )
+        for child in self.children:
+            child.assigned = is_busy
+        for _ in range(round(10 * seconds)):
+            self.now_s += 0.1
+            self.demand.observe(waiting, self.now_s)
+        return self.group.size
+
+
+@pytest.fixture(autouse=True)
+def two_processors_and_much_memory(monkeypatch):
+    monkeypatch.setattr(demand, "available_bytes", lambda: 1 << 40)
+    monkeypatch.setattr(demand, "usable_processors", lambda: 2)
+
+
+def test_the_children_double_up_to_the_slots_and_then_stay():
+    fleet = Fleet(slots=6)
+    assert [fleet.observe(5, waiting=100) for _ in range(4)] == [2, 4, 6, 6]
+    assert fleet.observe(600, waiting=0, is_busy=False) == 6
+
+
+def test_no_more_children_start_than_jobs_are_waiting():
+    fleet = Fleet()
+    assert fleet.observe(60, waiting=0) == 1
+    assert [fleet.observe(1, waiting=1) for _ in range(3)] == [2, 3, 4]
+
+
+def test_short_bursts_start_nothing():
+    fleet = Fleet()
+    for _ in range(20):
+        fleet.observe(0.2, waiting=100)
+        assert fleet.observe(0.1, waiting=0, is_busy=False) == 1
+
+
+def test_nothing_more_starts_while_a_child_is_not_ready():
+    fleet = Fleet()
+    assert fleet.observe(1, waiting=100) == 2
+    assert fleet.observe(600, waiting=100, starts=False) == 2
+
+
+def test_children_start_only_while_memory_is_left(monkeypatch):
+    fleet = Fleet()
+    monkeypatch.setattr(demand, "available_bytes", lambda: (6 - fleet.group.size) * CHILD_BYTES)
+    with structlog.testing.capture_logs() as lines:
+        assert [fleet.observe(1, waiting=100) for _ in range(5)] == [2, 4, 5, 5, 5]
+    assert ["too little memory" in line["event"] for line in lines] == [True]
+
+
+@pytest.mark.parametrize(
+    ("slots", "processes", "locations", "is_reported"),
+    [
+        (8, 0, ["child", "loop"], True),
+        (8, 0, ["child", "thread", "loop"], True),
+        (4, 0, ["child", "loop"], False),
+        (8, 0, ["child", "child", "loop"], False),
+        (8, 0, ["loop"], False),
+        (8, 8, ["child", "loop"], False),
+        (8, "auto", ["child", "loop"], False),
+    ],
+)
+def test_many_idle_processes_are_reported(slots, processes, locations, is_reported):
+    with structlog.testing.capture_logs() as lines:
+        Fleet(slots, processes).demand.report_idle_processes(locations)
+    assert ["--processes auto" in line["event"] for line in lines] == [True] * is_reported
+
+
+@pytest.mark.parametrize(("typed", "value"), [("auto", "auto"), (" Auto", "auto"), ("3", 3)])
+def test_the_option_takes_a_number_or_auto(typed, value):
+    assert start.make_context("start", ["--processes", typed]).params["processes"] == value
+
+
+@pytest.mark.parametrize("typed", ["0", "1025", "automatic", "1.5", ""])
+def test_other_values_are_refused(typed):
+    with pytest.raises(click.BadParameter, match="1 to 1024 nor auto"):
+        start.make_context("start", ["--processes", typed])
+
+
+@pytest.mark.integration
+@pytest.mark.usefixtures("app")
+@in_loop
+async def test_waiting_jobs_get_processes_without_losing_attempts_or_tokens(store, tmp_path):
+    await LimitStore(store.client).set("quota", Limit(rate=1, period_ms=86_400_000, burst=100))
+    args = {"log": str(tmp_path / "log"), "until": str(tmp_path / "end")}
+    async with working(store.client, APP, slots=40, crew=AUTO) as worker:
+        assert (await ended(store, Job("pid"))).result != os.getpid()
+        assert len(worker.pids) == 2  # one of them is the shared child
+        job = Job("beat", args, attempts_max=1, limits=("quota",))
+        job_ids = [await store.enqueue("default", job) for _ in range(5)]
+        await shows(store, "beating", times=5)
+        assert len(worker.pids) == 6
+        (tmp_path / "end").touch()
+        assert {(await store.wait(job_id)).state for job_id in job_ids} == {State.DONE}
+
+        async def count_tokens():
+            ledger = await store.client.get(Places().ledger("quota"), prefix=True)
+            return sum(units_in(kv.value) for kv in ledger.kvs)
+
+        assert await count_tokens() <= 5
+        await send_slots(store.client, store.places, "w", 2)
+        await until_async(lambda: len(worker.pids) == 3)
