@@ -134,7 +134,7 @@ class _Common:
 
     async def _report_failures(self, *, may_raise: bool = True) -> None:
         """Raise or log the failures that the test has not looked at."""
-        for name in self._world.functions.step_failures.unused_names():
+        for name in self._world.functions.step_failures.take_unused_names():
             logging.getLogger("coord.workers").warning(
                 "fail_step(%r) had no effect, because no step with that name or key started", name
             )

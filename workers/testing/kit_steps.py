@@ -22,7 +22,7 @@ class StepFailures(Hooks):
 
     def __init__(self) -> None:
         self._planned: dict[str, _PlannedFailure] = {}
-        self._used_names: set[str] = set()
+        self._unused_names: set[str] = set()
         self._raised: defaultdict[str, set[str]] = defaultdict(set)
         """By job ID, the injected errors as a traceback shows them."""
 
@@ -46,6 +46,8 @@ class StepFailures(Hooks):
             detail = f"times={times!r}: pass a number of attempts, or None for all attempts"
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
         self._planned[name] = _PlannedFailure(error, times)
+        if times != 0:
+            self._unused_names.add(name)
 
     def around_step(self, context: Context, step: RunningStep) -> AbstractContextManager[object]:
         """Raise the step's planned error, if any is left."""
@@ -54,7 +56,7 @@ class StepFailures(Hooks):
             return nullcontext()
         if failure.remaining is not None:
             failure.remaining -= 1
-        self._used_names.add(step.label)
+        self._unused_names.discard(step.label)
         error_text = f"{type(failure.error).__name__}: {failure.error}"
         self._raised[context.id].add(error_text.removesuffix(": "))
         # Otherwise the traceback would include those of the earlier attempts.
@@ -64,10 +66,8 @@ class StepFailures(Hooks):
         """Return whether the cause of a job's failure is an error that was injected into it."""
         return any(error_text in cause for error_text in self._raised.get(job_id, ()))
 
-    def unused_names(self) -> list[str]:
-        """Return the steps that were to fail but have not started, perhaps because of a typo."""
-        return [
-            name
-            for name, failure in self._planned.items()
-            if failure.remaining != 0 and name not in self._used_names
-        ]
+    def take_unused_names(self) -> list[str]:
+        """Return the steps that were to fail but have not started, each only once."""
+        names = sorted(self._unused_names)
+        self._unused_names.clear()
+        return names

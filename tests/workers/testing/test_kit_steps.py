@@ -133,12 +133,13 @@ def test_another_error_after_an_injected_one_is_reported(shop: Shop) -> None:
         leave_it_unchecked()
 
 
-def test_a_misspelt_name_is_logged(shop: Shop, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_misspelt_name_is_logged_once(shop: Shop, caplog: pytest.LogCaptureFixture) -> None:
     with Kit(shop.app) as kit:
         kit.fail_step("chrage", OSError("down"))
         kit.fail_step("reserve", OSError("down"))
         declare_order(shop).enqueue()
         kit.run()
+        kit._check()  # as the pytest plugin does before the kit exits
     (warning,) = (message for message in caplog.messages if "fail_step" in message)
     assert warning.startswith("fail_step('chrage') had no effect")
 
