@@ -12,7 +12,7 @@ from tests.house.blocking_types import ROOT, STUBS, stub
 PROGRAM = """
 import coord
 from coord.recipes import blocking
-from coord.workers import App, Context, Kit
+from coord.workers import App, AsyncFlow, Context, Flow, Kit
 
 app = App()
 client = coord.connect()
@@ -41,6 +41,15 @@ async def send_async(ctx: Context, to: str) -> int:
 
 reveal_type(send("ann"))
 send(3)
+
+def decide(flow: Flow) -> None:
+    reveal_type(flow.wait("approved", bool, days=3))
+    reveal_type(flow.wait("approved", bool, days=3, default=None))
+
+async def decide_async(flow: AsyncFlow) -> None:
+    reveal_type(await flow.wait("name", str, days=3, default=0))
+
+reveal_type(send.enqueue("ann").status().state == "done")
 """
 SEEN = [
     "int",
@@ -57,6 +66,10 @@ SEEN = [
     "tuple[int, ...]",
     "int",
     "int",
+    "bool",
+    "bool | None",
+    "str | int",
+    "bool",
 ]
 
 

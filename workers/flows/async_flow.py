@@ -109,13 +109,13 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
         return AsyncSteps(self, step_options(changes))
 
     if TYPE_CHECKING:  # the overloads abbreviate the parts of the time limit
-
+        # This comes first, because `time_limit` would accept a `default` of None or a number.
         @overload  # type: ignore[no-overload-impl]
-        def wait(self, name: str, kind: type[R], **time_limit: TimeLimit) -> Awaited[R]: ...
-        @overload
         def wait(
             self, name: str, kind: type[R], *, default: D, **time_limit: TimeLimit
         ) -> Awaited[R | D]: ...
+        @overload
+        def wait(self, name: str, kind: type[R], **time_limit: TimeLimit) -> Awaited[R]: ...
         @overload
         def wait(
             self, name: str, kind: Any = Any, *, default: object = ..., **time_limit: TimeLimit

@@ -84,13 +84,13 @@ class Flow(FlowBase[None, Winner]):
         return Steps(self, step_options(changes))
 
     if TYPE_CHECKING:  # the overloads abbreviate the parts of the time limit
-
+        # This comes first, because `time_limit` would accept a `default` of None or a number.
         @overload  # type: ignore[no-overload-impl]
-        def wait(self, name: str, kind: type[R], **time_limit: TimeLimit) -> R: ...
-        @overload
         def wait(
             self, name: str, kind: type[R], *, default: D, **time_limit: TimeLimit
         ) -> R | D: ...
+        @overload
+        def wait(self, name: str, kind: type[R], **time_limit: TimeLimit) -> R: ...
         @overload
         def wait(
             self, name: str, kind: Any = Any, *, default: object = ..., **time_limit: TimeLimit

@@ -5,7 +5,6 @@ in `transitions` as a `PendingTxn`.
 """
 
 from enum import Enum
-from typing import TYPE_CHECKING
 
 from coord.errors import ErrorCode, error_from
 
@@ -31,15 +30,13 @@ class State(Enum):
         """The display name. `State(label)` converts it back to the state."""
         return self._label
 
-    if not TYPE_CHECKING:  # type checkers do not narrow an enum that has its own equality
+    def __eq__(self, other: object) -> bool:
+        if isinstance(other, str):
+            return other == self._label
+        return True if self is other else NotImplemented
 
-        def __eq__(self, other: object) -> bool:
-            if isinstance(other, str):
-                return other == self._label
-            return self is other or NotImplemented
-
-        def __hash__(self) -> int:
-            return hash(self._label)
+    def __hash__(self) -> int:
+        return hash(self._label)
 
     @classmethod
     def _missing_(cls, value: object) -> "State | None":
