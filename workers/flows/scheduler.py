@@ -351,7 +351,7 @@ class Scheduler:
         now_unix_ms = self._timer.now_unix_ms()
 
         def is_due(wait: Wait) -> bool:
-            return 0 < wait.due_unix_ms <= now_unix_ms or bool(
+            return 0 < wait.end_in_run_unix_ms <= now_unix_ms or bool(
                 wait.alarm and wait.alarm.has_elapsed
             )
 
@@ -381,7 +381,7 @@ class Scheduler:
     def _find_next_check_unix_ms(self) -> int | None:
         """Return when a wait must be looked at, while the function cannot be suspended."""
         waits = self._waits.values()
-        times = [wait.due_unix_ms for wait in waits if wait.due_unix_ms]
+        times = [wait.end_in_run_unix_ms for wait in waits if wait.due_unix_ms]
         if (self.working or self._threads) and any(map(_awaits_event, waits)):
             times.append(self._polled_unix_ms + POLL_MS)
         return min(times, default=None)

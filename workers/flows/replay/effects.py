@@ -84,13 +84,25 @@ class Linger:
 
 @frozen
 class Wait:
-    """Wait, or suspend the function. The result tells whether the call must raise Cancelled."""
+    """Wait, or suspend the function. The result tells whether the call must raise Cancelled.
+
+    Attributes:
+        held_until_unix_ms: until then, only a new run ends the wait, even if it is due.
+        paused_limit: the limit to pause if the function is suspended.
+    """
 
     due_unix_ms: int = 0
     signals: tuple[str, ...] = ()
     jobs: tuple[tuple[str, ...], ...] = ()
     alarm: Alarm | None = None
     failed_step: Attempt | None = None
+    held_until_unix_ms: int = 0
+    paused_limit: str = ""
+
+    @property
+    def end_in_run_unix_ms(self) -> int:
+        """When the wait ends if the function is not suspended; 0 if it has no time."""
+        return max(self.due_unix_ms, self.held_until_unix_ms)
 
 
 @define(eq=False)

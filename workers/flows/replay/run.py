@@ -771,7 +771,8 @@ class Run:
             failed_step=next((wait.failed_step for wait in waits if wait.failed_step), None),
         )
         after_ms = due_unix_ms - self.now_unix_ms() if due_unix_ms else TIME_MS_MAX
-        self.halt = Snooze(min(max(after_ms, 0), TIME_MS_MAX))
+        paused_limit = next((wait.paused_limit for wait in waits if wait.paused_limit), "")
+        self.halt = Snooze(min(max(after_ms, 0), TIME_MS_MAX), pause=paused_limit)
 
 
 def _get_dead_job_id(error: BaseException) -> str:

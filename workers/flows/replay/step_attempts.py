@@ -72,6 +72,7 @@ from coord.workers.jobs.job import Attempt, Job, wait_ms
 from coord.workers.jobs.lifecycle import retry_time
 
 LARGE_VALUE_BYTES = 1000 * 1024  # a record with such a value has no room for details
+RATE_HOLD_MS = 2_000  # how long a retry under a rate waits for the other steps of its run to end
 
 
 class StepAttempts:
@@ -86,6 +87,8 @@ class StepAttempts:
         self.mutating: set[str] = set()
         self._cancelled: dict[str, tuple[Call, Invoke]] = {}
         """By name, the steps that the function has cancelled, and whose work may continue."""
+        self._limits_to_pause: dict[str, str] = {}
+        """By the name of a step, the `pause` of the Snooze that it has just raised."""
 
     def make(self, call: Call, step: Step, kind: Any, record: Record) -> Effects[Record]:
         """Return the final record of a step, after as many attempts as that takes."""
@@ -99,18 +102,21 @@ class StepAttempts:
             record = yield from self._resume(call, step, record)
         if self._cancelled:
             yield from self._wait_for_cancelled(call)
+        needs_token = False
         while not record.is_final:
             is_exhausted = record.attempts >= self._get_attempt_limit(step, record)
             if is_exhausted and (self._is_at_most_once(step) or record.error_kind == LOST_KIND):
                 record = yield from self._require_decision(call, record)
             records_start = self._must_record_start(call, step, record)
             yield from run.begin(call, is_lazy=records_start or step.options.lazy)
-            if record.due_unix_ms and not run.is_due(record):
-                yield from self._back_off(record)
+            if record.due_unix_ms and (needs_token or not run.is_due(record)):
+                yield from self._back_off(call, record, needs_token=needs_token)
+                needs_token = False
                 continue
             if records_start:
                 record = yield from self._record_start(call, record)
             record = yield from self._run_attempt(call, step, kind, record)
+            needs_token = run.link.job.metered
         return record
 
     def _wait_for_cancelled(self, call: Call) -> Effects[None]:
@@ -234,14 +240,26 @@ class StepAttempts:
 
     # --- one attempt ---
 
-    def _back_off(self, record: Record) -> Effects[None]:
-        """Wait for the next attempt; meanwhile the job is listed with the error of the last."""
+    def _back_off(self, call: Call, record: Record, *, needs_token: bool) -> Effects[None]:
+        """Wait for the next attempt; meanwhile the job is listed with the error of the last.
+
+        A rate limit only counts runs. With `needs_token`, the run therefore ends even if the
+        attempt is already due. Other steps can keep the run going, and may depend on this one, so
+        the attempt waits for them only for RATE_HOLD_MS.
+        """
+        run = self._run
         failed_attempt = None
         if record.attempts:
             failed_attempt = Attempt(
                 record.attempts, record.error, "", record.started_unix_ms, record.ended_unix_ms
             )
-        yield from self._run.wait(Wait(record.due_unix_ms, failed_step=failed_attempt))
+        wait = Wait(
+            record.due_unix_ms,
+            failed_step=failed_attempt,
+            held_until_unix_ms=run.now_unix_ms() + RATE_HOLD_MS if needs_token else 0,
+            paused_limit=self._limits_to_pause.pop(call.name, ""),
+        )
+        yield from run.wait(wait)
 
     def _record_start(self, call: Call, record: Record) -> Effects[Record]:
         """Durably record a step as running; revert to waiting if it cannot start after all."""
@@ -380,6 +398,10 @@ class StepAttempts:
         """Record an error; after the last attempt, suspend the function if it must undo nothing."""
         run = self._run
         if isinstance(error, Snooze):
+            if error.pause in run.link.job.limits:
+                self._limits_to_pause[call.name] = error.pause
+            elif error.pause:
+                run.log.warning("%s cannot pause the limit %s of other jobs", call, error.pause)
             record = replace(record, status=Status.WAITING, ended_unix_ms=run.now_unix_ms())
             due_unix_ms = record.ended_unix_ms + error.after_ms
             record = replace(record, due_unix_ms=due_unix_ms, retry_until_unix_ms=0)
