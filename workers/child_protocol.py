@@ -159,6 +159,21 @@ class OutcomeStored(msgspec.Struct, frozen=True, array_like=True, tag=47):
     cause_code: str = ""
 
 
+class StoreDeclarations(msgspec.Struct, frozen=True, array_like=True, tag=80):
+    """Store what the application declares; the answer is `DeclarationReport`.
+
+    Attributes:
+        connection, space: those of the worker.
+        digest: the release that the worker has announced.
+        worker: the name of the worker.
+    """
+
+    connection: Connection
+    space: bytes
+    digest: str
+    worker: str
+
+
 # --- from the child -----------------------------------------------------------------------------
 
 
@@ -449,6 +464,33 @@ class PageChunk(LogChunk, frozen=True, array_like=True, tag=70):
     encoded: str = ""
 
 
+class StoreResult(IntEnum):
+    """How an attempt to store declarations has ended."""
+
+    STORED = 1
+    HELD_UP = 2  #: another release or a full cluster is in the way
+    UNANSWERED = 3  #: the cluster has not answered
+    REFUSED = 4  #: a declaration is invalid, or the user may not store it
+    CRASHED = 5  #: the child has ended, or an exception was not one of coord's
+
+
+class DeclarationChange(msgspec.Struct, frozen=True, array_like=True):
+    """A declaration that was added, changed or removed, or that conflicts with a manual edit."""
+
+    kind: str
+    name: str
+    action: str
+    conflict: str = ""
+
+
+class DeclarationReport(msgspec.Struct, frozen=True, array_like=True, tag=81):
+    """The answer to `StoreDeclarations`, for the worker's log."""
+
+    result: StoreResult
+    changes: tuple[DeclarationChange, ...] = ()
+    error: str = ""
+
+
 class Forked(msgspec.Struct, frozen=True, array_like=True, tag=48):
     """A fork server has made the child that the worker asked for."""
 
@@ -476,12 +518,13 @@ ToChild = (
     | ToFlow
     | Lost
     | OutcomeStored
+    | StoreDeclarations
 )
 Outcome = Finished | Failed | Snoozed | Stopped
 JobEvent = Started | Waiting | ProgressReport | Checkpoint | LogChunk | PageChunk | FromFlow | Stack
 FromChild = (
     Loaded | NotLoaded | JobEvent | Outcome | Lingering | Recalled | Probed | Forked | Exited
-    | ProgramMark | Spoiled
+    | ProgramMark | Spoiled | DeclarationReport
 )  # fmt: skip
 
 _encoder = msgspec.msgpack.Encoder()

@@ -10,7 +10,7 @@ Running jobs:
 
 The process:
   process, programs       the state of the process, and the programs that jobs start
-  channel                 the pipes to the worker
+  channel, declarations   the pipes to the worker; stores declarations for it
   template                the process from which the first children are forked, without `preload`
   fork_server             the process from which children are forked, with `preload`
   inheritance             what those forks must not share: files, random numbers

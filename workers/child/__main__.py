@@ -2,10 +2,9 @@
 
 Started as `python -m coord.workers.child PARENT_PID APP MODULE,... [MEMORY_BYTES_MAX] [--json]`.
 Jobs arrive on standard input. Answers are written to the original standard output, and the output
-of jobs goes to standard error. The child has no connection to the cluster. An exception in a job is
-an answer, too, and when the pipe closes, the process ends. With `--fork-server`, it only
-imports the application, and its forks do the rest. With `--template`, they also import it.
-With `--no-hooks`, it skips `around_process`, because it only checks the import of a new release.
+of jobs goes to standard error. An exception in a job is an answer, too. When the pipe closes, the
+process ends. With `--fork-server`, it only imports the application, and its forks do the rest. With
+`--template`, they also import it. With `--no-hooks`, it skips `around_process`, to check an import.
 """
 
 import gc
@@ -40,6 +39,7 @@ from coord.workers.child.capture import JobLogs, StandardStreams
 from coord.workers.child.channel import Channel
 from coord.workers.child.concurrent import serve_concurrently
 from coord.workers.child.crash_stacks import show_crash_stacks
+from coord.workers.child.declarations import DeclarationWriter
 from coord.workers.child.exception_text import import_failure
 from coord.workers.child.fork_server import run_program, serve_forks
 from coord.workers.child.inheritance import Inheritance, list_temporary_folders
@@ -107,6 +107,7 @@ def main(arguments: list[str]) -> None:
         logging.basicConfig(level=logging.INFO, handlers=[handler])
     if inheritance:
         _continue_in_forks(channel, streams, inheritance)
+    channel.on_store_request = DeclarationWriter(functions, channel).start
     hooks = () if "--no-hooks" in arguments else functions.hooks
     with closing(ReusedLoop()) as loop, _enter_process_hooks(hooks, loop, channel):
         if memory_limit:

@@ -25,6 +25,7 @@ from coord.workers.child_protocol import (
     FromChild,
     Lingering,
     Outcome,
+    StoreDeclarations,
     ToChild,
     pack,
     to_child,
@@ -56,6 +57,8 @@ class Channel:
     """The pipes of one child."""
 
     def __init__(self, asked_fd: int, answers_fd: int) -> None:
+        self.on_store_request: Callable[[StoreDeclarations], None] = lambda _: None
+        """Gets that message instead of the reader, because it may also precede `Configure`."""
         self._requests_fd = asked_fd
         self._answers_fd = answers_fd
         self._frames = Frames()
@@ -125,7 +128,13 @@ class Channel:
         data = os.read(self._requests_fd, READ_BYTES)
         if not data:
             return None
-        return list(map(to_child.decode, self._frames.feed(data)))
+        messages: list[ToChild] = []
+        for message in map(to_child.decode, self._frames.feed(data)):
+            if type(message) is StoreDeclarations:
+                self.on_store_request(message)
+            else:
+                messages.append(message)
+        return messages
 
 
 def _mark_if_terminated(failed: Failed) -> Failed:

@@ -3,6 +3,7 @@
 import asyncio
 import os
 import signal
+import site
 import socket
 import sys
 from abc import ABC, abstractmethod
@@ -37,6 +38,7 @@ class ForkServer(asyncio.SubprocessProtocol, ABC):
 
     def __init__(self, requests: socket.socket, echo: Echo) -> None:
         self.over: asyncio.Future[None] = asyncio.Future()
+        self.packages = package_times()
         self._requests = requests
         self._echo = echo
 
@@ -220,6 +222,12 @@ class Template(ForkServer):
 
     def _on_end(self) -> None:
         self._is_ready_or_over.set()
+
+
+def package_times() -> dict[str, int]:
+    """Return when a package was last installed or removed, for each folder of packages."""
+    folders = filter(os.path.isdir, [*site.getsitepackages(), site.getusersitepackages()])
+    return {folder: os.stat(folder).st_mtime_ns for folder in folders}
 
 
 def log_no_preload(cause: str) -> None:

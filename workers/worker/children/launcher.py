@@ -8,16 +8,23 @@ The first server is itself a fork of the worker, if that has a spare; see `coord
 """
 
 import asyncio
-import os
-import site
 import sys
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
+from typing import cast
+from weakref import WeakKeyDictionary
 
 from coord.client.concurrency.shield import outlasting
 from coord.process.echo import Echo
 from coord.process.spare import has_spare
-from coord.workers.child_protocol import PROGRAM_INDEX
+from coord.workers.child_protocol import (
+    PROGRAM_INDEX,
+    DeclarationReport,
+    FromChild,
+    Loaded,
+    StoreDeclarations,
+    StoreResult,
+)
 from coord.workers.errors import AppNotLoaded
 from coord.workers.worker.children.candidate import Candidate
 from coord.workers.worker.children.child_process import ChildOwner, ChildProcess
@@ -26,9 +33,38 @@ from coord.workers.worker.children.fork_servers import (
     Preloader,
     Template,
     log_no_preload,
+    package_times,
 )
 from coord.workers.worker.children.forked_program import ForkedProgram
 from coord.workers.worker.settings import PoolSettings
+
+
+class _Child(ChildProcess):
+    """A child that can also store the declarations of its application."""
+
+    _report: asyncio.Future[DeclarationReport] | None = None
+
+    @property
+    def is_unused(self) -> bool:
+        """Whether it is ready, has had no job, and is not storing declarations."""
+        return self.is_ready and not (self.assigned or self.ended or self._report)
+
+    async def store_declarations(self, request: StoreDeclarations) -> DeclarationReport:
+        """Wait for the child's report, or for its end. A cancellation does not stop the child."""
+        report: asyncio.Future[DeclarationReport] = asyncio.Future()
+        self._report = report
+        self.send([request])
+        await asyncio.wait((report, self._over), return_when=asyncio.FIRST_COMPLETED)
+        if report.done():
+            return report.result()
+        return DeclarationReport(StoreResult.CRASHED, error=self.cause_of_death)
+
+    def _take(self, message: FromChild) -> None:
+        if not isinstance(message, DeclarationReport):
+            super()._take(message)
+        elif self._report is not None:
+            self._report.set_result(message)
+            self._report = None
 
 
 class Launcher:
@@ -44,7 +80,9 @@ class Launcher:
         self._uses_template = False
         self._keeps_template = False
         self._template_packages: dict[str, int] | None = None
-        """The result of `_package_times` when the template started; None if it is outdated."""
+        """The result of `package_times` when the template started; None if it is outdated."""
+        self._child_packages: WeakKeyDictionary[_Child, dict[str, int]] = WeakKeyDictionary()
+        """The result of `package_times` when each child, or its fork server, started."""
         self._is_outdated = True
         self._fork_lock = asyncio.Lock()
         self._preloads = settings.preload and sys.platform == "linux"
@@ -77,9 +115,10 @@ class Launcher:
         """Start a child; `owner.on_loaded` is called once it is ready, except for a candidate."""
         async with self._fork_lock:
             if (server := await self._ensure_server()) is not None:
-                child = ChildProcess(
+                child = _Child(
                     self._owner, self._echo, concurrent=concurrent, is_candidate=is_candidate
                 )
+                self._child_packages[child] = server.packages
                 if await server.fork(child, index):
                     return child
         return await self._start_program(
@@ -106,7 +145,8 @@ class Launcher:
         """Start a child from the code on disk, without affecting how other children are started."""
         if self._preloads:
             candidate.server = await Preloader.start(self._settings, self._echo)
-            child = ChildProcess(self._owner, self._echo, concurrent=False, is_candidate=True)
+            child = _Child(self._owner, self._echo, concurrent=False, is_candidate=True)
+            self._child_packages[child] = candidate.server.packages
             if await candidate.server.fork(child, index):
                 candidate.child = child
         if candidate.child is None:
@@ -125,7 +165,8 @@ class Launcher:
         self, *, concurrent: bool, index: int, is_candidate: bool = False, skips_hooks: bool = False
     ) -> ChildProcess:
         """Start a child as a new Python process, without forking."""
-        return await ChildProcess.start(
+        packages = package_times()
+        child = await _Child.start(
             self._owner,
             self._echo,
             self._settings.app,
@@ -137,6 +178,23 @@ class Launcher:
             is_candidate=is_candidate,
             skips_hooks=skips_hooks or self._settings.skips_hooks,
         )
+        self._child_packages[cast(_Child, child)] = packages
+        return child
+
+    async def store_declarations(
+        self, application: Loaded, request: StoreDeclarations
+    ) -> DeclarationReport | None:
+        """Let the child that reported `application` store it; None if that child is not suitable.
+
+        A job could delay the renewal of the release's lock, or may have changed the application.
+        After an upgrade on disk, the child would import modules of another version of coord.
+        """
+        if self._settings.child_memory_bytes_hard:  # jobs would lose a thread's address space
+            return None
+        for child, packages in list(self._child_packages.items()):
+            if child.application is application and child.is_unused and packages == package_times():
+                return await child.store_declarations(request)
+        return None
 
     async def fork_program(
         self, command: Sequence[str], variables: Mapping[str, str]
@@ -165,7 +223,7 @@ class Launcher:
         """Return the fork server for the next child, if any, starting it when needed."""
         if self._preloads:
             return await self._ensure_preloader()
-        if self._uses_template and (packages := _package_times()) != self._template_packages:
+        if self._uses_template and (packages := package_times()) != self._template_packages:
             await self._end_template()
             self._template = await Template.start(self._settings, self._echo)
             self._template_packages = packages
@@ -194,9 +252,3 @@ class Launcher:
             *(old_server for old_server in self._servers if not old_server.over.done()),
             server,
         ]
-
-
-def _package_times() -> dict[str, int]:
-    """Return when a package was last installed or removed, for each folder of packages."""
-    folders = filter(os.path.isdir, [*site.getsitepackages(), site.getusersitepackages()])
-    return {folder: os.stat(folder).st_mtime_ns for folder in folders}

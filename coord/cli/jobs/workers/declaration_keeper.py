@@ -1,7 +1,6 @@
 """Lets a worker store what its application declares, unless a newer release runs.
 
-The worker must not import the application, whose hooks and codecs the declarations need. So it
-runs this module as a program.
+That needs the application's hooks and codecs, so a child does it. If no child can, a program does.
 """
 
 import asyncio
@@ -16,10 +15,11 @@ import structlog
 from coord.auth.places import STAMP
 from coord.cli.exits import ExitCode
 from coord.client.concurrency.beat import next_beat
+from coord.client.config.connection import Connection
 from coord.client.retrying import until_answered
 from coord.errors import CoordError, ErrorCode, Unavailable
 from coord.protocol.requests import SortOrder, SortTarget
-from coord.workers.child_protocol import Loaded
+from coord.workers.child_protocol import DeclarationReport, Loaded, StoreDeclarations, StoreResult
 from coord.workers.declarations.releases import Release
 from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL
 from coord.workers.jobs.fleet.format_level import FormatLevel
@@ -36,6 +36,13 @@ LOOK_S = 2.0
 LEAVE_S = 1.0
 HELD_UP = 75
 """The exit code of the program if another release or a full cluster is in the way."""
+_EXIT_CODES = {
+    StoreResult.STORED: ExitCode.OK,
+    StoreResult.HELD_UP: HELD_UP,
+    StoreResult.UNANSWERED: ExitCode.UNAVAILABLE,
+    StoreResult.REFUSED: ExitCode.NOT_DONE,
+}
+_PAST_TENSES = {"add": "added", "change": "changed", "remove": "removed"}
 
 log = structlog.get_logger("workers")
 
@@ -62,7 +69,10 @@ class TaggedWorker(Worker):
 
 
 class DeclarationKeeper:
-    """Stores the declarations for one worker; `options` are those of the program."""
+    """Stores the declarations for one worker.
+
+    `options` are those of the program. `connection` is for a child; without it, the program runs.
+    """
 
     def __init__(
         self,
@@ -72,6 +82,7 @@ class DeclarationKeeper:
         pool: ChildPool,
         options: Sequence[str],
         ttl_ms: int,
+        connection: Connection | None = None,
     ) -> None:
         self._client = client
         self._places = places
@@ -79,6 +90,7 @@ class DeclarationKeeper:
         self._pool = pool
         self._options = options
         self._ttl_ms = ttl_ms
+        self._connection = connection
         self._application = pool.application
         self._lock = asyncio.Lock()
         self._release: Release | None = None
@@ -202,7 +214,7 @@ class DeclarationKeeper:
             log.warning("the declarations of this release are not stored yet", cause=obstacle)
         self._was_level_low = not await self._level.is_reached(NEWEST_LEVEL)
         self._roles_revision = await self._read_roles_revision()
-        code = HELD_UP if obstacle else await self._run_program(release)
+        code = HELD_UP if obstacle else await self._store_now(release)
         if code in (ExitCode.MAYBE_DONE, ExitCode.UNAVAILABLE):
             raise Unavailable("the cluster has not answered")
         self._held_up_s = asyncio.get_running_loop().time() if code == HELD_UP else None
@@ -227,6 +239,24 @@ class DeclarationKeeper:
         if self._held_up_s is not None:  # afterwards, workers need time to register again
             self._held_up_s = asyncio.get_running_loop().time()
 
+    async def _store_now(self, release: Release) -> int:
+        """Let a child store the declarations, or else the program; return the exit code."""
+        report = await self._ask_child(release)
+        if report is None:
+            return await self._run_program(release)
+        if report.result is StoreResult.CRASHED:
+            # A hook or codec may need the main thread. The program also prints any traceback.
+            log.info("storing the declarations in a new process", cause=report.error)
+            return await self._run_program(release)
+        return log_report(report)
+
+    async def _ask_child(self, release: Release) -> DeclarationReport | None:
+        if self._connection is None:
+            return None
+        name = self._worker.entry().name
+        request = StoreDeclarations(self._connection, self._places.space, release.digest, name)
+        return await self._pool._launcher.store_declarations(self._application, request)
+
     async def _run_program(self, release: Release) -> int:
         process = await asyncio.create_subprocess_exec(
             *(sys.executable, "-m", "coord.cli.jobs.workers.store_declarations", *self._options),
@@ -241,6 +271,18 @@ class DeclarationKeeper:
             with suppress(ProcessLookupError):
                 process.kill()  # each change is one transaction
             await process.wait()
+
+
+def log_report(report: DeclarationReport) -> int:
+    """Log the changes or the error of an attempt to store, and return its exit code."""
+    if report.error:
+        log.warning("cannot store the declarations", error=report.error)
+    for change in report.changes:
+        if change.conflict:
+            log.warning(f"{change.kind} in conflict", name=change.name, cause=change.conflict)
+        else:
+            log.info(f"{change.kind} {_PAST_TENSES[change.action]}", name=change.name)
+    return _EXIT_CODES[report.result]
 
 
 def _log_outage(error: CoordError) -> None:

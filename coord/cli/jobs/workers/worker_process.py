@@ -253,7 +253,9 @@ async def _work(
         file = pool.application.declared_in
         if takes_embedded_jobs and (shared := claim_space(places.space, file)):
             structlog.get_logger("workers").warning(shared)
-        keeper = DeclarationKeeper(client, places, worker, pool, applying, settings.ttl_ms)
+        keeper = DeclarationKeeper(
+            client, places, worker, pool, applying, settings.ttl_ms, connection
+        )
         has_reloaded = asyncio.Event()
         switch = partial(_switch_release, pool, keeper, relays, has_reloaded)
         reloader = Reloader(supervisor.folder, switch)

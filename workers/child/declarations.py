@@ -1,0 +1,104 @@
+"""Stores the schedules, gates and limits of the application, when the worker asks for that."""
+
+import asyncio
+import contextvars
+from functools import partial
+from typing import TYPE_CHECKING
+
+from coord.client.concurrency.greenlets import compute_aside
+from coord.errors import CoordError, ErrorCode, MaybeDone, Unavailable
+from coord.workers.app.app import App
+from coord.workers.child.channel import Channel
+from coord.workers.child_protocol import (
+    DeclarationChange,
+    DeclarationReport,
+    StoreDeclarations,
+    StoreResult,
+    sendable,
+)
+from coord.workers.jobs.keys import Places
+
+if TYPE_CHECKING:  # most children never store declarations, so they import little for it
+    from coord.workers.jobs.store import JobStore
+
+
+class DeclarationWriter:
+    """Answers `StoreDeclarations` on a new thread, so that the child keeps reading its channel."""
+
+    def __init__(self, app: App, channel: Channel) -> None:
+        self._app = app
+        self._channel = channel
+        self._import_context = contextvars.copy_context()  # enqueue hooks may read it
+
+    def start(self, request: StoreDeclarations) -> None:
+        """Begin to store the declarations; the answer is a `DeclarationReport`."""
+        answer = partial(self._import_context.copy().run, self._answer, request)
+        try:
+            compute_aside(answer, "declarations")
+        except RuntimeError as error:  # the system has no more threads
+            self._channel.send(_report_crash(error))
+
+    def _answer(self, request: StoreDeclarations) -> None:
+        try:
+            # Unlike uvloop, this loop lets the greenlets of gevent run while it waits.
+            with asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner:
+                report = runner.run(self._connect_and_store(request))
+        except BaseException as error:  # noqa: BLE001 - hooks and codecs may raise anything
+            report = _report_crash(error)
+        self._channel.send(report)
+
+    async def _connect_and_store(self, request: StoreDeclarations) -> DeclarationReport:
+        """Use the worker's cluster, login and space, which may differ from the application's."""
+        from coord import aio
+        from coord.workers.codecs.sealing import make_sealer
+        from coord.workers.jobs.store import JobStore
+
+        connection = request.connection
+        async with aio.connect(
+            connection.endpoints, use_reserve=True, **connection.access
+        ) as client:
+            store = JobStore(client, Places(request.space), seal=make_sealer(self._app.codecs))
+            async with store.activity.acting("command"):
+                return await store_release(self._app, store, request.digest, request.worker)
+
+
+async def store_release(app: App, store: "JobStore", digest: str, worker: str) -> DeclarationReport:
+    """Store the declarations of an application, unless another release is in the way.
+
+    `digest` is the one that `worker` has announced. A `CoordError` is reported, not raised.
+    """
+    from coord.workers.declarations.releases import Release
+    from coord.workers.declarations.store import ManifestStore
+    from coord.workers.functions.catalog import Catalog
+    from coord.workers.reconcile.reconciler import conflict_text
+
+    manifests = ManifestStore(store, Catalog(app))
+    release = Release(store.client, store.places, app._release[0], digest)
+    try:
+        async with release.locked():
+            if await release.obstacle(worker, app.names):
+                return DeclarationReport(StoreResult.HELD_UP)
+            changes = await manifests.apply(release.source, await app._definitions(manifests))
+            await release.note_stored()
+    except CoordError as error:
+        return DeclarationReport(_result_of(error), error=sendable(str(error)))
+    reported_changes = []
+    for change in changes:
+        conflict = conflict_text(change) if change.drift.conflicts else ""
+        if conflict or change.action != "keep":
+            reported_changes.append(
+                DeclarationChange(change.kind, change.name, change.action, conflict)
+            )
+    return DeclarationReport(StoreResult.STORED, tuple(reported_changes))
+
+
+def _result_of(error: CoordError) -> StoreResult:
+    if error.code is ErrorCode.NO_SPACE:
+        return StoreResult.HELD_UP
+    if isinstance(error, MaybeDone | Unavailable):
+        return StoreResult.UNANSWERED
+    return StoreResult.REFUSED
+
+
+def _report_crash(error: BaseException) -> DeclarationReport:
+    return DeclarationReport(StoreResult.CRASHED, error=type(error).__name__)
