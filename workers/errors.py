@@ -12,6 +12,9 @@ from coord.workers.jobs.errors import UnknownJob as UnknownJob
 from coord.workers.jobs.fields.bad_arguments import BadArguments as BadArguments
 from coord.workers.jobs.job import JobId
 
+CHECKS_FAILED = "Django's system checks have failed"
+"""How the reason of an `AppNotFound` begins if the project was imported, but has errors."""
+
 
 class UnknownFunction(Misuse):
     """The application has no job function with this name."""

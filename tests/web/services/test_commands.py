@@ -5,6 +5,8 @@ import signal
 import socket
 import textwrap
 
+import pytest
+
 from coord.testing.local_cluster import wait_for
 from coord.workers import App, Job, State
 from tests.waiting import until
@@ -142,3 +144,46 @@ def test_the_plugin_gives_a_kit_and_guards_the_cluster(start, tmp_path):
     log = (tmp_path / "log").read_text()
     assert "4 passed, 1 error" in log, log
     assert "ERROR test_shop.py::test_forgetful" in log
+
+
+CHECK = """
+from django.core import checks
+from shop.settings import *
+
+@checks.register
+def check_mail(**kwargs):
+    from django.db import connection
+    connection.ensure_connection()
+    return [checks.{level}("there is no mail server", id="shop.X001")]
+"""
+
+
+def start_as_in_the_guide(start, tmp_path, level, module="checked"):
+    (tmp_path / "mail_settings.py").write_text(CHECK.format(level=level))
+    command = f"-m coord worker start -A coord.django.{module}:default -Q * --preload -c2"
+    paths = f"{tmp_path}:{SITE}"
+    variables = {"DJANGO_SETTINGS_MODULE": "mail_settings", "PYTHONPATH": paths}
+    return start(*command.split(), "--until-empty", **variables)
+
+
+def test_a_failed_system_check_stops_the_start_and_is_named(start, tmp_path):
+    assert start_as_in_the_guide(start, tmp_path, "Error").wait(300) == 2
+    log = (tmp_path / "log").read_text()
+    assert "(shop.X001) there is no mail server" in log
+    assert "system checks have failed" in log.splitlines()[-1]
+    assert "cannot import" not in log
+    assert "Traceback" not in log
+
+
+@pytest.mark.parametrize(
+    ("level", "module", "messages"), [("Warning", "checked", 1), ("Error", "backends", 0)]
+)
+def test_a_worker_starts_despite_a_warning_or_without_checks(
+    start, endpoints, tmp_path, level, module, messages
+):
+    assert start_as_in_the_guide(start, tmp_path, level, module).wait(300) == 0
+    log = (tmp_path / "log").read_text()
+    assert log.count("shop.X001") == messages
+    assert "cannot preload" not in log
+    with App(endpoints, space=f"{tmp_path.name}/") as app:
+        assert [each.schedule.name for each in app.schedules.list()] == ["shop.tasks.own_id"]

@@ -44,7 +44,7 @@ from coord.recipes.parts.timer import SteadyTimer
 from coord.workers.app.project import claim_space
 from coord.workers.doctor.import_failures import clear_import_failure
 from coord.workers.doctor.relays import expect_relays
-from coord.workers.errors import AppNotLoaded
+from coord.workers.errors import CHECKS_FAILED, AppNotLoaded
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
 from coord.workers.worker.children.child_pool import ChildPool, RunTimes
@@ -102,7 +102,8 @@ def run_worker(options: dict[str, Any], beside: Beside | None = None) -> int:
     except AppNotLoaded as error:
         space = options["space"] or options["expect_space"]
         run(report_failed_start(serving["own"], settings, space, str(error)))
-        raise click.UsageError(f"cannot import the app {error}") from error
+        verb = "start" if CHECKS_FAILED in str(error) else "import"
+        raise click.UsageError(f"cannot {verb} the app {error}") from error
     finally:
         log.finish()
     end_if_unread(ExitCode.OK)
