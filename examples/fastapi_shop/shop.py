@@ -35,8 +35,9 @@ APPROVE_ABOVE = 500_00  # cents
 spans = ConsoleSpanExporter(
     formatter=lambda span: f"span {span.context.trace_id:032x} {span.name}\n"
 )
-trace.set_tracer_provider(TracerProvider())
-trace.get_tracer_provider().add_span_processor(SimpleSpanProcessor(spans))
+provider = TracerProvider()
+provider.add_span_processor(SimpleSpanProcessor(spans))
+trace.set_tracer_provider(provider)
 
 engine = create_engine(f"sqlite:///{Path(__file__).with_name('shop.db')}")
 jobs = App(strict=True, space="fastapi-shop/", hooks=[OpenTelemetry()])

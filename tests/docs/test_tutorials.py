@@ -1,5 +1,6 @@
 """The README, the guide and the tutorial of recipes work word for word."""
 
+import re
 from pathlib import Path
 
 import httpx
@@ -10,6 +11,12 @@ from tests.docs.pages import CHAPTERS, GUIDE, ROOT, TUTORIALS
 from tests.docs.terminal import terminal
 
 pytestmark = pytest.mark.integration
+COPY_AGENT = f"cp '{ROOT}'/examples/fastapi_agent/*.{{py,html}} ."
+
+
+def with_free_port(steps: str) -> str:
+    """Move the web server of a chapter to a port that is not in use."""
+    return re.sub(r"\b800[12]\b", str(free_base_port(1) + 11), steps)
 
 
 @pytest.mark.timeout(240)  # the chapter on pipelines waits a minute for a recomputation
@@ -24,11 +31,13 @@ def test_a_tutorial_prints_what_it_shows(page: Path, tmp_path: Path) -> None:
         if page.stem == "builds":
             pytest.importorskip("flask")
             pytest.importorskip("gunicorn")
-            steps = steps.replace(":8001", f":{free_base_port(1) + 11}")
+        if page.stem == "agents":
+            pytest.importorskip("fastapi")
+            shell.run(COPY_AGENT)
         if page.stem == "testing":
             for chapter in CHAPTERS:
                 shell.save_files(chapter.read_text())
-        shell.follow(steps)
+        shell.follow(with_free_port(steps))
         if page == ROOT / "README.md":
             shell.run("python sales.py")
             shell.run("python reindex.py")
@@ -46,9 +55,10 @@ def test_the_chapters_work_in_one_folder_with_pytest_at_the_end(tmp_path: Path) 
     with terminal(tmp_path) as shell:
         shell.follow((GUIDE / "README.md").read_text())
         shell.run(f"cp '{ROOT}'/examples/push_service/pushes.* .")
+        shell.run(COPY_AGENT)
         for page in (*CHAPTERS, GUIDE / "testing.md"):
             steps, _, clean_up = page.read_text().partition("## Clean up")
-            shell.follow(steps.replace(":8001", f":{free_base_port(1) + 11}"))
+            shell.follow(with_free_port(steps))
             shell.press_control_c()
             shell.follow(clean_up)
         assert "\n5 passed" in shell.run("python -m pytest -q")
