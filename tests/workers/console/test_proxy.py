@@ -18,7 +18,7 @@ from tests.waiting import TIMEOUT_S, until
 from tests.workers.console.served import IN_BROWSER, serving
 
 pytestmark = [*IN_BROWSER, pytest.mark.skipif(not shutil.which("nginx"), reason="needs nginx")]
-DOCS = Path(__file__).parents[3] / "docs/console/README.md"
+DOCS = Path(__file__).parents[3] / "docs/console/installing.md"
 LOCATION, TOKEN_MAP, AUTHENTICATION = re.findall(r"```nginx\n(.*?)```", DOCS.read_text(), re.DOTALL)
 BUFFERS = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
 
