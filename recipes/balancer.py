@@ -1,12 +1,6 @@
 """Balancer: picks an instance for each call by round robin, lowest load or weight.
 
-Guarantee: only listed instances are chosen. Once this process knows that an instance has stopped or
-lost its lease, no call goes to it. An instance that failed a call is paused until it registers
-again or the pause is over. If all are paused, they are used anyway. While the list is
-unchanged, calls are distributed evenly or, with weights, in proportion to them.
-
-What breaks it: an instance that has just died may still be chosen before its time to live is over,
-so callers must handle failed calls. Balancers do not share failure or load information.
+docs/recipes/balancer.md has the guarantees and caveats.
 
 Cost: choosing needs no request. The list costs one read and one watch.
 """

@@ -1,13 +1,6 @@
 """Barriers: wait until a barrier is opened; or enter together and leave together.
 
-Guarantee: `Barrier.wait` returns once it has seen the barrier open. `DoubleBarrier.enter` returns
-for all N participants or for none. It returns when all N are inside at the same revision. `leave`
-returns once all of them have left or died. A full barrier rejects further participants. After all
-have left, the barrier can be used again.
-
-What breaks it: a barrier may be closed again before a waiter acts on its opening. A participant
-that dies between `enter` and `leave`, or is cancelled just as the last one arrives, counts as
-having left.
+docs/recipes/barrier.md has the guarantees and caveats.
 
 Cost: closing a barrier, opening it or passing an open one takes one round trip. Waiting takes one
 read and one watch. Entering or leaving a double barrier takes two round trips and one watch. Each

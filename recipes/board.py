@@ -1,14 +1,6 @@
 """Notice board: one side writes notices, and many readers see each change once and in order.
 
-Guarantee: a reader gets every change after its bookmark once, in the order of revisions and in
-whole revisions, across reconnects and leader changes. Each appended notice has its own key, so a
-reader misses none that still exists. If a subject is written repeatedly and history that a reader
-still needs is compacted, the reader gets only the newest notice, marked `caught_up`. If the cluster
-is restored from a backup, active readers receive the notices that the restore reverted.
-
-What breaks it: a reader that acts on a change and dies before it stores its bookmark gets the
-change again. To prevent this, store the bookmark in the transaction of the action. A reader never
-learns of a notice that was deleted while the reader was away, if the deletion has been compacted.
+docs/recipes/board.md has the guarantees and caveats.
 
 Cost: a put to write. A read and a watch for each reader; another read if history that it needs is
 compacted.

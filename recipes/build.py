@@ -1,13 +1,6 @@
 """Elected build: one participant computes a result, and all receive it.
 
-Guarantee: only the elected leader computes. If it fails, the next candidate takes over. Each
-version is published once, in a transaction that requires that its sender is still the leader and
-that the version does not exist yet. So even if two processes believe that they lead, only one
-result is published. Every caller receives that result or a later version.
-
-What breaks it: a computation can start more than once. The second usually starts after the first
-has failed, but both can run concurrently if a leader was suspended for longer than its session's
-time to live. Side effects must tolerate this, or use `Leadership.guard()`.
+docs/recipes/build.md has the guarantees and caveats.
 
 Cost: an election to take part, two watches while waiting, a read and four transactions to build.
 A result above 1 MiB is written to a blob store once, and every caller downloads it from there.

@@ -1,15 +1,7 @@
 """Configuration: typed settings that are read once and then follow every change.
 
-Guarantee: a setting has the last valid value that this process has seen in the store, even if a
-restore has reverted it to an older one. Settings are read at the start, and then watched across
-reconnects and leader changes. They are read again if required history has been compacted.
-
-If a value does not have the declared type, the setting keeps its last valid value, logs a warning
-and sets `problem`. Handlers are called for each change in order. After compaction, they are called
-only for the newest value.
-
-What breaks it: for a moment, two processes may see different values. If something must change
-everywhere simultaneously, the processes have to agree on a revision for it.
+docs/recipes/config.md has the guarantees and caveats. After compaction, handlers are called only
+for the newest value.
 
 Cost: one read at the start and one watch. Reading a setting needs no request. Writing a setting
 takes one read and one transaction, which also records the edit.

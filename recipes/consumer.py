@@ -1,4 +1,4 @@
-"""Consumer: takes items from a queue under one session. `coord.recipes.queue` has the guarantee.
+"""Consumer: takes items from a queue under one session. docs/recipes/queue.md has the guarantees.
 
 If a response is lost, the consumer reads the store to find out what happened. A successful claim
 appears under the consumer's own prefix. A finished attempt leaves a marker key that only this

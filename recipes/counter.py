@@ -1,9 +1,6 @@
 """Counter and atomic value: one key that is replaced only if nobody else has changed it.
 
-Guarantee: each change that returned happened exactly once, and was computed from the value it
-replaced. Any number of sessions can call `Counter.add` without lost or duplicate additions.
-
-What breaks it: `MaybeDone`. The change may have happened, so read the value before you repeat it.
+docs/recipes/counter.md has the guarantees and caveats.
 
 Cost: one initial read, then one round trip per attempt. Both classes cache the last value, so a
 single writer needs one attempt. Tasks that share an object take turns.
@@ -12,9 +9,6 @@ If several processes add to a counter, each request includes the results for up 
 the counter is likely to have by then. It therefore rarely needs a second attempt, and requests are
 served in order of arrival. This does not work for very different amounts or for
 `AtomicValue.update`. There, each conflicting write costs a short pause and another attempt.
-
-Not for: generating unique numbers. `put(..., sequence=True)` numbers keys in one round trip and
-never conflicts.
 """
 
 import asyncio

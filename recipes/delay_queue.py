@@ -1,12 +1,6 @@
 """Delay queue: a queue in which items become ready only at a given time.
 
-Guarantee: as for `coord.recipes.queue`. An item with a scheduled time is stored in the cluster. It
-becomes ready once the clock of a mover shows that time, never earlier. Ready items are taken in the
-order of their scheduled times. One elected mover does the work. If it dies, the next one continues,
-and no item is moved twice or lost.
-
-What breaks it: without a running mover, no item becomes ready. If a mover's clock is fast, items
-become ready too early by the same amount.
+docs/recipes/delay_queue.md has the guarantees and caveats.
 
 Cost: one round trip to put. Moving takes one transaction for up to 128 due items, then a timer and
 one watch for items that are due earlier. Each standby mover watches its predecessor in the

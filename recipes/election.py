@@ -1,12 +1,6 @@
 """Election: at most one candidate leads at a time, in order of arrival.
 
-Guarantee: candidates are ordered by the revision at which they entered, and the first one leads. A
-transaction with `Leadership.guard()` is refused once the leadership has ended. `token` grows from
-leader to leader, so that systems outside the store can refuse an old leader too.
-
-What breaks it: writing without the guard or the token. A leader that was paused for longer than its
-session's time to live may not know yet that it has been replaced. Only the guard detects this
-reliably.
+docs/recipes/election.md has the guarantees and caveats.
 
 Cost: one round trip to enter, and one to check who is ahead. Each candidate watches only its
 predecessor (see `coord.recipes.parts.line`), so a resignation wakes one candidate. Proclaiming and

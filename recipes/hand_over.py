@@ -1,10 +1,6 @@
 """Handover: asks the holder of a lock or leadership to release it voluntarily.
 
-Guarantee: a request is for one hold, identified by its token, and lasts as long as the requester's
-session. Later holders do not see it. Nothing is taken away: the holder decides.
-
-What breaks it: a holder that does not listen, or has died. If it has died, the lock or leadership
-is released when its session ends.
+docs/recipes/hand_over.md has the guarantees and caveats.
 
 Cost: one round trip each to ask and to withdraw. Listening takes one read and one watch. Not for:
 stopping a holder that hangs; revoke its lease instead.

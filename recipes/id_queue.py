@@ -1,11 +1,6 @@
 """ID queue: a queue in which each item has a unique name that you choose.
 
-Guarantee: as for `coord.recipes.queue`, in order of arrival. An item whose name is already in the
-queue (waiting, held or dead) is refused. With `replace`, its body instead replaces that of the
-waiting item, which keeps its place. `remove` deletes a waiting or dead item, but not a held one. A
-name is free again as soon as the transaction that completes or removes its item takes effect.
-
-What breaks it: completing items with transactions of your own without `completing(item)`.
+docs/recipes/id_queue.md has the guarantees and caveats.
 
 Cost: as for the queue. Replacing, finding and removing take one or two more round trips.
 

@@ -1,12 +1,6 @@
 """Leader latch: takes part in an election while the program runs, and reports each change.
 
-Guarantee: as for `coord.recipes.election`, at most one latch of a prefix leads, in order of
-arrival. After a lost session, an outage or a revoked permission, it takes part again under a new
-session. `leadership` becomes None as soon as this process detects that it is no longer the leader.
-
-What breaks it: acting on a callback, or on a `leadership` read earlier, without `guard()` or token.
-Callbacks run on the event loop, so they must not block. After an exception from `on_leading`, the
-latch resigns, and the next candidate takes over.
+docs/recipes/latch.md has the guarantees and caveats.
 
 Cost: as for an election, with one session and one watch for each latch. Not for: leading only once;
 use `Election.campaign`.

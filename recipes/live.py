@@ -1,10 +1,6 @@
 """Live: a local copy of keys that is updated in the background.
 
-Guarantee: the same as for `Mirror`. It also survives outages, exceptions from its callback and,
-with a blocking client, forks. If the copy is out of date, `error` is set and a warning is logged.
-`until` can miss a brief state, but never one that persists.
-
-What breaks it: treating the copy as current while `error` is set.
+docs/recipes/live.md has the guarantees and caveats.
 
 Cost: as for a mirror, and one task.
 """

@@ -1,14 +1,6 @@
 """Lock: at most one session holds it at a time, in order of arrival.
 
-Guarantee: sessions acquire the lock in the order in which they requested it. A transaction with
-`Hold.guard()` is refused once the hold has ended. `Hold.token` grows from holder to holder, so that
-systems outside the store can refuse an old holder too. Only the hold's own `release` or the end of
-its session frees the lock. The same session can take it again, and must release it as often as it
-took it.
-
-What breaks it: acting without guard or token after a pause longer than the session's time to live.
-Tasks that share a session also share the hold, whereas threads exclude each other.
-`client.lock` needs no session, and excludes tasks too.
+docs/recipes/lock.md has the guarantees and caveats.
 
 Cost: one round trip to take a free lock, and one to release it. Waiting takes one read and one
 watch of the predecessor only, regardless of the number of waiters, and one more read to acquire the

@@ -1,12 +1,6 @@
 """Membership: the current members of a group, in the order in which they joined.
 
-Guarantee: a name belongs to at most one live member. A member is listed from entering `join`
-until it leaves or, if it dies, until its time to live has passed. A live member that has lost its
-lease joins again, at the end of the list. All observers see the same changes in the same order,
-but not at the same moment. `revision` shows which list is newer.
-
-What breaks it: acting as if the list were current. Two members may see different lists. Use an
-election or a claim for work that only one member may do.
+docs/recipes/membership.md has the guarantees and caveats.
 
 Cost: a lease, a transaction and a watch to join, one read and one watch to follow.
 """

@@ -1,12 +1,6 @@
 """Mirror: a local copy of a key or prefix that follows every change.
 
-Guarantee: `keys` is exactly the content of the store at `revision`. Each `change` moves it forward
-by whole revisions, in order and without gaps, across disconnects and leader changes. If history
-that the mirror needs has been compacted, it reads everything again, and `change` returns the
-difference as events. The steps in between are then lost, but not the final state. The same happens
-after a restore, so the events can revert a key to an earlier revision.
-
-What breaks it: treating the copy as current. It shows the state at `revision`.
+docs/recipes/mirror.md has the guarantees and caveats.
 
 Cost: one range read for each thousand keys, more for large values, then one watch. All keys are
 kept in memory.

@@ -1,13 +1,6 @@
 """Monitor: reports when keys appear, are deleted, or expire with their lease.
 
-Guarantee: it watches all keys under the prefix, such as registrations, memberships or other leased
-keys. It reports immediately when a key appears, and when a key is deleted or its lease revoked
-(LEFT). If an owner stops renewing its lease, this is reported within the time to live (VANISHED).
-Each change is reported once and in order, across reconnects and leader changes.
-
-What breaks it: a disconnected monitor reports nothing, and sets `error`. If history that it needs
-has been compacted, those changes are lost, and missing keys are reported as LEFT, because the cause
-is unknown.
+docs/recipes/monitor.md has the guarantees and caveats.
 
 Cost: one read and one watch, however many keys are watched. The owners renew the leases, not the
 monitor.

@@ -1,11 +1,6 @@
 """Multi-lock: several locks held together, or none of them.
 
-Guarantee: `acquire` either returns with all locks held, or raises with none held. All multi-locks
-take their locks in the order of the names, so they cannot deadlock each other. A transaction with
-all `guards()` is refused once any of the holds has ended.
-
-What breaks it: taking a single lock while a multi-lock of the same session is waiting. This can
-cause a deadlock that is not detected. As with any lock, writing without the guards is also unsafe.
+docs/recipes/multilock.md has the guarantees and caveats.
 
 Cost: one round trip for each lock, and one to release it. It waits at the first lock that is not
 free, and keeps the locks that it has already acquired. Not for: many locks for a single change of

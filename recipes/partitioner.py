@@ -1,18 +1,9 @@
 """Partitioner: divides a changing set of items over changing members, and moves as few as possible.
 
-Guarantee: the work on an item runs at one member at a time. A member creates the item's claim key,
-under its lease, before it starts the work, and deletes the key after the work has stopped. Once
-items and members no longer change, each item is held by one member, and no member has more than an
-even share, rounded up. Items that do not move are never interrupted.
-
-What breaks it: a member that was paused for longer than its time to live does not know yet that its
-items were reassigned. Include `Share.guard()` in every write, so that such late writes are
-rejected.
+docs/recipes/partitioner.md has the guarantees and caveats.
 
 Cost: a transaction to take an item, and one to give it up. Each member follows all keys with one
 watch, and computes the division itself after each change of items or members. There is no leader.
-
-Keys, under the prefix: items/ITEM, members/LEASE with the member's name, claims/ITEM.
 
 An item goes to the member that has the highest hash for it and still has capacity; see `divide`. A
 member takes or releases up to 64 items at the same time.

@@ -1,14 +1,6 @@
 """Presence: a key that exists while its owner lives, and is created again after a loss.
 
-Guarantee: the key exists under a renewed lease while its owner is running and can reach the
-cluster. If the lease is lost, the key is written again under a new lease. If the key is deleted, it
-is written again under the same lease. The key is deleted immediately when the owner stops, and
-within the time to live if the owner dies. With `exclusive`, a second owner waits until the key is
-free.
-
-What breaks it: if the owner is paused or its event loop is blocked for longer than the time to
-live, the key is missing until the owner continues. Without `exclusive`, the last writer owns the
-key. An owner without permission to read its key does not notice a deletion.
+docs/recipes/presence.md has the guarantees and caveats.
 
 Cost: a lease, a put and a watch at the start, and a renewal every third of the time to live.
 """

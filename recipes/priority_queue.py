@@ -1,10 +1,6 @@
 """Priority queue: items are taken by priority, and in order of arrival within a priority.
 
-Guarantee: as for `coord.recipes.queue`. The waiting item with the highest priority is taken first.
-Items put with `first` come before all others. An item that returns to the queue keeps its priority.
-
-What breaks it: as for the queue. Items of low priority wait for as long as higher ones keep
-arriving.
+docs/recipes/priority_queue.md has the guarantees and caveats.
 
 Cost: as for the queue. An ID has one more digit in front: 9 minus the priority.
 """

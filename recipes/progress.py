@@ -1,12 +1,6 @@
 """Progress of tasks, stored under a lease, so that it disappears with its reporter.
 
-Guarantee: a board shows only reports from live sessions. If a reporter dies, its reports disappear
-within the time to live. The last report of a task is always stored, or else the reporter sets
-`error` and logs the reason. Earlier reports may be skipped in favour of a newer one, so frequent
-reports are cheap: each reporter has one put in flight.
-
-What breaks it: reports are not permanent. Data that must outlive the reporter belongs in a key
-without a lease.
+docs/recipes/progress.md has the guarantees and caveats.
 
 Cost: one put for all reports made while the last one was in flight. A board costs one read and one
 watch.

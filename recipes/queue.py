@@ -1,19 +1,12 @@
 """Queue: items in order of arrival, each held by one consumer at a time, completed at most once.
 
-Guarantee: `put` keeps the strict order of arrival. `take` moves the first items to the consumer,
-under its session's lease, in a single operation. When the session ends, they return to their old
-places in the queue. `complete` is one transaction guarded by the claim's token, so only one
-consumer can complete an item, even if several have held it. Delivery is at least once.
-
-What breaks it: effects outside the store before `complete`, because they may happen again. With
-more than one consumer, or after an item has returned, items are not processed in strict order.
+docs/recipes/queue.md has the guarantees and caveats.
 
 Cost: one round trip each to put, take, complete, fail and become idle. A new item wakes two idle
 consumers: one takes it, and the next one then watches the queue.
 
-Keys, under its prefix: ready/ID, held/CONSUMER/ID, done/ID, dead/ID, tries/ID/ATTEMPT, idle/.
-Records of completed items are deleted after `QueueSettings.done_ttl_ms`. An ID has 20 hexadecimal
-digits, in order of arrival, with "!" before them if the item was put first.
+An ID has 20 hexadecimal digits, in order of arrival, with "!" before them if the item was put
+first.
 """
 
 from collections.abc import Iterable

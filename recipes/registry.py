@@ -1,13 +1,7 @@
 """Registry: the live instances of services, with their addresses and properties.
 
-Guarantee: an instance is listed while it is running and can reach the cluster. It is registered
-under a renewed lease, and registers again if the lease is lost or the entry is deleted. It is
-removed immediately when it stops cleanly, and within its time to live after a crash. Addresses to
-which nobody could connect are refused. `follow` shows each change as it happens, across outages. A
-lookup sees every registration that was acknowledged before it.
-
-What breaks it: an instance can die right after a lookup, so expect connections to be refused. Two
-processes with the same address are one instance: the later registration replaces the earlier one.
+docs/recipes/registry.md has the guarantees and caveats. A lookup sees every registration that was
+acknowledged before it.
 
 Cost: a lease, a put and a watch to register, one read to look up, a read and a watch to follow.
 """

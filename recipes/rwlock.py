@@ -1,13 +1,6 @@
 """Read-write lock: held by any number of readers or by one writer, in order of arrival.
 
-Guarantee: at any revision, it is held either by readers or by one writer. A reader waits for
-earlier writers, and a writer waits for all earlier readers and writers. A stream of readers
-therefore does not starve a writer. `Hold.guard()` makes the writes of a former holder fail.
-
-What breaks it: acting without the guard after a pause longer than the session's time to live. A
-session that holds the read lock cannot acquire the write lock. That would deadlock, so it is
-rejected. A session that holds the write lock can also acquire the read lock. The read then shares
-the writer's place, which stays exclusive until both are released.
+docs/recipes/rwlock.md has the guarantees.
 
 Cost: one round trip if it is free, one to release. A writer needs one more, which checks whether
 its session is reading. Waiting takes one read and one watch. The release of a writer wakes the

@@ -1,12 +1,6 @@
 """Semaphore: at most N permits are held at the same time, in order of arrival.
 
-Guarantee: at any revision, the first N entries in the wait queue hold the permits, and the others
-wait. A permit is returned when it is released or its session ends. The first client stores its
-limit N. Clients with a different limit are rejected until there are no holders or waiters.
-`Hold.guard()` makes the writes of a former holder fail.
-
-What breaks it: acting without the guard after a pause longer than the session's time to live. Each
-`acquire` takes a permit of its own, even under the same session.
+docs/recipes/semaphore.md has the guarantees and caveats.
 
 Cost: one round trip for a free permit, one more at the first use of an object, and one to release.
 The first waiter watches the holders, and every other waiter watches only its predecessor. So a

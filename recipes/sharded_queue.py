@@ -1,6 +1,6 @@
 """Sharded queue: a queue split into shards, with work stealing between consumers.
 
-Guarantee: as for `coord.recipes.queue`, with order of arrival within a shard. `put` uses the shards
+Guarantee: as in docs/recipes/queue.md, with order of arrival within a shard. `put` uses the shards
 in turn, or the shard determined by a `key`, so that items with the same key stay in order. A
 consumer takes items from its own shard while there are any, then from the first other shard that
 has some. So no item waits while a consumer is idle. The shard of a consumer is determined by its

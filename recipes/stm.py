@@ -1,12 +1,7 @@
 """Software transactional memory: a function reads and writes keys as if it ran alone.
 
-Guarantee: the function's writes are committed only if the condition of its `Isolation` level holds.
-Otherwise, the function runs again.
-
-What breaks it: side effects outside the transaction are repeated on each run. The longer the
-function takes, the more likely it has to run again, so do not wait for user input in it. After
-`MaybeDone`, the transaction may have been committed, but at most once. There are no range reads, so
-a new key under a prefix is not detected.
+docs/recipes/stm.md has the guarantees and caveats. A long function is likely to run again, so do
+not wait for user input in it.
 
 Cost: a round trip for each key read, and one to commit. A failed commit returns the keys that were
 read, so the next run need not fetch them again. A function that only reads from one revision has

@@ -17,12 +17,8 @@ When a quota is full:
 - a call whose unique key is taken: the policy of the unique key applies as usual.
 - `signal_or_start`: a signal to an existing job is delivered. Starting a new job is rejected
   immediately.
-- starting a pipeline: it is refused if a quota that applies to one of its queues is full.
-- the outbox: the row stays in the database, and the relay sets it aside to retry it later.
 - Django, after a commit and without the outbox: the job is enqueued, and counts towards the quota.
   Rejecting it would lose it.
-- `ctx.spawn`, a stage, a schedule, an event handler, the child of a durable function, a retry or a
-  replay: the job is enqueued, and counts towards the quota.
 """
 
 import asyncio
