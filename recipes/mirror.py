@@ -16,7 +16,7 @@ from types import TracebackType
 from typing import Self
 
 from coord.client import ops
-from coord.client.large_reads import in_pages, read_async
+from coord.client.large_reads import read_async, request_in_pages
 from coord.client.ops import Text
 from coord.errors import CoordError, ErrorCode, Unavailable
 from coord.protocol.model import Cause, Event, EventKind, KeyValue
@@ -173,7 +173,7 @@ async def read_all(
     else:
         # For "", from the first key on.
         op = Range(key or ops.FROM_KEY_END, range_end=ops.prefix_end(key))
-        reply = await read_async(partial(ask, client), in_pages(op, PAGE_KEYS))
+        reply = await read_async(partial(ask, client), request_in_pages(op, PAGE_KEYS))
     return {kv.key: kv for kv in reply.kvs}, reply.revision
 
 

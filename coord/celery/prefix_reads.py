@@ -3,7 +3,7 @@
 from functools import partial
 
 from coord.client import ops
-from coord.client.large_reads import read_async, whole
+from coord.client.large_reads import read_async, request_range
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Range
 from coord.recipes.parts.interfaces import KeyStore
@@ -27,4 +27,4 @@ async def list_keys(client: KeyStore, prefix: bytes, limit: int = 0) -> list[byt
 async def read_prefix(client: KeyStore, prefix: bytes, limit: int = 0) -> list[KeyValue]:
     """Return the first keys of a prefix with their values; all of them if `limit` is 0."""
     op = Range(prefix, range_end=ops.prefix_end(prefix), limit=limit)
-    return list((await read_async(partial(ask, client), whole(op))).kvs)
+    return list((await read_async(partial(ask, client), request_range(op))).kvs)

@@ -1,7 +1,7 @@
-"""Reads ranges that are too large for one answer, page by page at one revision.
+"""Reads ranges that are too large for one reply, page by page at one revision.
 
-Each kind of read is a generator: it yields the next request, and is sent the reply or thrown the
-refusal. So blocking and asyncio callers share it, through `read` and `read_async`.
+The `request_*` generators do no I/O: each yields a request, and receives its reply or error. `read`
+and `read_async` run them for blocking and asyncio callers.
 """
 
 import math
@@ -18,14 +18,14 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Range, RangeReply, SortOrder, SortTarget
 
 PAGE_KEYS = 20_000
-_DESCEND = SortOrder.DESCEND
-_SMALLER = 8  # by which the page is divided if its values are too large for one answer
+_PAGE_DIVISOR = 8  # shrinks a page whose values are too large for one reply
 
 T = TypeVar("T")
 Reading = Generator[Range, RangeReply, T]
+"""A read in progress: it yields requests, is sent their replies, and returns its result."""
 
-_DEFAULTS = {name: default for name, default in asdict(Range(b"")).items() if name != "key"}
-_FIELDS = {
+_RANGE_DEFAULTS = {name: default for name, default in asdict(Range(b"")).items() if name != "key"}
+_SORT_FIELDS = {
     SortTarget.KEY: "key",
     SortTarget.VERSION: "version",
     SortTarget.CREATE: "create_revision",
@@ -35,62 +35,63 @@ _FIELDS = {
 
 
 def options(op: Range) -> dict[str, Any]:
-    """Return the options with which `Client.get` makes a read of `op.key`; no defaults."""
+    """Return the keyword arguments for `Client.get` that reproduce `op`, omitting defaults."""
     return {
         name: option_value
         for name, option_value in asdict(op).items()
-        if option_value != _DEFAULTS.get(name, option_value)
+        if option_value != _RANGE_DEFAULTS.get(name, option_value)
     }
 
 
 async def read_async(ask: Callable[[Range], Awaitable[RangeReply]], reading: Reading[T]) -> T:
-    """Do a read with a coroutine function that asks the cluster.
+    """Send each request of `reading` with `ask`, and return the result of `reading`.
 
     Raises:
         CoordError: those of `ask`.
     """
-    step = partial(next, reading)
+    resume = partial(next, reading)
     while True:
         try:
-            op = step()
+            op = resume()
         except StopIteration as end:
             result: T = end.value
             return result
         try:
-            step = partial(reading.send, await ask(op))
+            resume = partial(reading.send, await ask(op))
         except Refused as error:
-            step = partial(reading.throw, error)
+            resume = partial(reading.throw, error)
 
 
 def read(ask: Callable[[Range], RangeReply], reading: Reading[T]) -> T:
-    """Do a read with a function that waits for the answer; as `read_async`."""
+    """Like `read_async`, for an `ask` that blocks."""
 
-    async def asked(op: Range) -> RangeReply:
+    async def ask_async(op: Range) -> RangeReply:
         return ask(op)
 
+    # Nothing in this coroutine suspends, so one step completes it without an event loop.
     try:
-        read_async(asked, reading).send(None)
+        read_async(ask_async, reading).send(None)
     except StopIteration as end:
         result: T = end.value
         return result
-    raise AssertionError("a coroutine that awaits nothing ends at once")
+    raise AssertionError("a coroutine that awaits nothing ends immediately")
 
 
-def whole(op: Range) -> Reading[RangeReply]:
-    """Read a range as if answers had no size limit: in one request if that is enough."""
+def request_range(op: Range) -> Reading[RangeReply]:
+    """Read a range of any size: in one request if it fits, and otherwise in pages."""
     try:
         return (yield op)
     except Refused as error:
         if error.code is not ErrorCode.REPLY_TOO_LARGE:
             raise
-    return (yield from in_pages(op))
+    return (yield from request_in_pages(op))
 
 
-def fitting(page: Range) -> Reading[tuple[RangeReply, Range]]:
+def request_page(page: Range) -> Reading[tuple[RangeReply, Range]]:
     """Read a page of up to `page.limit` keys; a shorter one if its values are large.
 
     Returns:
-        The reply, and the page as it was small enough, for the next one.
+        The reply, and the request that succeeded. Its limit is a good one for the next page.
     """
     while True:
         try:
@@ -98,31 +99,33 @@ def fitting(page: Range) -> Reading[tuple[RangeReply, Range]]:
         except Refused as error:
             if error.code is not ErrorCode.REPLY_TOO_LARGE or page.limit == 1:
                 raise
-            page = replace(page, limit=max(page.limit // _SMALLER, 1))
+            page = replace(page, limit=max(page.limit // _PAGE_DIVISOR, 1))
 
 
-def in_pages(op: Range, page_keys: int = 0) -> Reading[RangeReply]:
-    """Read a range in pages; as `whole`.
+def request_in_pages(op: Range, page_keys: int = 0) -> Reading[RangeReply]:
+    """Read a range in pages, and return the reply that a single request would have had.
 
     Args:
         op: the range; without a revision, the newest one is read.
-        page_keys: most keys in a page; 0 for the default. Pages with large values have fewer.
+        page_keys: the maximum per page; 0 for the default. Pages with large values have fewer.
     """
     while True:
         try:
-            return (yield from _pages(op, page_keys or PAGE_KEYS))
+            return (yield from _request_pages(op, page_keys or PAGE_KEYS))
         except Refused as error:
             # The revision was compacted meanwhile: start again at a newer one.
             if error.code is not ErrorCode.COMPACTED or op.revision:
                 raise
 
 
-def _pages(op: Range, page_keys: int) -> Reading[RangeReply]:
+def _request_pages(op: Range, page_keys: int) -> Reading[RangeReply]:
+    """Read pages in key order at one revision, and then apply the order and limit of `op`."""
     by_key = op.sort_target is SortTarget.KEY
-    # Without an order, only the first keys are sorted by the target: one more than the limit, as
-    # in etcd.
-    limits_first = op.sort_order is SortOrder.NONE or (by_key and op.sort_order is not _DESCEND)
-    enough = op.limit if op.limit and limits_first else math.inf
+    is_descending = op.sort_order is SortOrder.DESCEND
+    # Without a sort order, etcd sorts only the first `limit + 1` keys by the target. So then, as in
+    # ascending key order, the rest of the range is not needed.
+    limits_before_sort = op.sort_order is SortOrder.NONE or (by_key and not is_descending)
+    keys_needed = op.limit + 1 if op.limit and limits_before_sort else math.inf
     page = replace(
         op,
         limit=page_keys,
@@ -131,21 +134,21 @@ def _pages(op: Range, page_keys: int) -> Reading[RangeReply]:
         keys_only=op.keys_only and op.sort_target is not SortTarget.VALUE,
     )
     kvs: list[KeyValue] = []
-    first: RangeReply | None = None
+    first_reply: RangeReply | None = None
     while True:
-        reply, page = yield from fitting(page)
-        first = first or reply
+        reply, page = yield from request_page(page)
+        first_reply = first_reply or reply
         kvs += reply.kvs
-        if not reply.more or len(kvs) > enough:
+        if not reply.more or len(kvs) >= keys_needed:
             break
-        page = replace(page, key=ops.key_after(kvs[-1].key), revision=first.revision)
-    more = 0 < op.limit < len(kvs)
-    if more and limits_first:
+        page = replace(page, key=ops.key_after(kvs[-1].key), revision=first_reply.revision)
+    has_more = 0 < op.limit < len(kvs)
+    if has_more and limits_before_sort:
         del kvs[op.limit + 1 :]
-    if not by_key or op.sort_order is _DESCEND:
-        kvs.sort(key=attrgetter(_FIELDS[op.sort_target]), reverse=op.sort_order is _DESCEND)
-    if more:
+    if not by_key or is_descending:
+        kvs.sort(key=attrgetter(_SORT_FIELDS[op.sort_target]), reverse=is_descending)
+    if has_more:
         del kvs[op.limit :]
-    if op.keys_only and not page.keys_only:
+    if op.keys_only and not page.keys_only:  # the values were read only to sort by them
         kvs = [replace(kv, value=b"") for kv in kvs]
-    return RangeReply(first.revision, tuple(kvs), more, first.count)
+    return RangeReply(first_reply.revision, tuple(kvs), has_more, first_reply.count)

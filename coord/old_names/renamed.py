@@ -15,6 +15,9 @@ RENAMED: dict[str, str] = {
     "coord.cli.embedded_warning": "tell_own_store=warn_own_store",
     "coord.client.concurrency.portal": "Portal.tell=call_soon",
     "coord.client.driver": "Driver.keep=start_renewing",
+    "coord.client.large_reads": (
+        "whole=request_range fitting=request_page in_pages=request_in_pages"
+    ),
     "coord.client.sans_io.core": "ClientCore.keep=start_renewing",
     "coord.client.sans_io.leases": "LeaseKeeper.keep=start_renewing",
     "coord.client.sans_io.packets": "WritePacket.keep=subset",
@@ -225,6 +228,9 @@ RENAMED_IN_MOVED: dict[str, str] = {
     ),
     "coord.node.clients.hasher": "Hashing=Hasher",
     "coord.node.clients.intake": "Intake.spread_news=broadcast_changes",
+    "coord.node.clients.long_reads": (
+        "LongReads.take=enqueue_if_long LongReads.go_on=step LongReads.jobs=pending"
+    ),
     "coord.node.clients.outbox": "Outbox.note_errors=count_errors",
     "coord.node.clients.proposer": "Proposing=Proposer",
     "coord.node.clients.read_server": "Answering=ReadServer",

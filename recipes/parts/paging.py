@@ -7,7 +7,7 @@ from typing import Self, cast
 from msgspec.structs import replace
 
 from coord.client import ops
-from coord.client.large_reads import fitting, options, read_async
+from coord.client.large_reads import options, read_async, request_page
 from coord.errors import CoordError, ErrorCode
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Range, RangeReply, SortOrder
@@ -54,18 +54,18 @@ class Pages:
         return self
 
     async def __anext__(self) -> RangeReply:
-        if (asked := self._next) is None:
+        if (wanted := self._next) is None:
             raise StopAsyncIteration
-        reply, fit = await read_async(self._ask, fitting(asked))
-        if fit.limit < asked.limit:
-            self._most = fit.limit
-        rest = replace(fit, limit=min(2 * fit.limit, self._most))
+        reply, sent = await read_async(self._ask, request_page(wanted))
+        if sent.limit < wanted.limit:
+            self._most = sent.limit
+        next_page = replace(sent, limit=min(2 * sent.limit, self._most))
         if not reply.more:
             self._next = None
-        elif fit.sort_order is SortOrder.DESCEND:
-            self._next = replace(rest, range_end=reply.kvs[-1].key)
+        elif sent.sort_order is SortOrder.DESCEND:
+            self._next = replace(next_page, range_end=reply.kvs[-1].key)
         else:
-            self._next = replace(rest, key=ops.key_after(reply.kvs[-1].key))
+            self._next = replace(next_page, key=ops.key_after(reply.kvs[-1].key))
         return reply
 
 
@@ -95,8 +95,8 @@ async def read_page(
         Refused: as for `KeyStore.get`.
     """
     op = Range(start, end, limit, revision, sort_order=sort_order, value_prefix=value_prefix)
-    reply, fit = await read_async(partial(ask, client), fitting(op))
-    return reply, fit.limit
+    reply, sent = await read_async(partial(ask, client), request_page(op))
+    return reply, sent.limit
 
 
 async def read_each(client: KeyStore, reads: Sequence[Range]) -> list[RangeReply]:

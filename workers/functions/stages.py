@@ -24,7 +24,6 @@ from coord.workers.functions.function import JobType
 from coord.workers.functions.hooks import Hooks, select_enqueue_hooks
 from coord.workers.gates.conditions import Arrived
 from coord.workers.jobs.calls.options import BUILD_UNIQUE, JobOptions, options_like
-from coord.workers.jobs.fields.headers import split_header_tag
 from coord.workers.jobs.fields.partition_names import name_or_template, uses_any
 from coord.workers.jobs.fields.templates import fill_known_limits, templates_not_using
 from coord.workers.jobs.fields.type_notes import (
@@ -197,8 +196,8 @@ def _encode_template(call: JobTemplate, stage: Stage, codecs: Codecs) -> JobTemp
 def _apply_hooks(call: JobTemplate, stage: Stage, hooks: Sequence[Hooks]) -> JobTemplate:
     """Return a job template after passing it through each hook's `before_enqueue`."""
     checked = isinstance(call, CheckedCall)
-    tags, headers = split_header_tag(call.tags)
-    options = options_like(call, tags=tags, headers=without_notes(headers))
+    headers = call.headers
+    options = options_like(call, tags=call._job_tags, headers=without_notes(headers))
     hooked_call: AppCall[object] = AppCall(call.name, dict(call.args), options, checked=checked)
     for hook in hooks:
         try:

@@ -4,9 +4,9 @@ A receipt must outlive its row, however long the relay is down, so it first gets
 the row is deleted, the receipt is kept only for relays that read the row earlier, and for restored
 backups.
 
-Relays keep the order of rows with the same key, but a program may enqueue its own row ahead of
-them. If the later call wins, as with debounce, that row leaves a mark. The mark supersedes earlier
-rows, unless their unique key was made from different values.
+A program may enqueue its own row before the relay has enqueued older rows with the same unique key.
+If the later call wins, as with debounce, that row writes a *marker* so that the older rows are
+skipped; see `_build_marker_key`.
 """
 
 from collections import defaultdict
@@ -32,12 +32,14 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.outbox.rows import Row
 
 ROW_KEPT_MS_MAX = 90 * DAY_MS  # the longest time between enqueuing a row and deleting it
-_MARKS_PER_PAGE = 64
+_MARKERS_PER_PAGE = 64
 
 
 async def receipts_of(store: JobStore, rows: Sequence[str]) -> dict[str, JobId]:
     """Return the job ID of each given row that has been enqueued, by row ID."""
-    return await _read_job_ids(store, {row: _make_receipt(store, row).get for row in rows})
+    reads = {row_id: _make_receipt(store, row_id).get for row_id in rows}
+    job_ids = await read_receipt_jobs(store.client, list(reads.values()))
+    return {row_id: job_id for row_id, job_id in zip(reads, job_ids, strict=True) if job_id}
 
 
 async def enqueue_rows(
@@ -58,7 +60,8 @@ async def enqueue_rows(
         rows: the rows, oldest first.
         is_ahead: whether earlier rows with the same keys may still wait.
         kept_ms: how long to keep the receipts.
-        full: the queues that a quota has refused, with the reason; their rows are not tried.
+        full: the queues that a quota has refused, with the reason. This call adds to it. After a
+            batch has failed, the rows of these queues are not tried again.
 
     Raises:
         CoordError: some may have been enqueued; the call can be repeated.
@@ -92,6 +95,7 @@ async def _enqueue_missing(
             if isinstance(error, QuotaExceeded) and not error.is_too_large:
                 full_queues[missing[0].new.queue] = str(error)
             return outcomes | dict(await _resolve_failed_row(store, missing[0], lease, error))
+    # Rows with the same unique or order key stay in order, so a failed row blocks the later ones.
     blocked_keys: set[str] = set()
     for half in (missing[: len(missing) // 2], missing[len(missing) // 2 :]):
         unblocked_rows = []
@@ -130,7 +134,8 @@ async def _enqueue_batch(
         if row.id not in replacement_ids
     }
     jobs.update(zip(new_jobs, await store.enqueue_many(new_jobs.values()), strict=True))
-    jobs |= {row: jobs[last_id] for row, last_id in replacement_ids.items()}
+    jobs |= {row_id: jobs[last_id] for row_id, last_id in replacement_ids.items()}
+    # Superseded and deduplicated rows may not have a receipt yet.
     unique_jobs = {row.id: jobs[row.id] for row in rows if row.new.job.unique}
     return jobs | await _write_missing_receipts(store, unique_jobs, lease)
 
@@ -148,12 +153,14 @@ def _find_coalesced_rows(rows: Sequence[Row]) -> dict[str, list[Row]]:
         for *earlier, last in by_key.values()
         if _can_be_superseded(last)
         and not last.new.wait_max_ms  # that limit counts from the first call
-        and all(earlier_row.new.when_taken is last.new.when_taken for earlier_row in earlier)
-        and not any(
-            clashes(last.new.job.key_filling, earlier_row.new.job.key_filling)
-            for earlier_row in earlier
-        )
+        and all(_is_same_call(last.new, row.new) for row in earlier)
     }
+
+
+def _is_same_call(first: NewJob, second: NewJob) -> bool:
+    """Return whether two calls with one unique key are real duplicates, with the same policy."""
+    has_other_arguments = clashes(first.job.key_filling, second.job.key_filling)
+    return first.when_taken is second.when_taken and not has_other_arguments
 
 
 async def _resolve_failed_row(
@@ -177,7 +184,7 @@ async def _write_missing_receipts(
     store: JobStore, jobs: Mapping[str, JobId], lease: int
 ) -> dict[str, JobId]:
     """Point rows that lack a receipt to existing jobs; return each row's recorded job."""
-    receipts = ((_make_receipt(store, row), job_id) for row, job_id in jobs.items())
+    receipts = ((_make_receipt(store, row_id), job_id) for row_id, job_id in jobs.items())
     # The condition keeps a receipt that another relay has written in the meantime.
     writes = [
         ops.txn([receipt.missing], [receipt.put(job_id, lease)]) for receipt, job_id in receipts
@@ -195,57 +202,56 @@ async def _find_superseding_jobs(
     candidates = list(filter(_can_be_superseded, rows))
     if not candidates:
         return jobs, 0
-    ranges = (_build_later_mark_range(store, row) for row in candidates)
-    reads = [ops.get(low, range_end=high, limit=1) for low, high in ranges]
+    ranges = (_build_later_marker_range(store, row) for row in candidates)
+    reads = [ops.get(start, range_end=end, limit=1) for start, end in ranges]
     reply = await store.client.txn(success=reads)
-    for row, first_mark in zip(candidates, map(only, reply.replies), strict=True):
-        mark = (
-            await _find_matching_mark(store, row)
-            if first_mark and _is_for_other_values(row, first_mark)
-            else first_mark
+    for row, first_marker in zip(candidates, map(only, reply.replies), strict=True):
+        marker = (
+            await _find_matching_marker(store, row)
+            if first_marker and _has_other_arguments(row, first_marker)
+            else first_marker
         )
-        if mark is not None:
-            jobs[row.id] = JobId.parse(created_id(mark))
+        if marker is not None:
+            jobs[row.id] = JobId.parse(created_id(marker))
     return jobs, reply.revision
 
 
-async def _find_matching_mark(store: JobStore, row: Row) -> KeyValue | None:
-    """Return the first mark of a later row whose unique key was made from the same values."""
+async def _find_matching_marker(store: JobStore, row: Row) -> KeyValue | None:
+    """Return the first marker of a later row that is a real duplicate of this row."""
     async for page in Pages(
-        store.client, *_build_later_mark_range(store, row), limit=_MARKS_PER_PAGE
+        store.client, *_build_later_marker_range(store, row), limit=_MARKERS_PER_PAGE
     ):
-        for mark in page.kvs:
-            if not _is_for_other_values(row, mark):
-                return mark
+        for marker in page.kvs:
+            if not _has_other_arguments(row, marker):
+                return marker
     return None
 
 
-def _is_for_other_values(row: Row, mark: KeyValue) -> bool:
-    """Return whether a mark's unique key was made from different values than the row's."""
-    return clashes(row.new.job.key_filling, mark.key.split(b"/")[-2].decode(errors="replace"))
+def _has_other_arguments(row: Row, marker: KeyValue) -> bool:
+    """Return whether a marker's row has the same unique key only by coincidence.
 
-
-async def _read_job_ids(store: JobStore, reads: Mapping[str, TxnOp]) -> dict[str, JobId]:
-    rows_and_jobs = zip(
-        reads, await read_receipt_jobs(store.client, list(reads.values())), strict=True
-    )
-    return {row: job_id for row, job_id in rows_and_jobs if job_id}
+    The template "{a}-{b}" gives the key "x-y-z" for both ("x-y", "z") and ("x", "y-z"). Such calls
+    are not duplicates. A job's `key_filling` has a digest of its arguments that tells them apart.
+    """
+    *_, time_and_digest, _job_id = marker.key.split(b"/")
+    return clashes(row.new.job.key_filling, time_and_digest.decode(errors="replace"))
 
 
 async def shorten_receipts(
     store: JobStore, jobs: Sequence[tuple[Row, JobId]], kept_ms: int
 ) -> None:
-    """Shorten the receipts of deleted rows to `kept_ms` plus `lookup_ms`; delete marks."""
+    """Shorten the receipts of deleted rows to `kept_ms` plus `lookup_ms`; delete their markers."""
     steps: list[TxnOp] = []
     for row, job_id in jobs:
         lease = await store.job_space.leases.lease_for(kept_ms + lookup_ms(row.new))
         steps.append(_make_receipt(store, row.id).put(job_id, lease))
-    ends = {
-        _build_mark_prefix(store, row): _build_later_mark_range(store, row)[0]
+    # For each unique key: the range of the markers up to its last deleted row.
+    obsolete_markers = {
+        _build_marker_prefix(store, row): _build_later_marker_range(store, row)[0]
         for row, _ in jobs
         if _can_be_superseded(row)
     }
-    steps += (ops.delete(low, range_end=high) for low, high in ends.items())
+    steps += (ops.delete(start, range_end=end) for start, end in obsolete_markers.items())
     await store.client.txn(success=steps)
 
 
@@ -256,21 +262,33 @@ def lookup_ms(new: NewJob) -> int:
     return delay_ms + (job.result_ttl_ms if ROW_ID in job.headers else 0)
 
 
-def _make_receipt(store: JobStore, row: str) -> Receipt:
-    return row_receipt(store.places, row)
+def _make_receipt(store: JobStore, row_id: str) -> Receipt:
+    return row_receipt(store.places, row_id)
 
 
 def _can_be_superseded(row: Row) -> bool:
+    """Return whether a later call with the same unique key would replace the row's job."""
     return bool(row.new.job.unique) and row.new.when_taken.prefers_later
 
 
-def _build_mark_prefix(store: JobStore, row: Row) -> bytes:
+def _build_marker_key(store: JobStore, row: Row) -> bytes:
+    """Return the key that says that a row was enqueued, possibly ahead of older rows.
+
+    It has the form UNIQUE_KEY/TIME[-DIGEST]/, and the job's ID is appended as for a receipt. The
+    row's time sorts the markers. For the digest, see `_has_other_arguments`.
+    """
+    name = f"{row.time_us:016x}-{digest_in(row.new.job.key_filling)}".removesuffix("-")
+    return _build_marker_prefix(store, row) + f"{name}/".encode()
+
+
+def _build_marker_prefix(store: JobStore, row: Row) -> bytes:
     return store.places.outbox_marks + f"{row.new.job.unique}/".encode()
 
 
-def _build_later_mark_range(store: JobStore, row: Row) -> tuple[bytes, bytes]:
-    marks = _build_mark_prefix(store, row)
-    return marks + b"%016x" % (row.time_us + 1), ops.prefix_end(marks)
+def _build_later_marker_range(store: JobStore, row: Row) -> tuple[bytes, bytes]:
+    """Return the key range of the markers of newer rows with the same unique key."""
+    prefix = _build_marker_prefix(store, row)
+    return prefix + b"%016x" % (row.time_us + 1), ops.prefix_end(prefix)
 
 
 def _build_guarded_job(
@@ -281,13 +299,12 @@ def _build_guarded_job(
     receipts = [_make_receipt(store, covered_row.id).at for covered_row in (row, *earlier)]
     guards = [Receipt(receipt_key).missing for receipt_key in receipts]
     if _can_be_superseded(row):
-        low, high = _build_later_mark_range(store, row)
-        # This guard fails if a later row was enqueued after `revision`. Older marks are for other
-        # values, or this row would already have been superseded.
-        guards.append(replace(ops.modified(low, "<", revision + 1), range_end=high))
+        start, end = _build_later_marker_range(store, row)
+        # This guard fails if a later row was enqueued after `revision`. Markers up to `revision`
+        # have other arguments, or this row would already have been superseded.
+        guards.append(replace(ops.modified(start, "<", revision + 1), range_end=end))
         if is_ahead:
-            name = f"{row.time_us:016x}-{digest_in(new_job.job.key_filling)}".removesuffix("-")
-            receipts.append(_build_mark_prefix(store, row) + f"{name}/".encode())
+            receipts.append(_build_marker_key(store, row))
     # No caller can be told about a duplicate, and it must not fail the rest of the batch.
     policy = WhenTaken.KEEP if new_job.when_taken is WhenTaken.REJECT else new_job.when_taken
     return replace(

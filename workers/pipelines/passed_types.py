@@ -2,9 +2,6 @@
 
 from collections.abc import Mapping, Sequence
 
-from msgspec.structs import replace
-
-from coord.workers.jobs.fields.headers import append_header_tag, split_header_tag
 from coord.workers.jobs.fields.type_notes import (
     SETS,
     NotedValue,
@@ -23,8 +20,7 @@ def with_notes(call: JobTemplate, notes: Mapping[str, str]) -> JobTemplate:
     notes = {name: note for name, note in notes.items() if note}
     if not notes:
         return call
-    tags, headers = split_header_tag(call.tags)
-    return replace(call, tags=append_header_tag(tags, add_note_headers(call.name, headers, notes)))
+    return call._with_headers(add_note_headers(call.name, call.headers, notes))
 
 
 def with_noted_arg(call: JobTemplate, name: str, value: NotedValue) -> JobTemplate:

@@ -7,7 +7,7 @@ can add jobs to any stage that `feeds` names.
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import cached_property
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Literal, Self
@@ -38,7 +38,7 @@ from coord.workers.jobs.calls.order import (
     with_order,
     with_partition_order,
 )
-from coord.workers.jobs.fields.headers import append_header_tag, split_header_tag
+from coord.workers.jobs.fields.headers import exchange_headers
 from coord.workers.jobs.fields.partition_names import partition_name
 from coord.workers.jobs.fields.templates import limit_names
 from coord.workers.jobs.fields.type_notes import add_note_headers
@@ -58,9 +58,10 @@ class JobTemplate(
     """A job to enqueue later, with its function, arguments and options; see `Job`.
 
     `expires_after_ms` counts from when the job is enqueued; 0 for never. `limits` and the key of
-    `order` may be templates of arguments, including those that the pipeline adds. Its headers are
-    the last of its tags. `retry_for_ms` is set only if it differs from the declared one, and
-    `attempts_max` must then fill that time. `partition` may also be a template.
+    `order` may be templates of arguments, including those that the pipeline adds, and so may
+    `partition`. `retry_for_ms` is set only if it differs from the function's own, and
+    `attempts_max` must then be large enough to retry for that long. `tags` is in its stored form,
+    and can have one more entry than the job will have.
     """
 
     name: str
@@ -92,7 +93,18 @@ class JobTemplate(
     @property
     def headers(self) -> dict[str, str]:
         """The headers that the job will have."""
-        return split_header_tag(self.tags)[1]
+        _, headers = exchange_headers(self.tags, {})
+        return headers
+
+    @property
+    def _job_tags(self) -> tuple[str, ...]:
+        """The tags that the job will have."""
+        tags, _ = exchange_headers(self.tags, {})
+        return tags
+
+    def _with_headers(self, headers: Mapping[str, str]) -> Self:
+        tags, _ = exchange_headers(self.tags, headers)
+        return replace(self, tags=tags)
 
     @property
     def all_limits(self) -> tuple[str, ...]:
@@ -100,7 +112,7 @@ class JobTemplate(
         return with_order(self.limits, self.order)
 
     def with_all_limits(self, limits: tuple[str, ...]) -> Self:
-        """Return the call with other `all_limits`, such as with templates filled in."""
+        """Return a copy with other `all_limits`, such as with templates filled in."""
         plain_limits, order = split_order(limits, skip=skips_dead(self.order))
         return replace(self, limits=plain_limits, order=order)
 
@@ -114,7 +126,7 @@ class JobTemplate(
             stored_job(self),
             name=self.name,
             args=self.args,
-            tags=split_header_tag(self.tags)[0],
+            tags=self._job_tags,
             created_unix_ms=now_unix_ms,
             expires_unix_ms=now_unix_ms + self.expires_after_ms if self.expires_after_ms else 0,
             limits=limit_names(self.name, self.all_limits, self.args),
@@ -129,12 +141,12 @@ class JobTemplate(
 
     @classmethod
     def of(cls, queue: str, priority: int, job: Job) -> Self:
-        """Return a call for a job like this one, without its times and group."""
+        """Return a template for a job like this one, without its times and group."""
         limits, order = split_order(job.limits, skip=job.skip_if_dead)
         options = {name: getattr(job, name) for name in STORED}
         headers = add_note_headers(job.name, options.pop("headers"), job._type_notes)
-        options |= {"tags": append_header_tag(job.tags, headers), "limits": limits}
-        return replace(
+        options["limits"] = limits
+        template = replace(
             cls(job.name),
             args=job.args,
             queue=queue,
@@ -145,17 +157,21 @@ class JobTemplate(
             latest_wins=job.latest_wins,
             **options,
         )
+        return template._with_headers(headers) if headers else template
 
     def with_arg(self, name: str, value: object) -> "JobTemplate":
-        """Return the call with one more argument."""
+        """Return a copy with one more argument."""
         return replace(self, args={**self.args, name: value})
 
 
-Call = JobTemplate  # its former name
+Call = JobTemplate  # its former name, which variables and fields still use
+
+# The two subclasses add no stored fields. They only tell the process that builds a pipeline how
+# the arguments of a template are validated, and compare equal to a plain `JobTemplate`.
 
 
 class CheckedCall(JobTemplate, frozen=True):
-    """A call whose arguments were checked against the function; equal to any other call like it."""
+    """A template with all its arguments, which were already validated against the function."""
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, JobTemplate) and astuple(self) == astuple(other)
@@ -164,7 +180,7 @@ class CheckedCall(JobTemplate, frozen=True):
 
 
 class DeclaredCall(JobTemplate, frozen=True, dict=True):
-    """A template that knows its function, so that a stage can check the arguments that it adds."""
+    """A template that lacks some arguments; its `Stage` validates the names of those it adds."""
 
     __eq__ = CheckedCall.__eq__
     __hash__ = JobTemplate.__hash__
@@ -173,8 +189,13 @@ class DeclaredCall(JobTemplate, frozen=True, dict=True):
     def checking(cls, call: JobTemplate, check: Callable[[Collection[str]], None]) -> Self:
         """Copy a call and attach `check`, which validates the argument names a stage adds."""
         declared_call = cls(*astuple(call))
-        vars(declared_call)["check"] = check
+        vars(declared_call)["check"] = check  # not a field, so that it is never encoded
         return declared_call
+
+    def check_added_args(self, names: Collection[str]) -> None:
+        """Raise BadArguments unless these arguments complete the call. Copies check nothing."""
+        if check := vars(self).get("check"):
+            check(names)
 
 
 class ForEach(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -265,11 +286,12 @@ class Stage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
 
     def __post_init__(self) -> None:
         as_seconds(self, "gate_timeout")
+        # `checks` has not validated the fields yet, so they may have any type.
         source: Any = self.for_each or self.collect
         calls: object = self.jobs if source is None else (getattr(source, "call", None),)
         for call in calls if isinstance(calls, tuple | list) else ():
-            if isinstance(call, DeclaredCall) and "check" in vars(call):
-                vars(call)["check"](self.added_args)
+            if isinstance(call, DeclaredCall):
+                call.check_added_args(self.added_args)
 
     @property
     def input_stages(self) -> tuple[str, ...]:
@@ -326,7 +348,7 @@ class Pipeline(
     forbid_unknown_fields=True,
     dict=True,
 ):
-    """A pipeline.
+    """A set of stages that run in the order of their dependencies.
 
     Attributes:
         name: a display name, which does not have to be unique.
@@ -414,7 +436,7 @@ class Pipeline(
         return list(dict.fromkeys(all_leaves))
 
     def waits_for_runs_of(self, schedule: str) -> bool:
-        """Tell whether a gate has a `RunDone` of a schedule."""
+        """Return whether any gate waits for a run of a schedule."""
         return any(
             isinstance(leaf, RunDone) and leaf.schedule == schedule for leaf in self.store_leaves
         )

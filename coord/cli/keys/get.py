@@ -75,7 +75,7 @@ def get(
     def ask(part: Range) -> RangeReply:
         return client.get(part.key, serializable=serializable, **large_reads.options(part))
 
-    reply = large_reads.read(ask, large_reads.whole(op))
+    reply = large_reads.read(ask, large_reads.request_range(op))
     if form is Format.JSON:
         print_json(get_json(reply))
     elif op.count_only:

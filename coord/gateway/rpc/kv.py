@@ -107,4 +107,4 @@ async def read_all(request: Message, client: Client, seen: int = 0) -> RangeRepl
         except Unavailable:
             return reply
 
-    return await large_reads.read_async(ask, large_reads.whole(range_of(request)))
+    return await large_reads.read_async(ask, large_reads.request_range(range_of(request)))

@@ -171,7 +171,9 @@ class ReadServer:
     def _answer_soon(self, read: WaitingRead) -> None:
         """Answer now, or in parts if it would block other requests."""
         try:
-            is_long = self._long_reads.take(read, self._applier.store, self._frame_bytes_max)
+            is_long = self._long_reads.enqueue_if_long(
+                read, self._applier.store, self._frame_bytes_max
+            )
         except CoordError:
             self._reject(read, ErrorCode.TOO_MANY_REQUESTS, "too many long reads are waiting")
             return
@@ -186,11 +188,11 @@ class ReadServer:
     @property
     def reads_long(self) -> bool:
         """Whether go_on() has a long read to continue."""
-        return bool(self._long_reads.jobs)
+        return bool(self._long_reads.pending)
 
     def go_on(self) -> None:
         """Process a part of a waiting long read, of a new fetch, and of a waiting hash."""
-        answered = self._long_reads.go_on() if self._long_reads.jobs else None
+        answered = self._long_reads.step() if self._long_reads.pending else None
         if answered is not None:
             read, replies = answered
             self._send(read, self._replies(read, read_before=replies))

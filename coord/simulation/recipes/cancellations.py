@@ -1,7 +1,7 @@
-"""Waits that are cancelled at any moment, alone or several at once, without waiting for their end.
+"""Cancels requests at random moments, singly or in groups, without waiting for them to end.
 
 Programs do this when a user leaves, a timeout passes or another task fails. The cancelled work then
-continues for a while, next to the program's following requests.
+continues for a while, concurrently with the program's next requests.
 """
 
 import asyncio
@@ -13,14 +13,14 @@ from coord.simulation.recipes.actor import Actor
 
 T = TypeVar("T")
 
-_PATIENCE_S = (0.0, 0.0, 0.001, 0.005, 0.02, 0.3)
-_PAUSE_S = (0.0, 0.0, 0.001, 0.005, 0.02)
+_TIMEOUTS_S = (0.0, 0.0, 0.001, 0.005, 0.02, 0.3)
+_PAUSES_S = (0.0, 0.0, 0.001, 0.005, 0.02)
 
 
-async def given_up(
+async def request_briefly(
     actor: Actor, ask: Callable[[], Coroutine[Any, Any, T]], most: int = 1
 ) -> list[T]:
-    """Start up to `most` equal requests at once, and cancel those without an answer after a moment.
+    """Start up to `most` identical requests, and cancel those that are not answered quickly.
 
     Returns:
         The answers that came in time. The program may continue before the cancelled requests have
@@ -30,33 +30,33 @@ async def given_up(
         CoordError: the error of one of them, if none succeeded in time.
     """
     rng = actor.rng
-    asked = [asyncio.ensure_future(ask()) for _ in range(rng.randint(1, most))]
+    requests = [asyncio.ensure_future(ask()) for _ in range(rng.randint(1, most))]
     try:
-        await asyncio.wait(asked, timeout=rng.choice(_PATIENCE_S))
+        await asyncio.wait(requests, timeout=rng.choice(_TIMEOUTS_S))
     finally:
-        in_time = [task for task in asked if task.done()]
-        for task in asked:
-            if task not in in_time:
+        finished = [task for task in requests if task.done()]
+        for task in requests:
+            if task not in finished:
                 task.cancel()
-                task.add_done_callback(_hear)
+                task.add_done_callback(_raise_if_unexpected)
                 actor.count("waits cancelled")
-    errors = [error for task in in_time if (error := task.exception()) is not None]
-    came = [task.result() for task in in_time if task.exception() is None]
-    if errors and not came:
+    errors = [error for task in finished if (error := task.exception()) is not None]
+    answers = [task.result() for task in finished if task.exception() is None]
+    if errors and not answers:
         raise errors[0]
-    await asyncio.sleep(rng.choice(_PAUSE_S))
-    return came
+    await asyncio.sleep(rng.choice(_PAUSES_S))
+    return answers
 
 
 async def request_with_cancellations(actor: Actor, ask: Callable[[], Coroutine[Any, Any, T]]) -> T:
     """Request something until it succeeds, sometimes after a few cancelled attempts."""
     while actor.rng.random() < 0.2:
-        if came := await given_up(actor, ask):
-            return came[0]
+        if answers := await request_briefly(actor, ask):
+            return answers[0]
     return await ask()
 
 
-def _hear(task: asyncio.Task[Any]) -> None:
+def _raise_if_unexpected(task: asyncio.Task[Any]) -> None:
     """Raise the error of a cancelled wait, unless it comes from the cluster."""
     if not task.cancelled() and not isinstance(task.exception(), CoordError | None):
         task.result()

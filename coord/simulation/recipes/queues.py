@@ -27,7 +27,7 @@ from coord.recipes.priority_queue import PriorityQueue
 from coord.recipes.queue import Claimed, Queue, QueueSettings
 from coord.recipes.sharded_queue import ShardedQueue
 from coord.simulation.recipes.actor import Actor
-from coord.simulation.recipes.cancellations import given_up
+from coord.simulation.recipes.cancellations import request_briefly
 from coord.simulation.recipes.journal import Delivery, Order, Settlement
 
 ATTEMPTS_MAX = 4
@@ -171,8 +171,8 @@ class QueuePlay:
         """Wait for items. Return none when the run is over or the wait was cancelled."""
         count = actor.rng.choice((1, 1, 1, 3))
         if actor.rng.random() < 0.1:
-            came = await given_up(actor, lambda: consumer.take(count))
-            return came[0] if came else []
+            answers = await request_briefly(actor, lambda: consumer.take(count))
+            return answers[0] if answers else []
         taking = asyncio.ensure_future(consumer.take(count))
         over = asyncio.ensure_future(actor.until(lambda: self._is_over(actor)))
         patience_s = 0.05 if actor.rng.random() < 0.05 else None

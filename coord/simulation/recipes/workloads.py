@@ -133,17 +133,17 @@ PARTS = (
     _holders(_LOCK, ("lock", holders.contender(holders.lock), 1, 2)),
     _holders(
         _RW,
-        ("reader", holders.contender(holders.reader), 1, 1),
-        ("writer", holders.contender(holders.writer), 0, 1),
+        ("reader", holders.contender(holders.read_lock), 1, 1),
+        ("writer", holders.contender(holders.write_lock), 0, 1),
     ),
     _holders(_SEM, ("permit", holders.contender(holders.permit), 1, 2)),
-    Part("several", (("several", holders.contender(holders.several), 1, 2),), _check_several),
+    Part("several", (("several", holders.contender(holders.multi_lock), 1, 2),), _check_several),
     Part("meeting", (("meet", double_barriers.meet, 1, 1),), double_barriers.check_meetings),
     Part(
         "office",
         (
-            ("office", holders.contender(holders.office), 1, 1),
-            ("stand", holders.stand, 0, 1),
+            ("office", holders.contender(holders.elected_leader), 1, 1),
+            ("stand", holders.lead_with_latch, 0, 1),
             ("observe", holders.observe, 0, 1),
         ),
         _check_office,

@@ -4,7 +4,7 @@ import pytest
 
 from coord import ops
 from coord.client import large_reads
-from coord.client.large_reads import read, whole
+from coord.client.large_reads import read, request_range
 from coord.client.sans_io.answers import error_of
 from coord.errors import Refused
 from coord.protocol import limits
@@ -77,21 +77,21 @@ def test_pages_together_are_the_answer_that_is_too_large(
     monkeypatch.setattr(large_reads, "PAGE_KEYS", 50)
     with pytest.raises(Refused):
         cluster.ask(wanted)
-    assert read(cluster.ask, whole(wanted)) == expected
+    assert read(cluster.ask, request_range(wanted)) == expected
 
 
 def test_pages_shrink_until_their_values_fit(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = Cluster()
     expected = cluster.ask(ops.get("", prefix=True))
     monkeypatch.setattr(limits, "REPLY_BYTES_MAX", 60 * VALUE_BYTES)
-    assert read(cluster.ask, whole(ops.get("", prefix=True))) == expected
+    assert read(cluster.ask, request_range(ops.get("", prefix=True))) == expected
 
 
 @pytest.mark.usefixtures("small_answers")
 def test_all_pages_are_of_one_revision_though_compaction_overtakes_them() -> None:
     cluster = Cluster()
     cluster.compact_at = 4
-    found = read(cluster.ask, whole(ops.get("", prefix=True)))
+    found = read(cluster.ask, request_range(ops.get("", prefix=True)))
     assert found.revision == cluster.node.store.revision
     assert len(found.kvs) == found.count == 302
 
@@ -102,4 +102,4 @@ def test_a_revision_that_was_asked_for_and_is_gone_is_refused() -> None:
     revision = cluster.node.store.revision
     cluster.compact_at = 4
     with pytest.raises(Refused, match="compacted"):
-        read(cluster.ask, whole(ops.get("", prefix=True, revision=revision)))
+        read(cluster.ask, request_range(ops.get("", prefix=True, revision=revision)))

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Mapping
+from contextlib import suppress
 
 import msgspec
 
@@ -41,19 +42,20 @@ def trace_id_of(headers: Mapping[str, str]) -> str:
     return match[1] if match else ""
 
 
-def append_header_tag(tags: tuple[str, ...], headers: Mapping[str, str]) -> tuple[str, ...]:
-    """Append a tag that encodes the headers, which is how a pipeline stores them.
+def exchange_headers(
+    stored_tags: tuple[str, ...], new_headers: Mapping[str, str]
+) -> tuple[tuple[str, ...], dict[str, str]]:
+    """Replace the headers in a job template's stored tags; return the new tags and old headers.
 
-    A steward of an older release would refuse a pipeline whose jobs had a new field.
+    A template stores its headers as one more tag, the last, because older stewards refuse a
+    pipeline with an unknown field. With empty `new_headers`, only the job's own tags remain.
     """
-    return (*tags, _TAG + msgspec.json.encode(headers).decode()) if headers else tags
-
-
-def split_header_tag(tags: tuple[str, ...]) -> tuple[tuple[str, ...], dict[str, str]]:
-    """Split stored tags into the real tags and the headers that `append_header_tag` appended."""
-    if not tags or not tags[-1].startswith(_TAG):
-        return tags, {}
-    try:
-        return tags[:-1], msgspec.json.decode(tags[-1].removeprefix(_TAG), type=dict[str, str])
-    except UNREADABLE:
-        return tags, {}
+    tags = stored_tags
+    old_headers: dict[str, str] = {}
+    if tags and tags[-1].startswith(_TAG):
+        with suppress(*UNREADABLE):  # it is then an ordinary tag
+            old_headers = msgspec.json.decode(tags[-1].removeprefix(_TAG), type=dict[str, str])
+            tags = tags[:-1]
+    if new_headers:
+        tags = (*tags, _TAG + msgspec.json.encode(new_headers).decode())
+    return tags, old_headers

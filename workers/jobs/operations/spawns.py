@@ -1,10 +1,10 @@
 """Spawns jobs with a unique key in the transaction that completes their parent. No I/O.
 
-If the key is free, the job is enqueued there like any other. Otherwise its policy may have to read
-and change another job, and the parent's completion must not depend on that. The job is then stored
-as a *pending spawn*: under ``later/``, open in its group and in line for its order key, but without
-its unique key, limits or times, and with an entry under ``spawn/``. The steward enqueues it under
-its policy and with the same id, or deletes it; see `coord.workers.steward.spawns`.
+If the key is free, the job is enqueued normally. Otherwise its policy may have to change another
+job, and the parent's completion must not depend on that. The job then becomes a *pending spawn*: it
+waits under ``later/``, with an entry under ``spawn/``. It counts for its group and order key, but
+its unique key, limits and times do not apply yet. `coord.workers.steward.spawns` then enqueues it
+under its policy and with the same ID, or deletes it.
 
 - Several spawns with the same key are treated like enqueue calls in the same order. A pending spawn
   never overwrites a later call.
@@ -24,7 +24,7 @@ from msgspec.structs import replace
 from coord.client import ops
 from coord.errors import Misuse
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import TxnOp
+from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.jobs.calls import order
@@ -37,11 +37,13 @@ from coord.workers.jobs.lifecycle import partition_records
 from coord.workers.jobs.operations.debounce import can_stand_for
 from coord.workers.jobs.operations.enqueue import build_enqueue_txn
 
-KEYS_BYTES = 400  # of the conditions and index entries for a unique key, halved
+# A request contains each spawned job twice, once in each branch of a transaction. Sizes are
+# therefore counted per copy, and this is one copy's share of a unique key's conditions and entries.
+KEYS_BYTES = 400
 
 
 class Policy(msgspec.Struct, frozen=True):
-    """The value of a pending spawn's entry; see `NewJob`."""
+    """What a pending spawn does if its key is taken; stored under ``spawn/``. See `NewJob`."""
 
     when_taken: WhenTaken
     wait_max_ms: int = 0
@@ -54,42 +56,59 @@ def spawning(places: Places, new: NewJob, now_unix_ms: int, *, is_contested: boo
         places: the keys of the space.
         new: the job.
         now_unix_ms: the current time.
-        is_contested: whether the same transaction may take or free the key, which the conditions
-            in it cannot see.
+        is_contested: whether an earlier operation of the same transaction may take or free the
+            key. Conditions cannot see that, so the job then always becomes a pending spawn.
     """
-    job = new.job
-    digit = rank(new.priority)
-    stem = f"{new.queue}:{digit}".encode()
-    spawn_prefix = places.spawns_of(job.unique)
-    policy = msgspec.json.encode(Policy(new.when_taken, new.wait_max_ms))
-    pending_ops: list[TxnOp] = [
-        ops.put(places.queue(new.queue).later + digit.encode(), encode_job(job), sequence=True),
-        ops.put(spawn_prefix + stem, policy, same_sequence=True),
-        *order.build_enter_line_ops(places, job, stem),
-    ]
-    if job.group:
-        pending_ops.append(ops.put(places.group_open(job.group) + stem, same_sequence=True))
-    if job.partition:
-        pending_ops.append(partition_records.add_record(places, new.queue, job))
+    pending_ops = _build_pending_ops(places, new)
     if is_contested:
         return ops.txn((), pending_ops)
-    if not (new.when_taken.prefers_later or job.key_filling):
-        # The holder is not known here, so any request to cancel leaves the decision to the steward.
-        key = places.unique(job.unique)
-        is_taken = replace(ops.exists(key), range_end=ops.prefix_end(key))
-        drop_conditions = [is_taken, ops.missing(places.cancels, prefix=True)]
-        if new.when_taken is WhenTaken.KEEP:  # the steward also adds an owner to a child job
-            drop_conditions.append(ops.missing(places.groups + FLOW_GROUPS.encode(), prefix=True))
-        pending_ops = [ops.txn(drop_conditions, (), pending_ops)]
-    # In a queue under a limit it is pending too: a third copy would take room in the request.
-    txn = build_enqueue_txn(places, new, now_unix_ms)
-    # Enqueue directly only if no earlier spawn with this key is pending, so that none is overtaken.
-    return ops.txn((*txn.compare, ops.missing(spawn_prefix, prefix=True)), txn.ops, pending_ops)
+    # With `key_filling`, other arguments may have given the same key. Only the steward can check.
+    if not (new.when_taken.prefers_later or new.job.key_filling):
+        pending_ops = [ops.txn(_build_duplicate_conditions(places, new), (), pending_ops)]
+    # These conditions also fail if the queue has a limit. The job then becomes a pending spawn too,
+    # because a branch for that case would put a third copy of it into the request.
+    enqueue = build_enqueue_txn(places, new, now_unix_ms)
+    # An earlier pending spawn with this key must not be overtaken.
+    none_pending = ops.missing(places.spawns_of(new.job.unique), prefix=True)
+    return ops.txn((*enqueue.compare, none_pending), enqueue.ops, pending_ops)
+
+
+def _build_pending_ops(places: Places, new: NewJob) -> list[TxnOp]:
+    """Return the operations that store a job as a pending spawn."""
+    job = new.job
+    priority_digit = rank(new.priority)
+    # The store completes the job's ID by appending the same sequence number to each of these keys.
+    id_prefix = f"{new.queue}:{priority_digit}".encode()
+    job_prefix = places.queue(new.queue).later + priority_digit.encode()
+    policy = msgspec.json.encode(Policy(new.when_taken, new.wait_max_ms))
+    operations: list[TxnOp] = [
+        ops.put(job_prefix, encode_job(job), sequence=True),
+        ops.put(places.spawns_of(job.unique) + id_prefix, policy, same_sequence=True),
+        *order.build_enter_line_ops(places, job, id_prefix),
+    ]
+    if job.group:
+        operations.append(ops.put(places.group_open(job.group) + id_prefix, same_sequence=True))
+    if job.partition:
+        operations.append(partition_records.add_record(places, new.queue, job))
+    return operations
+
+
+def _build_duplicate_conditions(places: Places, new: NewJob) -> list[Compare]:
+    """Return the conditions under which a spawn is certainly a duplicate, and can be dropped."""
+    key = places.unique(new.job.unique)
+    is_taken = replace(ops.exists(key), range_end=ops.prefix_end(key))
+    # The job that holds the key is not known here, and any cancellation might be about to free it.
+    conditions = [is_taken, ops.missing(places.cancels, prefix=True)]
+    if new.when_taken is WhenTaken.KEEP:
+        # If the holder is the child of a durable function, the steward must record its new owner.
+        conditions.append(ops.missing(places.groups + FLOW_GROUPS.encode(), prefix=True))
+    return conditions
 
 
 def spawn_bytes(job: Job, value: bytes) -> int:
-    """Return half of what a spawned job, encoded as `value`, takes in a request."""
-    if job.key_filling:  # the request has room for it, so it does not lessen what a job may spawn
+    """Return the size of one copy of a spawned job in a request; `value` is the encoded job."""
+    # `key_filling` is coord's own bookkeeping, so it does not count against the user's limit.
+    if job.key_filling:
         value = encode_job(replace(job, key_filling=""))
     return len(value) + len(job.partition.encode()) + (KEYS_BYTES if job.unique else 0)
 
@@ -110,9 +129,8 @@ def merge_duplicate_spawns(new_jobs: Sequence[NewJob]) -> dict[int, NewJob]:
                 del kept_calls[index]
                 continue
             earlier_job = kept_calls.pop(previous_index).job
-            if (
-                new_job.when_taken is WhenTaken.DEBOUNCE
-            ):  # its maximum wait counts from the first call
+            if new_job.when_taken is WhenTaken.DEBOUNCE:
+                # The maximum wait counts from the first call.
                 job = replace(new_job.job, created_unix_ms=earlier_job.created_unix_ms)
                 kept_calls[index] = replace(new_job, job=job)
         if new_job.job.unique:
@@ -121,10 +139,11 @@ def merge_duplicate_spawns(new_jobs: Sequence[NewJob]) -> dict[int, NewJob]:
 
 
 def _can_merge(first: NewJob, second: NewJob) -> bool:
-    """Tell whether two calls with the same unique key can be merged into one."""
+    """Return whether two calls with the same unique key can be merged into one."""
     must_run_separately = first.when_taken is WhenTaken.DEBOUNCE and not can_stand_for(
         second.job, first.job
     )
+    # Different arguments can fill a key's template to the same text, and are then no duplicates.
     is_other_call = clashes(first.job.key_filling, second.job.key_filling)
     return first.when_taken is second.when_taken and not (must_run_separately or is_other_call)
 
@@ -143,7 +162,7 @@ def read_entry(places: Places, kv: KeyValue) -> tuple[JobId, Policy]:
 
 
 async def is_pending(client: KeyStore, places: Places, job_id: JobId, job: Job) -> bool:
-    """Tell whether a job under ``later/`` is a pending spawn."""
+    """Return whether a job under ``later/`` is a pending spawn."""
     entry = places.spawns_of(job.unique) + job_id.encode()
     return bool(job.unique and (await client.get(entry)).kvs)
 

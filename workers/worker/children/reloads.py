@@ -13,17 +13,14 @@ If the new hook fails and the old code is gone, the worker lacks that child unti
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from enum import Enum, auto
 from operator import attrgetter
 
-from coord.workers.child_protocol import (
-    Loaded,
-)
+from coord.workers.child_protocol import Loaded
 from coord.workers.errors import AppNotLoaded
-from coord.workers.worker.children.candidate import Candidate, CandidatePool, ReplacementRequest
-from coord.workers.worker.children.child_process import (
-    IN_CHILD,
-    ChildProcess,
-)
+from coord.workers.worker.children.candidate import Candidate, CandidatePool
+from coord.workers.worker.children.child_process import IN_CHILD, ChildProcess
 from coord.workers.worker.children.launcher import Launcher
 
 POSTPONE_S = 60.0  # after waiting so long for a child's job, a reload reports that it is postponed
@@ -33,8 +30,56 @@ RELOADED = "the worker reloaded"
 Prepare = Callable[[Loaded], Awaitable[None]]
 
 
+class _Phase(Enum):
+    """The progress of a `_Vacancy`. It only moves down this list."""
+
+    NEEDED = auto()  # no child is exiting yet
+    CHILD_EXITING = auto()  # an old child is exiting to make room
+    OFFERED = auto()  # the pool postpones that child's replacement, and the candidate starts
+    FILLED = auto()  # the candidate was accepted, so no replacement is needed
+    ABANDONED = auto()  # the reload has failed, so the replacement starts after all
+
+
+class _Vacancy:
+    """The place in the pool that a reload needs for its candidate.
+
+    Attributes:
+        concurrent: whether the offered place is that of the shared child; valid from OFFERED.
+    """
+
+    def __init__(self) -> None:
+        self.phase = _Phase.NEEDED
+        self.concurrent = False
+        self._phase_changed = asyncio.Event()
+
+    @property
+    def awaits_offer(self) -> bool:
+        return self.phase in (_Phase.NEEDED, _Phase.CHILD_EXITING)
+
+    def advance(self, phase: _Phase) -> None:
+        self.phase = phase
+        self._phase_changed.set()  # wakes the tasks that are waiting now
+        self._phase_changed.clear()
+
+    async def wait_for_offer(self) -> None:
+        while self.awaits_offer:
+            await self._phase_changed.wait()
+
+    async def offer(self, *, concurrent: bool) -> bool:
+        """Offer a place, wait for the end of the reload, and return whether it used the place."""
+        if not self.awaits_offer:
+            return False
+        self.concurrent = concurrent
+        self.advance(_Phase.OFFERED)
+        await self._phase_changed.wait()
+        return self.phase is _Phase.FILLED
+
+
 class Reloads:
     """The reloads of one pool.
+
+    A reload starts one child with the new code, the *candidate*. The other children are replaced
+    only if the candidate becomes ready.
 
     Attributes:
         generation: how often the release has changed.
@@ -47,7 +92,7 @@ class Reloads:
         self._pool = pool
         self._children = children
         self._launcher = launcher
-        self._vacancy: ReplacementRequest | None = None
+        self._vacancy: _Vacancy | None = None
 
     def restart(self) -> None:
         """Replace all children without trying the new release first."""
@@ -59,8 +104,9 @@ class Reloads:
     async def switch(self, prepare: Prepare, index: int, concurrent: bool | None = None) -> None:
         """Start a candidate from the code on disk and, once it is ready, retire the old children.
 
-        If `concurrent` is None, the candidate's application decides its kind. After any error, the
-        candidate is killed and the old children keep running.
+        `concurrent` says whether the candidate becomes the shared child; if it is None, the
+        candidate's job functions decide. After any error, the candidate is killed and the old
+        children keep running.
 
         Raises:
             AppNotLoaded: the candidate did not become ready, or the pool is stopping.
@@ -93,40 +139,48 @@ class Reloads:
     async def switch_in_place(self, prepare: Prepare, on_postponed: Callable[[], object]) -> None:
         """Like `switch`, but start the candidate only after one old child has exited."""
         await self._launcher.check_import()
-        vacancy = ReplacementRequest()
+        vacancy = _Vacancy()
         self._vacancy = vacancy
+        result = _Phase.ABANDONED
         try:
-            vacancy.is_coming = self._kill_starting_children()
-            ready_children = [child for child in self._children if child.is_ready]
-            for child in sorted(ready_children, key=attrgetter("concurrent")):
-                if child.concurrent or not child.assigned:
-                    self.make_room(child)
-            await asyncio.wait([vacancy.concurrent], timeout=POSTPONE_S)
-            if not vacancy.concurrent.done():
+            self._free_a_place(vacancy)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(POSTPONE_S):
+                    await vacancy.wait_for_offer()
+            if vacancy.awaits_offer:
                 on_postponed()
-            concurrent = await vacancy.concurrent
+                await vacancy.wait_for_offer()
             with self._pool.reserve_index() as index:
-                await self.switch(prepare, index, concurrent)
-            vacancy.is_filled = True
+                await self.switch(prepare, index, vacancy.concurrent)
+            result = _Phase.FILLED
         finally:
-            vacancy.closed.set()
+            vacancy.advance(result)
             self._vacancy = None
 
     def make_room(self, child: ChildProcess) -> None:
         """Retire a child if a reload needs its place."""
         vacancy = self._vacancy
-        if vacancy is None or vacancy.is_coming or vacancy.concurrent.done():
+        if vacancy is None or vacancy.phase is not _Phase.NEEDED:
             return
         if child.retiring or child.is_trial:
             return
-        if self._pool.is_retrying_start:  # use the place in which no child starts
+        if self._pool.is_retrying_start:  # that retry will offer its place
             return
-        vacancy.is_coming = True
+        vacancy.advance(_Phase.CHILD_EXITING)
         self._pool.replace(child, shared_exit_s=SHARED_EXIT_S)
 
     async def offer_place(self, *, concurrent: bool) -> bool:
         """Offer the place of a child that is about to start; return whether a reload took it."""
         return self._vacancy is not None and await self._vacancy.offer(concurrent=concurrent)
+
+    def _free_a_place(self, vacancy: _Vacancy) -> None:
+        """Make a child exit that is still starting, idle or shared, if there is one."""
+        if self._kill_starting_children():
+            vacancy.advance(_Phase.CHILD_EXITING)
+        ready_children = [child for child in self._children if child.is_ready]
+        for child in sorted(ready_children, key=attrgetter("concurrent")):  # the shared child last
+            if child.concurrent or not child.assigned:
+                self.make_room(child)
 
     def _kill_starting_children(self) -> bool:
         """Kill the children that are still importing, and return whether there were any.

@@ -92,16 +92,18 @@ def test_one_permit_too_many_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None
     _notices("sem: ", "sem", 10)
 
 
-async def _take_while_others_leave(actor: Actor, wanted: holders.Wanted, session: KeptLease) -> Any:
+async def _take_while_others_leave(
+    actor: Actor, resource: holders.Resource, session: KeptLease
+) -> Any:
     """Give up several waits at once, and wait again as soon as the first of them has ended."""
-    waits = [asyncio.ensure_future(wanted.wait(session, None)) for _ in range(8)]
+    waits = [asyncio.ensure_future(resource.acquire(session, None)) for _ in range(8)]
     try:
         await asyncio.sleep(0)
     finally:
         for wait in waits:
             wait.cancel()
     await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
-    return await wanted.wait(session, None)
+    return await resource.acquire(session, None)
 
 
 @pytest.mark.campaign
@@ -115,7 +117,7 @@ def test_a_hold_taken_away_by_waits_given_up_before_is_noticed(
             self._shares(session).pop(key, None)
 
     # With the usual mix of waits, hundreds of seeds can pass before one shows it.
-    monkeypatch.setattr(holders, "_take", _take_while_others_leave)
+    monkeypatch.setattr(holders, "_acquire", _take_while_others_leave)
     assert not _failure(0, part)
     monkeypatch.setattr(Holds, "_forget", forget)
     _notices("but it ended at", part, 60)
