@@ -98,9 +98,8 @@ def merge(
                     redeclared.remove(description)
                     redeclared.update([owner] if description in base else [])
                 continue
-        for side in (edited, redeclared):
-            if not side.isdisjoint(group):
-                side.update(group)
+        edited = with_whole_groups(edited, [group])
+        redeclared = with_whole_groups(redeclared, [group])
     fields_to_update = redeclared & changed_fields(stored, declared)
     merged = {
         name: (declared if name in fields_to_update - edited else stored).get(name, ABSENT)
@@ -109,6 +108,15 @@ def merge(
     return {
         name: merged_value for name, merged_value in merged.items() if merged_value is not ABSENT
     }, without_implied(fields_to_update & edited, groups)
+
+
+def with_whole_groups(names: Collection[str], groups: Iterable[Collection[str]]) -> set[str]:
+    """Return the names of fields, and all other fields of each group that has one of them."""
+    extended = set(names)
+    for group in groups:
+        if not extended.isdisjoint(group):
+            extended.update(group)
+    return extended
 
 
 def without_implied(names: Collection[str], groups: Iterable[Collection[str]]) -> set[str]:

@@ -11,6 +11,7 @@ import sys
 from collections import deque
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from itertools import cycle
 from pathlib import Path
 
 import attrs
@@ -237,9 +238,16 @@ class NodeFleet:
 
 
 @contextmanager
-def started_fleet(folder: Path, *names: str, options: Sequence[str] = ()) -> Iterator[NodeFleet]:
-    """Run a cluster of these first members during a `with` block."""
+def started_fleet(
+    folder: Path, *names: str, options: Sequence[str] = (), transports: Sequence[str] = ()
+) -> Iterator[NodeFleet]:
+    """Run a cluster of these first members during a `with` block.
+
+    The members use `transports` in turn. By default, all use the transport of this process.
+    """
     fleet = NodeFleet(folder, options)
+    for name, transport in zip(names, cycle(transports)):
+        fleet.use_transport(name, transport)
     try:
         fleet.found(*names)
         fleet.await_voters(*names)

@@ -13,7 +13,8 @@ from msgspec import msgpack
 
 import coord
 from coord.simulation.chaos.cluster.campaign import Plan
-from coord.simulation.chaos.cluster.mixed import MixedCampaign, started_mixed_fleet
+from coord.simulation.chaos.cluster.mixed import TRANSPORTS, MixedCampaign
+from coord.simulation.chaos.node_fleet import started_fleet
 from coord.testing.local_cluster import started_cluster
 from coord.transport.framing import CLIENT_HEADER
 from tests.transport.slow_link import slow_link
@@ -91,7 +92,7 @@ def test_a_mixed_cluster_loses_nothing_while_members_change_their_transport(
 ):
     monkeypatch.setenv("COORD_TRANSPORT", "libzmq")  # for the clients
     plan = Plan(seconds=5.0, writers=2, watchers=1, kill_every_s=2.0)
-    with started_mixed_fleet(tmp_path, 3) as fleet:
+    with started_fleet(tmp_path, "n1", "n2", "n3", transports=TRANSPORTS) as fleet:
         first = {each.process.pid: {each.transport} for each in fleet.machines.values()}
         report = asyncio.run(MixedCampaign(plan, fleet, lambda line: None).run())
         fleet.await_voters(*fleet.machines)

@@ -11,7 +11,7 @@ from enum import Enum, auto
 from attrs import Factory, define, evolve, frozen
 
 from coord.errors import Misuse
-from coord.workers.reconcile.merge import ABSENT, Fields, changed_fields, same
+from coord.workers.reconcile.merge import ABSENT, Fields, changed_fields, same, with_whole_groups
 from coord.workers.schedules.bulk_actions.action_plans import describe_edit
 from coord.workers.schedules.edits.history import Version, source_of
 from coord.workers.schedules.edits.kind import ScheduleKind
@@ -104,10 +104,7 @@ class EditGuard:
             f"{describe_edit(disputed[min(disputed)], 'edited')}, "
             f"and the file has a different {labels(disputed)}"
         )
-        kept_names = set(disputed)
-        for group in self.kind.groups(present_fields, new_fields):
-            if not kept_names.isdisjoint(group):
-                kept_names.update(group)
+        kept_names = with_whole_groups(disputed, self.kind.groups(present_fields, new_fields))
         current = present  # if the file's other changes do not fit the kept values
         open_base = None
         with suppress(Misuse):

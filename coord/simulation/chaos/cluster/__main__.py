@@ -12,7 +12,7 @@ import click
 
 from coord.simulation.chaos.cluster.campaign import Campaign, Plan, Report
 from coord.simulation.chaos.cluster.members import MembersCampaign
-from coord.simulation.chaos.cluster.mixed import MixedCampaign, started_mixed_fleet
+from coord.simulation.chaos.cluster.mixed import TRANSPORTS, MixedCampaign
 from coord.simulation.chaos.node_fleet import started_fleet
 from coord.testing.local_cluster import started_cluster
 
@@ -57,7 +57,8 @@ def main(
     progress = partial(click.echo, err=True)
     with tempfile.TemporaryDirectory(prefix="coord-chaos-") as folder:
         if mixed:
-            with started_mixed_fleet(Path(folder), nodes) as fleet:
+            names = [f"n{number}" for number in range(1, nodes + 1)]
+            with started_fleet(Path(folder), *names, transports=TRANSPORTS) as fleet:
                 report = asyncio.run(MixedCampaign(plan, fleet, progress).run())
         else:
             with started_cluster(Path(folder), nodes=nodes, options=["--restart"]) as cluster:

@@ -5,7 +5,8 @@ import logging
 import time
 import traceback
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from random import Random
 from typing import Protocol
 
 from structlog.testing import capture_logs
@@ -36,6 +37,34 @@ class Story(Protocol):
         """Play the story, and raise Violation if a rule is broken."""
 
 
+class SeededStory:
+    """The base of a `Story` that draws its events from a seed, and writes them to its trace."""
+
+    def __init__(
+        self,
+        name: str,
+        seed: int,
+        show: Callable[[str], None] | None,
+        death_rates: Sequence[float],
+    ) -> None:
+        """Draw the probability that the worker dies before a write from `death_rates`."""
+        self.app = App()
+        self.counts: Counter[str] = Counter()
+        self.trace: list[str] = []
+        self.cut_off: list[bytes] = []
+        self._name = name
+        self._show = show
+        self._random = Random(f"{seed}/{name}")
+        self._deaths = Random(f"{seed}/deaths")
+        self._death_rate = self._deaths.choice(death_rates)
+
+    def _note(self, event: str, *details: object) -> None:
+        self.trace.append(" ".join(map(str, (event, *details))))
+        self.counts[f"{self._name} nights: {event}"] += 1
+        if self._show:
+            self._show(self.trace[-1])
+
+
 def run_story(seed: int, story: Story, start: str) -> Outcome:
     """Play the story of a seed from a start time, and return its outcome."""
     started = time.monotonic()
@@ -58,7 +87,7 @@ def run_story(seed: int, story: Story, start: str) -> Outcome:
 
 
 class MortalKit(Kit):
-    """A kit that asks `dies` before each write of a running worker, telling if it holds jobs.
+    """A kit that calls `dies(has_jobs)` before each write of a running worker.
 
     `cut_off` gets the key of each job of the default queue that the worker held at its death.
     """

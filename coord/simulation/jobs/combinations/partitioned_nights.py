@@ -13,7 +13,7 @@ every step, without exemptions:
 In the end, one backfill command must repair all outdated runs of both schedules.
 """
 
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Callable
 from datetime import date, datetime, time, timedelta
 from random import Random
@@ -22,8 +22,7 @@ from zoneinfo import ZoneInfo
 from coord.errors import Refused
 from coord.simulation.cluster.campaign import Outcome
 from coord.simulation.cluster.violation import Violation
-from coord.simulation.jobs.combinations.mortal_kit import run_story
-from coord.workers.app.app import App
+from coord.simulation.jobs.combinations.mortal_kit import SeededStory, run_story
 from coord.workers.functions.context import Context, NoRetry
 from coord.workers.functions.pipeline_builder import PipelineBuilder
 from coord.workers.gates.conditions import AllOf, Approval, RunDone, all_done
@@ -47,18 +46,11 @@ def run_partitioned(seed: int, show: Callable[[str], None] | None = None) -> Out
     return run_story(seed, _Story(seed, show), f"{_DAYS[0]}T12:30:00Z")
 
 
-class _Story:
+class _Story(SeededStory):
     """The application of a seed, its shops and its operator."""
 
     def __init__(self, seed: int, show: Callable[[str], None] | None) -> None:
-        self.app = App()
-        self.counts: Counter[str] = Counter()
-        self.trace: list[str] = []
-        self.cut_off: list[bytes] = []
-        self._show = show
-        self._random = Random(f"{seed}/partitioned")
-        self._deaths = Random(f"{seed}/deaths")
-        self._death_rate = self._deaths.choice((0, 0.002, 0.006))
+        super().__init__("partitioned", seed, show, death_rates=(0, 0.002, 0.006))
         self._lag = timedelta(self._random.choice((0, 1)))
         self._has_times = self._random.random() < 0.3
         self._has_approval = self._random.random() < 0.5
@@ -85,12 +77,6 @@ class _Story:
         if dies:
             self._note("deaths")
         return dies
-
-    def _note(self, event: str, *details: object) -> None:
-        self.trace.append(" ".join(map(str, (event, *details))))
-        self.counts[f"partitioned nights: {event}"] += 1
-        if self._show:
-            self._show(self.trace[-1])
 
     # --- the application ------------------------------------------------------------------------
 

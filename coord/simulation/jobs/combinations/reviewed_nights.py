@@ -7,11 +7,10 @@ These rules are checked:
 - A day that was only approved and rejected never publishes the same figure twice in a row.
 """
 
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import date
-from random import Random
 
 from msgspec.structs import replace
 
@@ -19,8 +18,7 @@ from coord.doctor.finding import Finding
 from coord.errors import Refused
 from coord.simulation.cluster.campaign import Outcome
 from coord.simulation.cluster.violation import Violation
-from coord.simulation.jobs.combinations.mortal_kit import run_story
-from coord.workers.app.app import App
+from coord.simulation.jobs.combinations.mortal_kit import SeededStory, run_story
 from coord.workers.doctor.facts import find_facts
 from coord.workers.doctor.findings import findings
 from coord.workers.functions.context import Context, NoRetry, Retry
@@ -43,18 +41,11 @@ def run_reviewed(seed: int, show: Callable[[str], None] | None = None) -> Outcom
     return run_story(seed, _Story(seed, show), "2026-03-03T12:00:00Z")
 
 
-class _Story:
+class _Story(SeededStory):
     """The application of a seed, its shops and its operator."""
 
     def __init__(self, seed: int, show: Callable[[str], None] | None) -> None:
-        self.app = App()
-        self.counts: Counter[str] = Counter()
-        self.trace: list[str] = []
-        self.cut_off: list[bytes] = []
-        self._show = show
-        self._random = Random(f"{seed}/reviewed")
-        self._deaths = Random(f"{seed}/deaths")
-        self._death_rate = self._deaths.choice((0, 0, 0.004))
+        super().__init__("reviewed", seed, show, death_rates=(0, 0, 0.004))
         self._has_versions = self._random.random() < 0.7
         self._awaited_stage = self._random.choice(("", "", "total"))
         self._has_bug = self._random.random() < 0.3
@@ -76,12 +67,6 @@ class _Story:
             self._note("deaths")
             self._disturbed.update(_DAYS)
         return dies
-
-    def _note(self, event: str, *details: object) -> None:
-        self.trace.append(" ".join(map(str, (event, *details))))
-        self.counts[f"reviewed nights: {event}"] += 1
-        if self._show:
-            self._show(self.trace[-1])
 
     def _start_job(self, ctx: Context) -> date:
         if error := self._errors.pop((ctx.name, ctx.run.day), None):

@@ -14,14 +14,12 @@ from collections import Counter, defaultdict
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import date, datetime, time, timedelta
-from random import Random
 from zoneinfo import ZoneInfo
 
 from coord.errors import Refused
 from coord.simulation.cluster.campaign import Outcome
 from coord.simulation.cluster.violation import Violation
-from coord.simulation.jobs.combinations.mortal_kit import run_story
-from coord.workers.app.app import App
+from coord.simulation.jobs.combinations.mortal_kit import SeededStory, run_story
 from coord.workers.functions.context import Context, NoRetry
 from coord.workers.functions.pipeline_builder import PipelineBuilder
 from coord.workers.gates.conditions import AllOf, AnyOf, Approval, RunDone, RunTime, all_done
@@ -54,18 +52,11 @@ def run_unattended(seed: int, show: Callable[[str], None] | None = None) -> Outc
     return run_story(seed, story, story.start.isoformat())
 
 
-class _Story:
+class _Story(SeededStory):
     """The application of a seed, its shops and its approver."""
 
     def __init__(self, seed: int, show: Callable[[str], None] | None) -> None:
-        self.app = App()
-        self.counts: Counter[str] = Counter()
-        self.trace: list[str] = []
-        self.cut_off: list[bytes] = []
-        self._show = show
-        self._random = Random(f"{seed}/unattended")
-        self._deaths = Random(f"{seed}/deaths")
-        self._death_rate = self._deaths.choice((0, 0.004, 0.01))
+        super().__init__("unattended", seed, show, death_rates=(0, 0.004, 0.01))
         sunday, self._zone = self._random.choice(_SUNDAYS)
         self._days = (sunday - timedelta(1), sunday)
         self.start = datetime.combine(self._days[0], time(12), ZoneInfo(self._zone))
@@ -92,12 +83,6 @@ class _Story:
         if dies:
             self._note("deaths")
         return dies
-
-    def _note(self, event: str, *details: object) -> None:
-        self.trace.append(" ".join(map(str, (event, *details))))
-        self.counts[f"unattended nights: {event}"] += 1
-        if self._show:
-            self._show(self.trace[-1])
 
     def _note_computation(self, ctx: Context) -> None:
         day = ctx.run.period.last_day
