@@ -29,7 +29,7 @@ _TCP = re.compile(
 _IPC = re.compile(r"ipc://.+")
 _WILDCARDS = ("*", "0.0.0.0", "[::]")
 _ID_MASK = 2**63 - 1
-_FEATURE_LEVEL_MIN = 4  # that of 0.3.0
+_FEATURE_LEVEL_MIN = 4  # the lowest level that `feature_level` can be pinned to
 _NUMBER_MAX = 2**50  # larger values are typing errors
 
 

@@ -80,7 +80,7 @@ class Listing:
 
     @property
     def backup_id(self) -> str:
-        """What tells this backup from others of its cluster; empty if no 0.7.0 has written it."""
+        """The ID among the backups of its cluster; empty if written only before 0.7.0."""
         return min(self.ids, default="")
 
     @cached_property
@@ -95,7 +95,7 @@ class Listing:
 
     @cached_property
     def records(self) -> dict[int, Record]:
-        """The valid record of each cluster; for a backup of 0.4.0, what its objects tell."""
+        """The valid record of each cluster; for a backup of 0.4.0, derived from its objects."""
         if self.stored:
             ordered = sorted(self.stored, key=lambda record: (record.number, record.retention_ms))
             return {record.cluster: record for record in ordered}

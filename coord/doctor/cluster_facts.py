@@ -16,7 +16,7 @@ from coord.recipes.parts.timer import Timer
 ASK_MS = 2_000.0
 PROGRESS_MS = 1_000  # time for a member that was behind to catch up with the first reading
 STUCK_MS = 5_000  # a member without progress for so long is stuck
-# Members of 0.9.0 can hash only their whole store, which by default must be this small:
+# If members cannot hash their store in slices, it is compared by default only up to this size:
 COMPARED_KEYS_MAX = 200_000
 _COMPARED_BYTES_MAX = 64 * MIB
 _HASHED_BYTES_MS = 20_000

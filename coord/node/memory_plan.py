@@ -36,7 +36,7 @@ class MemoryPlan:
     """From so much data and history on, the reserve is used up."""
     history_bytes: int = limits.HISTORY_BYTES
     budget: Budget | None = attrs.Factory(Budget)
-    """None: requests may cost what they did in version 0.3.0."""
+    """None: requests have no budget; see `coord.store.budget`."""
 
     @classmethod
     def of(cls, limit_bytes: int) -> "MemoryPlan":

@@ -137,7 +137,7 @@ class Versions:
     """The versions of the build with the key prefix `prefix`."""
 
     is_listed = True
-    """Whether doctors, including those of 0.7.0, find it by its key under LISTED."""
+    """Whether it has a key under LISTED, by which the doctor finds it."""
     report_ttl_ms = 10_000
     """The time to live of the lease under which a view reports its version."""
 

@@ -90,7 +90,7 @@ class SchedulePlaces:
         return self.space.schedules + b"missed/"
 
     def missed_due(self, name: str) -> bytes:
-        """Return the key at which a 0.6.0 steward stores a schedule's last missed time."""
+        """Return a schedule's key under `missed_due_times`."""
         return self.missed_due_times + name.encode()
 
     @property

@@ -188,7 +188,7 @@ def opened(invitation: Invitation, timeout_ms: float) -> Iterator[tuple[JoinBund
 
 
 def withdraw(client: Client, member: str) -> None:
-    """End the invitation for a member, and those of 0.6.0, which do not tell whom they are for."""
+    """Revoke a member's invitation, and all that 0.6.0 stored, because those name no member."""
     parcels = client.get(PREFIX, prefix=True).kvs  # first, so that none lacks its index yet
     index = client.get(_INVITED, prefix=True).kvs
     of_others = {kv.value for kv in index if kv.key != _INVITED + member.encode()}

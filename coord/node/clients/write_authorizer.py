@@ -78,7 +78,7 @@ class WriteAuthorizer:
             drain: the collected frames.
             store: the applied state.
             applied: its index.
-            outdated: has no effect; programs of 0.2.0 may pass it.
+            outdated: has no effect; kept for backward compatibility.
         """
         if self._edition != self._guard.edition:
             self._edition = self._guard.edition

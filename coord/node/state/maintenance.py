@@ -147,7 +147,7 @@ class Maintenance:
     def alarm_due(self, store: Store, free_bytes: int, now_ms: float) -> SetAlarm | None:
         """Return the change of this node's alarm that its disk requires, if any.
 
-        No member calls it, because the leader decides; programs of 0.2.0 may.
+        Kept for backward compatibility. No member calls it, because the leader decides.
         """
         reserve = self._settings.disk_reserve_bytes
         node = int(self._settings.node)
@@ -163,7 +163,7 @@ class Maintenance:
     ) -> SetAlarm | None:
         """Clear the alarm of a member that was removed or has been silent for a minute.
 
-        No member calls it, because alarms are no longer logged; programs of 0.2.0 may.
+        Kept for backward compatibility. No member calls it, because alarms are not logged.
 
         Args:
             store: the store with the alarms.

@@ -5,8 +5,8 @@ for any other, each job has an entry in the line of that limit from its enqueuin
 also while it waits for a time or a retry. The steward admits only the first job of a line. A dead
 job stays in line until it is replayed or deleted, unless it is to be skipped.
 
-The children of `flow.fan_out` share an order key with a width: so many jobs at the start of its
-line are admitted. A steward of 0.3.0 admits one.
+The children of `flow.fan_out` share an order key with a width: that many jobs at the start of its
+line are admitted.
 
 The limit of a debounce key has a line too. A durable function is in it from
 its start to its end, and meanwhile no job outside the line is admitted.

@@ -3,7 +3,7 @@
 enqueue, debounce, spawns  create jobs, or join one that waits
 bulk_enqueue               creates many jobs in few transactions
 collisions                 whether a call really duplicates the job that holds its unique key
-legacy_keys                the unique keys that 0.7.0 made from unsorted sets
+legacy_keys                finds jobs whose unique key was made from an unsorted set
 ownership                  joins a child job, and cancels it when its last owner gives it up
 old_children               keeps child jobs of an earlier run from overwriting newer results
 receipts                   idempotency keys, which make a request safe to repeat

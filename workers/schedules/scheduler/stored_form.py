@@ -27,7 +27,7 @@ class _Wrapped(msgspec.Struct, frozen=True):
 
 
 def with_old_fields(state: ScheduleState) -> ScheduleState:
-    """Return the state with the fields of 0.4.0 filled in from its interval records."""
+    """Return the state with the older fields filled in from its interval records."""
     has_old_fields = state.buffered_unix_ms or state.is_backfilling or state.interval_starts
     if not (state.owed or state.holder or state.coming or has_old_fields):
         return state  # the common case, which keeps long listings fast
@@ -41,12 +41,12 @@ def with_old_fields(state: ScheduleState) -> ScheduleState:
 
 
 def encode_state(state: ScheduleState) -> bytes:
-    """Serialize a schedule's state, including the fields of 0.4.0."""
+    """Serialize a schedule's state, including the older fields."""
     return encode(with_old_fields(state))
 
 
 def decode_state(value: bytes, rule: Rule | None) -> ScheduleState | None:
-    """Deserialize a state, converting the fields of 0.4.0 with `rule`; None if invalid."""
+    """Deserialize a state, converting the older fields with `rule`; None if invalid."""
     if (stored := decode(value, ScheduleState)) is None:
         return None
     if not (stored.buffered_unix_ms or stored.is_backfilling or stored.interval_starts):

@@ -15,7 +15,7 @@ import coord
 from coord.client.concurrency.beat import next_beat
 
 POLL_S = 1.0
-FILES_MAX = 10_000  # has no effect, but the names of 0.1.0 and 0.2.0 stay importable
+FILES_MAX = 10_000  # has no effect, but released names stay importable
 _INSTALLED = frozenset({"site-packages", "dist-packages"})
 _SKIPPED = _INSTALLED | {".git", ".venv", "node_modules", "__pycache__"}
 

@@ -72,7 +72,7 @@ class MemberHost(Host[Node, WalMachine]):
         self.damages_found = self.damaged_parts_found = 0
         self.failed_snapshots = self.space_alarms = 0
         self.is_old = False
-        """Whether its member acts as version 0.3.0."""
+        """Whether its member acts as an old release; see `old_version`."""
         self.on_poll: Callable[[MemberHost], None] | None = None
         """Called whenever its node polls its peers."""
         self._settings = settings

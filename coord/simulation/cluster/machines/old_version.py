@@ -16,11 +16,11 @@ _FIELD_COUNTS: dict[type, int] = {
     JoinRequest: 11,
     JoinReply: 9,
 }
-"""In version 0.3.0, of the messages that have grown since."""
+"""The old version's number of fields, for each message that has gained some since."""
 
 
 def as_old_version(payload: bytes) -> bytes:
-    """Return what version 0.3.0 would send of a message, or understand of it."""
+    """Return a message without the fields that the old version does not know."""
     frame = peer_frames.decode(payload)
     if type(frame) not in _FIELD_COUNTS:
         return payload
