@@ -279,8 +279,16 @@ RENAMED_IN_MOVED: dict[str, str] = {
     "coord.simulation.jobs.harness.schedule_world": "ScheduleWorld.steward(term)=tenure",
     "coord.simulation.jobs.job_keys": "Spot=JobKey spot_of=parse_job_key",
     "coord.simulation.jobs.play": "Wish=PlannedJob",
-    "coord.simulation.recipes.cancellations": "asked=request_with_cancellations",
+    "coord.simulation.recipes.cancellations": (
+        "asked=request_with_cancellations given_up=request_briefly"
+    ),
     "coord.simulation.recipes.hold_checks": "Told=Observations",
+    "coord.simulation.recipes.holders": (
+        "Wanted=Resource Resource(wait)=acquire Resource.wait=acquire Resource(let_go)=release "
+        "Resource.let_go=release Resource(attempt)=try_acquire Resource.attempt=try_acquire "
+        "several=multi_lock reader=read_lock writer=write_lock office=elected_leader "
+        "stand=lead_with_latch contender(want)=make_resource"
+    ),
     "coord.simulation.recipes.journal": "Glance=ProgressSample",
     "coord.simulation.recipes.key_history": "lives=key_lifetimes Life=KeyLifetime",
     "coord.simulation.recipes.player": "Manners=ProcessBehaviour",
