@@ -1,4 +1,4 @@
-"""Waking another thread, and that no descriptor is used after it was closed."""
+"""`Waker.ring` wakes a waiting thread, and a closed waker never uses its file descriptor."""
 
 import gc
 import os
@@ -14,37 +14,38 @@ from tests.waiting import TIMEOUT_S
 ROUNDS = 300
 
 
-def test_a_ring_before_or_during_a_wait_ends_it_once() -> None:
+def test_a_wakeup_before_or_during_a_wait_ends_exactly_one_wait() -> None:
     waker = Waker()
     waker.ring()
     waker.ring()
     assert waker.wait(TIMEOUT_S)
     assert not waker.wait(0)
-    bell = threading.Thread(target=waker.ring)
-    bell.start()
+    ringer = threading.Thread(target=waker.ring)
+    ringer.start()
     assert waker.wait(TIMEOUT_S)
-    bell.join()
+    ringer.join()
 
 
-def test_after_its_end_a_waker_touches_no_file_that_got_its_number(tmp_path: Path) -> None:
+def test_a_closed_waker_does_not_touch_a_file_that_reuses_its_descriptor(tmp_path: Path) -> None:
     waker = Waker()
-    number = waker.descriptor
-    with (tmp_path / "other").open("w+b") as other:
+    descriptor = waker.descriptor
+    with (tmp_path / "other").open("w+b") as other_file:
         waker.close()
-        os.dup2(other.fileno(), number)
+        os.dup2(other_file.fileno(), descriptor)
         try:
             waker.ring()
             waker.hush()
             waker.close()
             assert not waker.wait(None)
             assert waker.descriptor == -1
-            assert os.fstat(number).st_size == 0
+            assert os.fstat(descriptor).st_size == 0
         finally:
-            os.close(number)
+            os.close(descriptor)
 
 
 def test_a_waiting_thread_learns_that_its_waker_was_closed() -> None:
-    waker, outcomes = Waker(), list[bool]()
+    waker = Waker()
+    outcomes: list[bool] = []
     waiting = threading.Thread(target=lambda: outcomes.append(waker.wait(TIMEOUT_S)))
     waiting.start()
     waker.close()
@@ -53,31 +54,35 @@ def test_a_waiting_thread_learns_that_its_waker_was_closed() -> None:
 
 
 def test_closing_wakers_never_write_to_reused_file_descriptors(tmp_path: Path) -> None:
-    wakers, found, is_over = [Waker()], list[bytes](), threading.Event()
+    """Threads ring a waker while it is closed, and a new file probably gets its descriptor."""
+    current_waker = Waker()
+    file_contents: list[bytes] = []
+    is_over = threading.Event()
 
     def ring() -> None:
         while not is_over.is_set():
-            wakers[0].ring()
+            current_waker.ring()
 
-    bells = [threading.Thread(target=ring) for _ in range(3)]
-    for bell in bells:
-        bell.start()
+    ringers = [threading.Thread(target=ring) for _ in range(3)]
+    for ringer in ringers:
+        ringer.start()
     try:
         for number in range(ROUNDS):
-            before, wakers[0] = wakers[0], Waker()
-            before.close()
+            old_waker = current_waker
+            current_waker = Waker()
+            old_waker.close()
             path = tmp_path / str(number)
             with path.open("w+b"):
-                wakers[0].wait(TIMEOUT_S)
-            found += [path.read_bytes()]
+                current_waker.wait(TIMEOUT_S)
+            file_contents.append(path.read_bytes())
     finally:
         is_over.set()
-        for bell in bells:
-            bell.join()
-    assert not any(found)
+        for ringer in ringers:
+            ringer.join()
+    assert not any(file_contents)
 
 
-def test_a_forgotten_waker_leaves_no_descriptor() -> None:
+def test_a_garbage_collected_waker_closes_its_descriptor() -> None:
     gc.collect()
     before = open_files()
     for _ in range(10):

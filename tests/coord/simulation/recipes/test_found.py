@@ -1,9 +1,7 @@
-"""What the campaign over the recipes found in several of them at once, as a scenario each.
+"""Regression tests for bugs that the recipe simulator found, and that involve several recipes.
 
-Seeds drift as programs and recipes change; scenarios stay. Others stand beside what was wrong:
-watches left behind (tests/coord/client/test_client.py), a notice lost on a full queue
-(tests/coord/node/clients/test_streams.py), compaction between read and watch (test_mirror.py), an
-error nobody heard (test_waiting.py).
+They are scenarios, because a seed stops exposing a bug when the code changes. A bug in one module
+has its test with that module.
 """
 
 import asyncio
@@ -14,8 +12,8 @@ from coord.recipes.gates.gate import SizeGate
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 
 
-class Unhurried(LocalClient):
-    """A client whose transactions take a while to leave."""
+class SlowClient(LocalClient):
+    """A client whose transactions are sent after a delay."""
 
     async def txn(self, *args: Any, **options: Any) -> TxnReply:
         await settle(20)
@@ -24,18 +22,21 @@ class Unhurried(LocalClient):
 
 @in_loop
 async def test_a_gate_opened_at_a_count_that_fell_again_lets_late_waiters_pass() -> None:
-    """Who looked between the fall and the latch followed the count alone, for ever."""
+    """The late waiter arrives after the count fell, but before the opening is stored.
+
+    It used to watch only the count, and so waited forever.
+    """
     cluster = LocalCluster()
     client = cluster.client()
-    early = SizeGate(Unhurried(cluster), "gate", "items/", 2)
-    late = SizeGate(cluster.client(), "gate", "items/", 2)
-    first = asyncio.create_task(early.wait())
+    slow_gate = SizeGate(SlowClient(cluster), "gate", "items/", 2)
+    fast_gate = SizeGate(cluster.client(), "gate", "items/", 2)
+    early_waiter = asyncio.create_task(slow_gate.wait())
     await settle(100)
     await client.put("items/1")
-    await client.put("items/2")
+    await client.put("items/2")  # opens the gate, which the slow client has yet to store
     await client.delete("items/2")
-    second = asyncio.create_task(late.wait())
+    late_waiter = asyncio.create_task(fast_gate.wait())
     await settle(500)
-    assert first.done()
-    assert second.done()
-    assert second.result() == first.result()
+    assert early_waiter.done()
+    assert late_waiter.done()
+    assert late_waiter.result() == early_waiter.result()
