@@ -12,6 +12,7 @@ from attrs import frozen
 from msgspec.structs import replace
 
 from coord.errors import ErrorCode, error_from
+from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.type_notes import seal_note
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
@@ -21,11 +22,18 @@ from coord.workers.jobs.fields.fillings import filling_of
 from coord.workers.jobs.fields.headers import MODULE
 from coord.workers.jobs.fields.partition_names import partition_name
 from coord.workers.jobs.fields.templates import filled, limit_names
-from coord.workers.jobs.fields.type_notes import NotedArguments, notes_of, with_argument_notes
-from coord.workers.jobs.job import JobId
+from coord.workers.jobs.fields.type_notes import (
+    NO_ROOM,
+    NotedArguments,
+    notes_of,
+    warn_of_lost_types,
+    with_argument_notes,
+)
+from coord.workers.jobs.job import Job, JobId, encode_job
 from coord.workers.jobs.run_info import PER_RUN
 
 HASH_CHARS = 32
+_NOTED_JOB_BYTES_MAX = VALUE_BYTES_MAX - 1024  # the rest is for the fields that are added later
 _encoder = msgspec.json.Encoder(order="deterministic")
 
 
@@ -118,8 +126,7 @@ def _make_job_builder(
             job, args=stored_args if codecs is None else codecs.encode_args(name, stored_args)
         )
         if stored_args is not call_args and (notes := notes_of(call_args)):
-            sealed = {arg: seal_note(codecs, name, arg, note) for arg, note in notes.items()}
-            call_job = replace(call_job, _type_notes=sealed)
+            call_job = _add_type_notes(call_job, notes, codecs)
         if unique:
             key = unique_hash(name, options.queue, unique, args, codecs)
             call_job = replace(call_job, unique=key, key_filling=key_filling(unique, args, codecs))
@@ -273,6 +280,17 @@ class Sending:
             for hook in hooks:
                 stack.enter_context(hook.around_enqueue(self))
             yield [apply_enqueue_hooks(call, hooks) for call in self.calls] if hooks else self.calls
+
+
+def _add_type_notes(job: Job, notes: Mapping[str, str], codecs: Codecs | None) -> Job:
+    """Return a job with its type notes; without them, and with a warning, if they do not fit."""
+    sealed = {name: seal_note(codecs, job.name, name, note) for name, note in notes.items()}
+    notes_bytes = len(msgspec.json.encode(sealed))
+    if len(encode_job(job)) + notes_bytes <= _NOTED_JOB_BYTES_MAX:
+        return replace(job, _type_notes=sealed)
+    for name in notes:
+        warn_of_lost_types(f"job {job.name}: argument {name!r}", NO_ROOM)
+    return job
 
 
 def keep_notes(old_args: Mapping[str, object], new_args: dict[str, object]) -> dict[str, object]:

@@ -2,6 +2,7 @@
 
 import enum
 import os
+import random
 import sys
 from dataclasses import dataclass
 from datetime import date
@@ -13,6 +14,7 @@ import pytest
 from msgspec.structs import replace
 from pydantic import BaseModel
 
+from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers import App, Context, Encryption, Flow, Hooks, Kit, PipelineBuilder, State, Unique
 from coord.workers.codecs.type_notes import read_argument_notes
 from coord.workers.flows.messages import Answer
@@ -20,7 +22,7 @@ from coord.workers.flows.recorder import Recorder
 from coord.workers.functions.note_reader import UNREAD, read_with_note
 from coord.workers.jobs.fields.type_notes import TypeNode, encode_note, warn_of_lost_types
 from coord.workers.jobs.job import RESULT_BYTES_MAX, decode_job, decode_outcome, encode_job
-from coord.workers.jobs.lifecycle.durable import decode_signal, mark_of
+from coord.workers.jobs.lifecycle.durable import SIGNAL_BYTES_MAX, decode_signal, mark_of
 
 GOLDEN = Path(__file__).parents[2] / "golden/type-notes-level-7.json"
 KEY = {1: bytes(32)}
@@ -230,6 +232,41 @@ def test_a_result_without_room_for_its_note_is_kept_with_a_warning(app, caplog):
 
     with Kit(app):
         assert make.enqueue().wait().state is State.DONE
+    assert "too close to the size limit" in caplog.text
+
+
+def fill_with_decisions(size_bytes, encode):
+    """Return decisions whose plain form has about this size, and whose note has some KB."""
+    rng = random.Random(1)
+    decisions = [rng.choice((Similar, Rejected))(by="") for _ in range(10_000)]
+    used_bytes = len(encode([decision.model_dump() for decision in decisions]))
+    decisions[0].by = "x" * (size_bytes - used_bytes)
+    return decisions
+
+
+def test_an_argument_without_room_for_its_note_is_sent_with_a_warning(app, caplog):
+    @app.job
+    def count(decisions: list[Similar | Rejected]) -> int:
+        return len(decisions)
+
+    with Kit(app):
+        handle = count.enqueue(fill_with_decisions(VALUE_BYTES_MAX - 1500, msgspec.json.encode))
+        assert handle.result() == 10_000
+    assert "'decisions' may not keep its class" in caplog.text
+    assert "too close to the size limit" in caplog.text
+
+
+def test_a_signal_without_room_for_its_note_is_sent_with_a_warning(app, caplog):
+    @app.job
+    def count(flow: Flow) -> int:
+        return len(flow.wait("decisions", list))
+
+    with Kit(app):
+        handle = count.enqueue()
+        handle.signal(
+            "decisions", fill_with_decisions(SIGNAL_BYTES_MAX - 100, msgspec.msgpack.encode)
+        )
+        assert handle.result() == 10_000
     assert "too close to the size limit" in caplog.text
 
 

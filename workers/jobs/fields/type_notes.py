@@ -18,6 +18,7 @@ from coord.workers.jobs.fields.headers import HEADERS_BYTES_MAX
 
 TYPE_NOTES_LEVEL = 7
 NOTE_HEADER = "coord-types."  # followed by the name of an argument
+NO_ROOM = "it is too close to the size limit"
 SETS = ("set", "frozenset")
 _HEADERS_RESERVE_BYTES = 2048  # for the headers that a run adds later
 _COMPRESS_ABOVE_BYTES = 200

@@ -30,10 +30,11 @@ from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.calls.isolation import shared_name
 from coord.workers.jobs.calls.new_job import NewJob, Origin, WhenTaken
 from coord.workers.jobs.errors import KeyClash, SignalRefused, UnknownJob
-from coord.workers.jobs.fields.type_notes import NotedValue
+from coord.workers.jobs.fields.type_notes import NO_ROOM, NotedValue, warn_of_lost_types
 from coord.workers.jobs.job import DAY_MS, Job, JobId, decode_job, encode_job, rank
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
 from coord.workers.jobs.lifecycle.durable import (
+    SIGNAL_BYTES_MAX,
     FlowKeys,
     SentSignal,
     Start,
@@ -98,6 +99,9 @@ async def encode_signal(name: str, value: object, seal: Seal | None, by: str) ->
     if seal is not None:
         packed = await seal(packed)
         packed_note = packed_note and await seal(packed_note)
+    if packed_note and len(packed) + len(packed_note) > SIGNAL_BYTES_MAX:
+        warn_of_lost_types(f"the signal {name!r}", NO_ROOM)
+        packed_note = b""
     return SentSignal(packed, by, type_note=packed_note)
 
 
