@@ -131,7 +131,29 @@ async def register(client: Client, space: bytes, new: Application, calls: Set[Ca
                     new.name,
                     ", ".join(stopped),
                 )
+            await _warn_of_duplicates(client, space, new, calls, others)
             return BeatKeys(space, label)
+
+
+async def _warn_of_duplicates(
+    client: Client, space: bytes, new: Application, calls: Set[Call], others: Sequence[Application]
+) -> None:
+    """Report the entries that another application has too, as after a rename during a rollout."""
+    for other in others:
+        entries = await read_prefix(client, BeatKeys(space, other.label).entries)
+        duplicates = [kv.value for kv in entries if call_of(kv.value) in calls]
+        if duplicates:
+            log.warning(
+                "beat: the application %r with the default queue %r is new here, and has the same "
+                "entries as %r with the default queue %r: %s. Each application sends its own, and "
+                "pauses and edits are not copied. If it is the same application, repeat them for "
+                "the new schedules, and delete the old ones with `coord schedule remove`.",
+                new.name,
+                new.default_queue,
+                other.name,
+                other.default_queue,
+                ", ".join(msgspec.json.decode(schedule)["name"] for schedule in duplicates),
+            )
 
 
 async def _choose_label(

@@ -191,6 +191,18 @@ def test_the_same_entries_under_a_new_name_are_continued_if_their_beat_has_stopp
     run(test)
 
 
+@pytest.mark.parametrize(("task", "is_reported"), [("dunning", True), ("other", False)])
+def test_an_entry_that_two_running_applications_send_is_reported(caplog, task, is_reported):
+    async def test(client):
+        await deploy(client, "shop", {"dunning": "dunning"})
+        await client.put(Keys(SPACE).worker(b"shop"))
+        await deploy(client, "shop", {"dunning": task, "sweep": "sweep"}, queue="default")
+        message = "the same entries as 'shop' with the default queue 'celery': celery.dunning."
+        assert (message in caplog.text) is is_reported
+
+    run(test)
+
+
 def test_the_stored_list_of_applications_stays_readable():
     async def test(client):
         await client.put(BeatKeys(SPACE).applications, GOLDEN.read_bytes())
