@@ -57,7 +57,10 @@ async def read_replaced_pipelines(
                 latest = latest_runs.get(info.due_unix_ms)
                 if latest is None or latest.job_id == pipeline:
                     continue
-                replacement = await read_replacement(job_space, pipeline, run)
+                has_failed = run.failed or bool(run.causes)
+                replacement = await read_replacement(
+                    job_space, pipeline, run, for_repair=has_failed
+                )
                 if replacement.run_id:
                     replaced[pipeline] = ReplacedPipeline(pipeline, run, replacement)
     return replaced

@@ -38,6 +38,7 @@ from coord.workers.gates.conditions import (
     SignalRecord,
     Size,
     Time,
+    approval_names_of,
     condition_text,
     evaluate,
     holds_if,
@@ -94,6 +95,7 @@ class Facts:
         reviving: for each stage that is stored as reviving, the revision of that run.
         soft_cancel: like `cancel`, but except for the stages with when="always".
         observed: by stage, what its gate waits for outside of the pipeline, if that was read.
+        is_replaced: whether a later run has replaced it; see `opens_without_approval`.
     """
 
     tally: Callable[[str], Tally]
@@ -103,6 +105,7 @@ class Facts:
     reviving: Mapping[str, int] = field(factory=dict, kw_only=True)
     soft_cancel: str | None = field(default=None, kw_only=True)
     observed: Mapping[str, Observation] = field(factory=dict, kw_only=True)
+    is_replaced: bool = field(default=False, kw_only=True)
 
     def to_revive(self, stage: str) -> list[str]:
         """Return a stage's failed jobs to requeue, except those that failed again this round."""
@@ -215,6 +218,25 @@ def newly_ended(before: Run, after: Run) -> tuple[str, ...]:
         if state in success_states
         or (not after.fail_fast and before.stages[name].state is StageState.RUNNING)
     )
+
+
+def opens_without_approval(spec: Pipeline, before: Run, after: Run, facts: Facts) -> bool:
+    """Tell whether a step opens a stage in place of its reviewer, for example at a deadline.
+
+    A replaced run must not take such a step. Only then is `Facts.is_replaced` needed. The cleanup
+    of a stopping run does not count, because that run has to end.
+    """
+    return after.state is RunState.RUNNING and any(
+        after.stages[name].opened_unix_ms and not before.stages[name].opened_unix_ms
+        for name in changed_stages(before, after)
+        if _is_unapproved(spec.stage(name), facts)
+    )
+
+
+def _is_unapproved(stage: Stage, facts: Facts) -> bool:
+    """Tell whether a stage's gate has approvals, and none of them was given."""
+    names = approval_names_of(stage.gate)
+    return bool(names) and facts.signals.keys().isdisjoint(names)
 
 
 def next_check_unix_ms(spec: Pipeline, run: Run, now_unix_ms: int) -> int | None:
@@ -570,6 +592,8 @@ def _advance_waiting_stage(stage: Stage, stage_run: StageRun, run: Run, facts: F
         return stage_run if outcome is None else _mark_ended(stage_run, *outcome)
     if stage_run.opened_unix_ms:
         return msgspec.structs.replace(stage_run, state=StageState.OPEN, needs_approval=False)
+    if facts.is_replaced and _is_unapproved(stage, facts):
+        return stage_run
     evidence = evaluation.evidence() if evaluation.parts else ()
     return msgspec.structs.replace(
         stage_run,

@@ -7,13 +7,14 @@ from attrs import frozen
 
 from coord.protocol.requests import Compare
 from coord.recipes.parts.paging import read_keys
+from coord.workers.jobs.fields.encoded import is_encoded
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.transitions import unchanged_since
 from coord.workers.jobs.role_fallback import if_permitted
-from coord.workers.jobs.run_info import RunOutcome
+from coord.workers.jobs.run_info import RunInfo, RunOutcome
 from coord.workers.pipelines.run import Run
-from coord.workers.timetable.intervals import NO_PIPELINE, read_fired_for
+from coord.workers.timetable.intervals import NO_PIPELINE, Fired, read_fired_for
 from coord.workers.timetable.times import iso
 
 
@@ -55,8 +56,14 @@ def advise_on_replaced(pipeline: str, run: Run, replacement: Replacement) -> str
     )
 
 
-async def read_replacement(job_space: JobSpace, pipeline: str, run: Run) -> Replacement:
-    """Return what has replaced a pipeline. A role that cannot read the history finds nothing."""
+async def read_replacement(
+    job_space: JobSpace, pipeline: str, run: Run, *, for_repair: bool = False
+) -> Replacement:
+    """Return what has replaced a pipeline. A role that cannot read the history finds nothing.
+
+    Other parameters can mean other work, such as another region, which a person may approve or
+    restart too. Such a run counts only `for_repair`, because that can be part of a bulk retry.
+    """
     if run.info is None or not run.schedule:
         return Replacement()
     client = job_space.client
@@ -64,13 +71,9 @@ async def read_replacement(job_space: JobSpace, pipeline: str, run: Run) -> Repl
     with if_permitted():
         history = places.firings(run.schedule)
         revision = (await client.get(history)).revision
-        later_runs = [
-            later
-            for later in await read_fired_for(
-                client, places, run.schedule, run.info.due_unix_ms, after=run.info.number
-            )
-            if later.firing.is_decisive and later.job_id != pipeline
-        ]
+        later_runs = await read_later_runs(job_space, pipeline, run.info)
+        if not for_repair:
+            later_runs = [later for later in later_runs if not _has_other_params(later, run.info)]
         keys = [places.run_outcome(run.schedule, later.number) for later in later_runs]
         outcomes = [
             decode_as(kv.value, RunOutcome) if kv else None for kv in await read_keys(client, keys)
@@ -84,3 +87,23 @@ async def read_replacement(job_space: JobSpace, pipeline: str, run: Run) -> Repl
 async def is_replaced(job_space: JobSpace, pipeline: str, run: Run) -> bool:
     """Tell whether a later run has replaced a pipeline."""
     return bool((await read_replacement(job_space, pipeline, run)).run_id)
+
+
+async def read_later_runs(job_space: JobSpace, pipeline: str, info: RunInfo) -> list[Fired]:
+    """Return the decisive runs that have started after a pipeline, for the same scheduled time."""
+    runs = await read_fired_for(
+        job_space.client, job_space.places, info.schedule, info.due_unix_ms, after=info.number
+    )
+    return [later for later in runs if later.firing.is_decisive and later.job_id != pipeline]
+
+
+def _has_other_params(later: Fired, info: RunInfo) -> bool:
+    """Tell whether a person has asked for other parameters than an earlier run has.
+
+    A changed default does not count. Nor do encrypted values, which differ even if they are equal.
+    """
+    return any(
+        value != info.params[name] and not (is_encoded(value) or is_encoded(info.params[name]))
+        for name, value in (later.firing.params or {}).items()
+        if name in info.params
+    )

@@ -90,7 +90,7 @@ async def check_may_continue(
     """
     if run.info is None or not run.schedule:
         return ()
-    replacement = await read_replacement(job_space, pipeline, run)
+    replacement = await read_replacement(job_space, pipeline, run, for_repair=not again)
     is_refused = bool(replacement.run_id) and not allow_outdated
     if not again:
         with if_permitted():

@@ -37,11 +37,13 @@ from coord.workers.pipelines.plan import (
     newly_ended,
     next_check_unix_ms,
     next_work,
+    opens_without_approval,
     stopped_stages,
     with_failure,
 )
 from coord.workers.pipelines.release import BY_NUMBER, Batch, StagePages, limit_reads
 from coord.workers.pipelines.release import next_batch as next_jobs
+from coord.workers.pipelines.replacement import is_replaced, read_later_runs
 from coord.workers.pipelines.results import is_mixed
 from coord.workers.pipelines.run import (
     RUN_ENDED,
@@ -163,6 +165,11 @@ class Stepper:
         facts = self._view.facts(snapshot.id, spec, tallies, now_unix_ms)
         facts = evolve(facts, reviving=reviving_revisions, observed=observations)
         new_run = advance(spec, snapshot.run, facts)
+        if opens_without_approval(spec, snapshot.run, new_run, facts) and await is_replaced(
+            self._job_space, snapshot.id, snapshot.run
+        ):
+            facts = evolve(facts, is_replaced=True)
+            new_run = advance(spec, snapshot.run, facts)
         done_waiting = _find_stages_done_waiting(snapshot, new_run)
         if len(done_waiting) > GATES_A_STEP:
             # Plan again with only the first gates. The next step handles the others.
@@ -437,6 +444,7 @@ class Stepper:
         extra_guards, extra_ops = self._with_openings(snapshot, new_run, extra_guards, extra_ops)
         new_run, events = await self._announce_failures(snapshot.id, new_run)
         run_ops = noting(self._places, snapshot.id, new_run)
+        run_ops += await self._build_repaired_failure_ops(snapshot.id, new_run)
         reply = await self._job_space.client.txn(
             [*self._build_guards(snapshot), *no_open_jobs, *gate_guards, *extra_guards],
             [*run_ops, *events, *notices, *marker_deletions, *extra_ops],
@@ -448,6 +456,18 @@ class Stepper:
                 self._decoded_runs[snapshot.id] = run_ops[0].value, new_run
             return []
         return [op_reply for op_reply in reply.replies if isinstance(op_reply, RangeReply)]
+
+    async def _build_repaired_failure_ops(self, pipeline: str, run: Run) -> list[TxnOp]:
+        """Clear all failures of a scheduled time whose latest run has succeeded in a repair.
+
+        `noting` clears only those of older pipelines. But a repaired pipeline keeps its ID, so a
+        run of one stage can have a newer ID although it failed before the repair.
+        """
+        if run.info is None or not (run.retries and _resolves_failures(run)):
+            return []
+        if await read_later_runs(self._job_space, pipeline, run.info):
+            return []
+        return [ops.delete(self._places.failed_of(run.info), prefix=True)]
 
     def _with_openings(
         self, snapshot: _Snapshot, new_run: Run, guards: Sequence[Compare], txn_ops: Sequence[TxnOp]
@@ -587,9 +607,11 @@ def _build_failure_index_ops(places: PipelinePlaces, pipeline: str, run: Run) ->
     prefix = places.failed_of(run.info)
     if run.state is RunState.FAILED:
         return [ops.put(prefix + pipeline.encode())]
-    resolves_failures = (
-        run.state is RunState.DONE and prefix != places.failed and not run.is_partial
-    )
     # IDs are ordered by their start. The success of a replaced run does not repair a later run.
     end = ops.key_after(prefix + pipeline.encode())
-    return [ops.delete(prefix, range_end=end)] if resolves_failures else []
+    return [ops.delete(prefix, range_end=end)] if _resolves_failures(run) else []
+
+
+def _resolves_failures(run: Run) -> bool:
+    """Tell whether a run is a full success of a scheduled time."""
+    return run.state is RunState.DONE and bool(run.schedule) and not run.is_partial

@@ -15,6 +15,7 @@ from coord.workers import (
     ProblemStore,
     Retry,
     RunDone,
+    RunState,
     RunTime,
     Signal,
     State,
@@ -250,7 +251,7 @@ def test_a_replaced_run_is_neither_approved_nor_restarted_nor_reported(shop):
 
 @pytest.mark.parametrize("gate", [Approval("go"), Signal("go")])
 @pytest.mark.parametrize("is_replacement_done", [True, False])
-def test_a_replaced_run_blocks_the_next_one_only_if_it_is_reported(shop, gate, is_replacement_done):
+def test_a_replaced_run_does_not_block_the_next_one(shop, gate, is_replacement_done):
     builder = PipelineBuilder("hourly")
     builder.stage(shop.other, gate=gate)()
     schedules = shop.app.schedules
@@ -265,9 +266,99 @@ def test_a_replaced_run_blocks_the_next_one_only_if_it_is_reported(shop, gate, i
     else:
         shop.app.pipelines.cancel(new_id)
     shop.kit.advance(hours=1)
-    has_next_run = schedules.runs("hourly")[-1].due > old.due
-    assert has_next_run == is_replacement_done
+    assert schedules.runs("hourly")[-1].due > old.due
     assert bool(warnings(shop, f"pipeline {old.id}")) != is_replacement_done
+
+
+def start_twice(shop, gate, params=None, new_defaults=None):
+    """Return the IDs of two unfinished runs for one hour, which send a mail behind a gate."""
+    builder = PipelineBuilder("hourly")
+    builder.stage(shop.app.job_type("mail"), gate=gate)("north")
+    schedules = shop.app.schedules
+    shop.app.schedule("hourly", "30 * * * *", builder.build(), params={"region": "eu"})
+    shop.kit.advance(hours=1)
+    (old,) = schedules.runs("hourly")
+    if new_defaults:
+        schedules.edit("hourly", params=new_defaults)
+    new_id = schedules.run("hourly", due=old.due, again=True, overlap=True, params=params)
+    shop.kit.run()
+    shop.ran.clear()
+    return old.id, new_id
+
+
+def test_a_run_for_other_parameters_replaces_nothing(shop):
+    run_ids = start_twice(shop, Approval("go"), params={"region": "us"})
+    assert len(warnings(shop, "pipeline")) == 2
+    for pipeline in run_ids:
+        shop.app.pipelines.signal(pipeline, "go")
+        shop.kit.run()
+    assert shop.ran == ["mail", "mail"]
+    assert warnings(shop) == []
+
+
+@pytest.mark.parametrize(
+    "options", [{"params": {"region": "eu"}}, {"new_defaults": {"region": "us"}}]
+)
+def test_equal_parameters_or_a_new_default_still_replace_a_run(shop, options):
+    old_id, new_id = start_twice(shop, Approval("go"), **options)
+    assert shop.app.pipelines.explain(old_id).replaced_by == new_id
+
+
+def test_after_a_run_for_other_parameters_only_a_restart_repeats_a_failed_run(shop):
+    old_id, new_id = start_twice(shop, Approval("go"), params={"region": "us"})
+    shop.errors["mail"] = [NoRetry()]
+    shop.app.pipelines.signal(old_id, "go")
+    shop.kit.run()
+    with pytest.raises(Refused, match=f"run again as {new_id}"):
+        shop.app.pipelines.retry(old_id)
+    assert "retry" not in warnings(shop, f"pipeline {old_id}")[0]
+    shop.app.pipelines.retry(old_id, "mail", again=True, overlap=True)
+    shop.kit.run()
+    shop.app.pipelines.signal(old_id, "go")
+    shop.kit.run()
+    assert shop.app.pipelines.status(old_id).state is RunState.DONE
+
+
+@pytest.mark.parametrize("is_approved", [False, True])
+def test_the_deadline_of_an_approval_does_not_publish_a_replaced_run(shop, is_approved):
+    old_id, new_id = start_twice(shop, AnyOf((Approval("go"), RunTime("100m"))))
+    shop.app.schedules.pause("hourly")
+    if is_approved:
+        shop.app.pipelines.signal(new_id, "go")
+    shop.kit.advance(hours=3)
+    assert shop.ran == ["mail"]
+    assert shop.app.pipelines.status(new_id).state is RunState.DONE
+    assert warnings(shop) == []
+    shop.app.pipelines.signal(old_id, "go", allow_outdated=True)
+    shop.kit.run()
+    assert shop.ran == ["mail", "mail"]
+
+
+def test_a_repaired_day_ends_the_failure_of_a_later_run_of_one_stage(shop):
+    builder = PipelineBuilder("hourly")
+    builder.stage(shop.other)()
+    shop.errors["other"] = [NoRetry(), NoRetry()]
+    shop.app.schedule("hourly", "30 * * * *", builder.build())
+    shop.kit.advance(hours=1)
+    (failed,) = shop.app.schedules.runs("hourly")
+    shop.app.schedules.run("hourly", due=failed.due, stage="other")
+    shop.kit.run()
+    assert len(warnings(shop, "pipeline")) == 2
+    shop.app.schedules.run("hourly", due=failed.due)
+    shop.kit.run()
+    assert warnings(shop) == []
+
+
+def test_the_forced_repair_of_a_replaced_run_does_not_hide_a_later_failure(shop):
+    old_id, new_id = start_twice(shop, Signal("go"))
+    shop.errors["mail"] = [NoRetry(), NoRetry()]
+    for pipeline in (old_id, new_id):
+        shop.app.pipelines.signal(pipeline, "go")
+        shop.kit.run()
+    shop.app.pipelines.retry(old_id, allow_outdated=True)
+    shop.kit.run()
+    assert shop.app.pipelines.status(old_id).state is RunState.DONE
+    assert warnings(shop, f"pipeline {new_id}")
 
 
 def test_the_advice_for_a_run_whose_replacement_was_cancelled_finishes_the_day(shop):
