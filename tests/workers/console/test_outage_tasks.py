@@ -19,10 +19,10 @@ from tests.workers.console.test_daily_tasks import User
 from tests.workers.console.test_day_and_sheet_pages import do
 
 pytestmark = [*IN_BROWSER, pytest.mark.campaign, pytest.mark.timeout(900)]
-WATCH_LEAVING = """const send = fetch;
-    window.mayLeave = () => dispatchEvent(new Event("beforeunload", {cancelable: true}));
+RECORD_POSTS = """const send = fetch;
+    window.posted = [];
     window.fetch = (url, options) => {
-        if (String(url).endsWith("/stop-runs")) window.mayLeaveAtStop = mayLeave();
+        if (options?.method === "POST") posted.push(String(url).split("/").at(-1));
         return send(url, options);
     };"""
 
@@ -130,10 +130,11 @@ def test_marketing_corrects_a_push_that_is_retrying(user):
         user.page.click("form button", "Save")
         user.page.click("dialog [name=resend]")
         user.see("dialog", "send it now with these changes")
-        user.page.run(WATCH_LEAVING)
+        user.page.run(RECORD_POSTS)
         user.page.click("dialog button", "Save")
         user.page.wait_for("#message", "is queued again with the changes")
-        assert user.page.run("return [mayLeaveAtStop, mayLeave()]") == [False, True]
+        # With two requests, a lost connection would leave the push cancelled.
+        assert {"resend", "stop-runs", "run"} & {*user.page.run("return posted")} == {"resend"}
         until(lambda: runs_of(served, "pool") == [(due, "cancelled"), (due, "done")])
     assert user.count("push", State.LATER) == 0
 

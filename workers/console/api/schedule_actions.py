@@ -7,12 +7,13 @@ from typing import Annotated, Any
 import msgspec
 from starlette.requests import Request
 
-from coord.errors import CoordError
+from coord.errors import CoordError, NotDone, Refused
 from coord.workers.console.api.schedules import (
     NEXT,
     RUN,
     SETTING_CHANGES,
     Name,
+    StartedRun,
     diff_settings,
     next_times,
 )
@@ -32,6 +33,7 @@ from coord.workers.schedules.pauses.gaps import paused_until, skipped_due_times
 from coord.workers.schedules.queries.listing import PAGE_SCHEDULES
 from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.scheduler.unfinished_runs import StoppedRuns
+from coord.workers.timetable.intervals import Cause
 
 SHOWN_MAX = 5  # entries per list in a preview
 PAGE_ACTIONS = 50
@@ -178,6 +180,40 @@ async def preview_undo_edit(
     if plan.error is not None:
         raise plan.error
     return await _build_preview(console, [plan])
+
+
+class Resend(Body, frozen=True):
+    """The ID of a schedule's only unfinished run, and the `revision` of the settings to send."""
+
+    run: str
+    revision: int | None = None
+
+
+@operation("POST /schedules/{name}/resend")
+async def resend(request: Request, name: Name, body: Resend) -> StartedRun:
+    """Stop a run, and send its occurrence again with the current settings.
+
+    Both happen in one request, so a client that loses its connection cannot leave the run only
+    stopped. If it was stopped but nothing was sent, `id` is empty, and `warnings` says why.
+    """
+    store = schedules_with_app(request)
+    unfinished = await store.unended(name)
+    if [str(record.id) for record in unfinished] != [body.run]:
+        raise Refused(f"run {body.run} is not the only unfinished run; nothing was stopped")
+    if body.revision not in (None, (await store.find(name)).revision):
+        raise Refused("the schedule has been edited again; nothing was stopped")
+    (record,) = unfinished
+    await store.stop_runs(name, by=console_of(request).user)
+    if record.cause is Cause.RUN and record.due_unix_ms == record.fired_unix_ms:
+        return StartedRun(name, "", ["it was an additional run, not a scheduled one"])
+    warnings: list[str] = []
+    try:
+        run_id = await store.run(
+            name, due=record.due, repair=True, revision=body.revision, warn=warnings.append
+        )
+    except NotDone as error:  # as an error, it would claim that the request has had no effect
+        return StartedRun(name, "", [str(error)])
+    return StartedRun(name, str(run_id), warnings)
 
 
 @operation("POST /schedules/{name}/stop-runs")

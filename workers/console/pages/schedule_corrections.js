@@ -1,6 +1,6 @@
 // Offers to replace the unfinished run of a push when its arguments are corrected.
 
-import { get, post, withoutEffect } from "./api.js";
+import { post } from "./api.js";
 import { h } from "./dom.js";
 import { formatDue } from "./format.js";
 import { apiPath } from "./schedule_actions.js";
@@ -28,22 +28,13 @@ export const correctionChoice = (run) => [
 /** Stop a run and send its occurrence with the saved settings; return what happened, as the end of a sentence.
  * The server refuses the new run if the old one has succeeded or is still running. */
 export async function resendCorrected(name, run, revision) {
-  const path = apiPath({ name });
-  const isAdditional = run.cause === "run" && run.due_unix_ms === run.fired_unix_ms;
-  // Leaving the page between the two requests would stop the push without sending it again.
-  const askBeforeLeaving = (event) => event.preventDefault();
-  addEventListener("beforeunload", askBeforeLeaving);
   try {
-    const { unended_runs: runs } = await get(path).catch(withoutEffect);
-    if (runs.length !== 1 || runs[0].id !== run.id) throw new Error("the runs of the schedule have changed meanwhile.");
-    await post(`${path}/stop-runs`);
-    if (isAdditional) return { text: "and its run was told to stop. If it is cancelled, press Run now", style: "bad" };
-    await post(`${path}/run`, { due: run.due, repair: true, revision });
-    return { text: "and its run is queued again with the changes", style: "good" };
+    const { id, warnings } = await post(`${apiPath({ name })}/resend`, { run: run.id, revision });
+    if (id) return { text: "and its run is queued again with the changes", style: "good" };
+    const advice = "If it ends as cancelled, send it again yourself";
+    return { text: `but its run was only told to stop: ${warnings[0]}. ${advice}`, style: "bad" };
   } catch (error) {
     const outcome = error.outcome === "maybe done" ? "may not have been" : "was not";
     return { text: `but its run ${outcome} sent again: ${error.message}`, style: "bad" };
-  } finally {
-    removeEventListener("beforeunload", askBeforeLeaving);
   }
 }

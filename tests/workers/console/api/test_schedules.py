@@ -155,6 +155,26 @@ def test_a_pause_reports_unfinished_runs_and_stop_runs_cancels_them(browser):
     assert browser.post(f"{AT}/a/stop-runs") == {"cancelled": 0, "ending": 0}
 
 
+def test_one_request_stops_a_run_and_sends_it_with_the_new_text(browser):
+    create(browser, "a", cron="0 9 * * *", args={"text": "For 1 euro"})
+    old_id = browser.post(f"{AT}/a/run", due="2025-12-20")["id"]
+    revision = browser.post(f"{AT}/a/edit", settings={"args": {"text": "For 2 euros"}})["revision"]
+    for outdated in ({"run": "default:0", "revision": revision}, {"run": old_id, "revision": 1}):
+        reply = browser.http.post(f"{AT}/a/resend", json=outdated)
+        assert "nothing was stopped" in reply.json()["error"]
+    new_id = browser.post(f"{AT}/a/resend", run=old_id, revision=revision)["id"]
+    assert [run["id"] for run in browser.get(f"{AT}/a")["unended_runs"]] == [new_id]
+    assert "For 2 euros" in browser.http.get(f"/api/v1/jobs/{new_id}/details").text
+    assert waiting(browser) == 1
+
+
+def test_a_resend_says_that_it_has_only_stopped_an_additional_run(browser):
+    create(browser, "a")
+    reply = browser.post(f"{AT}/a/resend", run=browser.post(f"{AT}/a/run")["id"])
+    assert (reply["id"], waiting(browser)) == ("", 0)
+    assert "additional run" in reply["warnings"][0]
+
+
 def test_a_bulk_removal_is_listed_and_undone_from_the_activity_log(browser):
     many = [f"cart-{number}" for number in range(25)]
     for name in many:
