@@ -8,6 +8,8 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGES = ("workers", "recipes", "coord", "transport")
 WORDS_MIN = 100  # a shorter docstring only says what its module does
+# The search prefers titles, so hundreds of these pages would otherwise come before the manual.
+_FRONT_MATTER = "---\nsearch: {boost: 0.1}\n---\n"
 _UNLISTED = re.compile(r"/(__init__\.py|(simulation|retired|old_names|proto)/)")
 _DOCSTRING = re.compile(r'r?""".*?"""', re.DOTALL)
 _CODE_OR_MARKUP = re.compile(r"(``.*?``|`[^`]*`|^    .*$)|[<\[*]", re.MULTILINE)
@@ -19,10 +21,10 @@ def has_rules_page(path: str) -> bool:
 
 
 def rules_page(path: str) -> str:
-    """Return the Markdown for a module. Its summary is the title, which the search prefers."""
+    """Return the Markdown for a module. Its summary is the title."""
     docstring = _CODE_OR_MARKUP.sub(_escape, _read_docstring(path))
     summary, _, rules = docstring.partition("\n")
-    return f"# {summary.removesuffix('.')}\n\nThe rules of `{path}`:\n{rules}\n"
+    return f"{_FRONT_MATTER}# {summary.removesuffix('.')}\n\nThe rules of `{path}`:\n{rules}\n"
 
 
 def rules_index(prefix: str) -> str:
