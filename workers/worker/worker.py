@@ -55,7 +55,8 @@ log = structlog.get_logger("workers")
 class Worker:
     """Runs jobs until told to stop.
 
-    Call `await worker.run()`, and `worker.shutdown.request(Urgency.STOP)` from a signal handler.
+    Call `await worker.run()`, and cancel its task to stop the worker. That interrupts its running
+    jobs, which return to their queues when its lease ends.
     Unlike `coord worker start`, it relays no outbox; run a `Relay` alongside it.
     """
 
