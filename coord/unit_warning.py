@@ -10,7 +10,7 @@ import re
 import warnings
 from types import FrameType
 
-# Beside hours or seconds, as in "1H30M", it can only be minutes.
+# Together with hours or seconds, as in "1H30M", an M can only mean minutes.
 _LIKE_MONTHS = re.compile(r"[0-9]+\s*M(?:\s*[0-9]+\s*[dD])?")
 _warned: set[tuple[str, int, str, str]] = set()
 
@@ -20,12 +20,12 @@ class UnitWarning(UserWarning):
 
 
 def warn_of_bare_ms(called: str, keyword: str, value: object, caller: FrameType) -> None:
-    """Warn once for each line of a program, whatever the value is the next time.
+    """Warn that a positional number means milliseconds; only once for each calling line.
 
     Args:
         called: the name of the function or class.
         keyword: the spelling of the parameter that takes seconds.
-        value: the argument. Only a number whose unit matters is warned of.
+        value: the argument. Only a positive, finite number causes a warning.
         caller: the frame that has passed it.
     """
     module = str(caller.f_globals.get("__name__"))
@@ -35,7 +35,7 @@ def warn_of_bare_ms(called: str, keyword: str, value: object, caller: FrameType)
         return
     file = caller.f_code.co_filename
     line = caller.f_lineno
-    if (place := (file, line, called, keyword)) in _warned:
+    if (call_site := (file, line, called, keyword)) in _warned:
         return
     in_seconds = f"{value / 1000:.6f}".rstrip("0").rstrip(".")
     message = (
@@ -43,11 +43,11 @@ def warn_of_bare_ms(called: str, keyword: str, value: object, caller: FrameType)
         f"to keep that, {keyword}={value} for seconds, or pass a timedelta"
     )
     warnings.warn_explicit(message, UnitWarning, file, line, module)
-    _warned.add(place)  # only now, so that a filter which raises does so every time
+    _warned.add(call_site)  # only now, so that a filter which raises does so every time
 
 
 def looks_like_months(text: str) -> bool:
-    """Tell whether a duration has an "M" that other programs read as months."""
+    """Return whether a duration has an "M" that other programs read as months."""
     return bool(_LIKE_MONTHS.fullmatch(text.strip()))
 
 

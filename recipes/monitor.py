@@ -22,7 +22,7 @@ from coord.recipes.view import View
 class ChangeKind(Enum):
     """What happened to a key."""
 
-    CAME = "came"
+    CAME = "came"  #: it was created
     CHANGED = "changed"  #: its value changed
     LEFT = "left"  #: its key was deleted or its lease revoked
     VANISHED = "vanished"  #: its lease expired
@@ -57,7 +57,7 @@ class Monitor(View):
         self._prefix = ops.key_bytes(prefix)
         super().__init__(client, prefix)
         self._handlers: list[tuple[frozenset[ChangeKind], Handler]] = []
-        self._seen: dict[bytes, tuple[int, bytes]] = {}
+        self._seen: dict[bytes, tuple[int, bytes]] = {}  # creation revision and value, by key
 
     @property
     def present(self) -> tuple[str, ...]:
@@ -81,26 +81,26 @@ class Monitor(View):
     def _take(self, events: tuple[Event, ...]) -> None:
         for event in events:
             kv = event.kv
-            known = self._seen.get(kv.key)
+            previous = self._seen.get(kv.key)
             if event.kind is EventKind.PUT:
                 self._seen[kv.key] = (kv.create_revision, kv.value)
-                if known is not None and known[0] != kv.create_revision:
+                if previous is not None and previous[0] != kv.create_revision:
                     # It was deleted and created again between two reads, without a watch in
                     # between.
-                    self._dispatch(kv.key, ChangeKind.LEFT, known[1], kv.mod_revision)
-                    known = None
-                what = ChangeKind.CAME if known is None else ChangeKind.CHANGED
-                self._dispatch(kv.key, what, kv.value, kv.mod_revision)
-            elif known is not None:
+                    self._dispatch(kv.key, ChangeKind.LEFT, previous[1], kv.mod_revision)
+                    previous = None
+                kind = ChangeKind.CAME if previous is None else ChangeKind.CHANGED
+                self._dispatch(kv.key, kind, kv.value, kv.mod_revision)
+            elif previous is not None:
                 del self._seen[kv.key]
-                what = ChangeKind.VANISHED if event.cause is Cause.EXPIRED else ChangeKind.LEFT
-                self._dispatch(kv.key, what, known[1], kv.mod_revision)
+                kind = ChangeKind.VANISHED if event.cause is Cause.EXPIRED else ChangeKind.LEFT
+                self._dispatch(kv.key, kind, previous[1], kv.mod_revision)
 
-    def _dispatch(self, key: bytes, what: ChangeKind, value: bytes, revision: int) -> None:
-        sighting = KeyChange(self._name(key), what, value, revision)
-        for wanted, handler in self._handlers:
-            if what in wanted:
-                self._calls.notify_soon(handler, sighting)
+    def _dispatch(self, key: bytes, kind: ChangeKind, value: bytes, revision: int) -> None:
+        change = KeyChange(self._name(key), kind, value, revision)
+        for kinds, handler in self._handlers:
+            if kind in kinds:
+                self._calls.notify_soon(handler, change)
 
     def _name(self, key: bytes) -> str:
         return key.removeprefix(self._prefix).decode(errors="replace")

@@ -29,14 +29,14 @@ def hide_credentials(text: str, url: str) -> str:
 
 
 class ObjectStore:
-    """One folder of a file system of fsspec. Its methods raise whatever that raises."""
+    """One folder in an fsspec file system. Errors of that file system are passed on."""
 
     def __init__(self, url: str, options: dict[str, Any]) -> None:
         """Raise Misuse if the URL needs a package that is not installed."""
         self._url = url
         self._options = {"use_listings_cache": False} | options
         try:
-            self._open_system()
+            self._open_file_system()
         except (ImportError, ValueError) as error:
             detail = (
                 f"{url}: {error}; URLs need fsspec, and s3:// needs the extra `s3`: pip install "
@@ -44,7 +44,7 @@ class ObjectStore:
             )
             raise Misuse(hide_credentials(detail, url), ErrorCode.INVALID_OPTION) from None
 
-    def _open_system(self) -> None:
+    def _open_file_system(self) -> None:
         import fsspec.core
 
         self._opened, self._root = fsspec.core.url_to_fs(self._url, **self._options)
@@ -52,43 +52,43 @@ class ObjectStore:
         self._pid = os.getpid()
 
     @property
-    def _system(self) -> Any:
-        if self._pid != os.getpid():  # its thread and connections have stayed with the parent
-            self._open_system()
+    def _file_system(self) -> Any:
+        if self._pid != os.getpid():  # a fork inherits no usable thread or connections
+            self._open_file_system()
         return self._opened
 
     def has(self, name: str) -> bool:
-        """Tell whether an object exists."""
+        """Return whether an object exists."""
         try:
-            self._system.info(f"{self._root}/{name}")
+            self._file_system.info(f"{self._root}/{name}")
         except FileNotFoundError:
             return False
         return True
 
     def open(self, name: str) -> BinaryIO:
         """Open an object for reading."""
-        file: BinaryIO = self._system.open(f"{self._root}/{name}", "rb")
+        file: BinaryIO = self._file_system.open(f"{self._root}/{name}", "rb")
         return file
 
     def read(self, name: str) -> bytes:
-        """Return a whole object. `open` takes one that is deleted meanwhile for a changed one."""
-        return bytes(self._system.cat_file(f"{self._root}/{name}"))
+        """Return a whole object. Unlike `open`, this reports a concurrent deletion as such."""
+        return bytes(self._file_system.cat_file(f"{self._root}/{name}"))
 
     def create(self, name: str) -> AbstractContextManager[BinaryIO]:
         """Open an object for writing; it is stored at the end of the block."""
-        file: BinaryIO = self._system.open(f"{self._root}/{name}", "wb")
+        file: BinaryIO = self._file_system.open(f"{self._root}/{name}", "wb")
         return file
 
     def names(self) -> Iterator[str]:
         """Yield the names of the objects. A folder that nobody has written to is empty."""
-        if self._is_s3:  # `ls` keeps all details in memory, and takes a missing bucket for a folder
-            pages = self._pages("list_objects_v2", "", ["ContinuationToken"], Delimiter="/")
+        if self._is_s3:  # `ls` keeps all details in memory, and hides a missing bucket
+            pages = self._list_pages("list_objects_v2", "", ["ContinuationToken"], Delimiter="/")
             paths = (
                 object_info["Key"] for page in pages for object_info in page.get("Contents", ())
             )
         else:
             try:
-                listing = self._system.ls(self._root, detail=True)
+                listing = self._file_system.ls(self._root, detail=True)
             except FileNotFoundError:
                 listing = []
             paths = (
@@ -98,58 +98,64 @@ class ObjectStore:
 
     def stored_s(self, name: str) -> float:
         """Return when an object was last stored, in Unix seconds."""
-        return float(self._system.modified(f"{self._root}/{name}").timestamp())
+        return float(self._file_system.modified(f"{self._root}/{name}").timestamp())
 
     def delete(self, names: Sequence[str]) -> None:
-        """Delete those of some objects that exist."""
-        for at in range(0, len(names), _DELETES_MAX):
-            some = [f"{self._root}/{name}" for name in names[at : at + _DELETES_MAX]]
-            for path in self._left_by_batch(some) if self._is_s3 and some[1:] else some:
+        """Delete objects, and ignore any that do not exist."""
+        for offset in range(0, len(names), _DELETES_MAX):
+            paths = [f"{self._root}/{name}" for name in names[offset : offset + _DELETES_MAX]]
+            if self._is_s3 and len(paths) > 1:
+                paths = self._delete_batch(paths)
+            for path in paths:
                 with suppress(FileNotFoundError):  # another process was faster
-                    self._system.rm_file(path)
+                    self._file_system.rm_file(path)
 
-    def _left_by_batch(self, paths: list[str]) -> list[str]:
-        """Delete in one request, and return what is left; a single delete then tells why."""
-        bucket = self._system.split_path(paths[0])[0]
-        objects = [{"Key": self._system.split_path(path)[1]} for path in paths]
+    def _delete_batch(self, paths: list[str]) -> list[str]:
+        """Delete in one request, and return the failed paths. Retrying one raises its error."""
+        bucket = self._file_system.split_path(paths[0])[0]
+        objects = [{"Key": self._file_system.split_path(path)[1]} for path in paths]
         try:
             batch = {"Objects": objects, "Quiet": True}
-            answer = self._system.call_s3("delete_objects", Bucket=bucket, Delete=batch)
+            response = self._file_system.call_s3("delete_objects", Bucket=bucket, Delete=batch)
         except OSError:  # some providers lack this request, or its newer checksums
             return paths
-        return [f"{bucket}/{error['Key']}" for error in answer.get("Errors", ())]
+        return [f"{bucket}/{error['Key']}" for error in response.get("Errors", ())]
 
     def abort_uploads(self, start: str, is_unwanted: Callable[[str], bool]) -> None:
-        """End those unfinished uploads whose names begin with `start`."""
+        """Abort the unwanted multipart uploads whose names begin with `start`."""
         if not self._is_s3:
             return
-        bucket = self._system.split_path(self._root)[0]
-        pages = self._pages("list_multipart_uploads", start, ["KeyMarker", "UploadIdMarker"])
+        bucket = self._file_system.split_path(self._root)[0]
+        pages = self._list_pages("list_multipart_uploads", start, ["KeyMarker", "UploadIdMarker"])
         for upload in (upload for page in pages for upload in page.get("Uploads", ())):
             if is_unwanted(upload["Key"].rpartition("/")[2]):
                 with suppress(FileNotFoundError):  # another process was faster
-                    which = {"Key": upload["Key"], "UploadId": upload["UploadId"]}
-                    self._system.call_s3("abort_multipart_upload", Bucket=bucket, **which)
+                    upload_id = {"Key": upload["Key"], "UploadId": upload["UploadId"]}
+                    self._file_system.call_s3("abort_multipart_upload", Bucket=bucket, **upload_id)
 
-    def _pages(self, method: str, start: str, marks: list[str], **given: str) -> Iterator[Any]:
-        """Yield all pages of a listing of S3; `marks` are the parameters that continue it."""
-        bucket, key, _ = self._system.split_path(f"{self._root}/name")
+    def _list_pages(
+        self, method: str, start: str, cursor_names: list[str], **parameters: str
+    ) -> Iterator[Any]:
+        """Yield all pages of an S3 listing; `cursor_names` are the pagination parameters."""
+        bucket, key, _ = self._file_system.split_path(f"{self._root}/name")
         prefix = key.removesuffix("name") + start
-        after: dict[str, str] = {}
+        cursor: dict[str, str] = {}
         while True:
-            page = self._system.call_s3(method, Bucket=bucket, Prefix=prefix, **given, **after)
+            page = self._file_system.call_s3(
+                method, Bucket=bucket, Prefix=prefix, **parameters, **cursor
+            )
             yield page
             if not page.get("IsTruncated"):
                 return
-            before = after
-            after = {m: page[f"Next{m}"] for m in marks if page.get(f"Next{m}")}
-            if not after or after == before:
+            previous_cursor = cursor
+            cursor = {name: page[f"Next{name}"] for name in cursor_names if page.get(f"Next{name}")}
+            if not cursor or cursor == previous_cursor:
                 raise OSError("the server returned a truncated listing with no way to continue it")
 
 
 def error_text(error: Exception) -> str:
-    """Describe an error, with the code of S3, by which its documentation explains it."""
-    answer = getattr(error.__cause__, "response", None)
-    code = answer.get("Error", {}).get("Code") if isinstance(answer, dict) else None
+    """Describe an error, including S3's error code, which users can look up."""
+    response = getattr(error.__cause__, "response", None)
+    code = response.get("Error", {}).get("Code") if isinstance(response, dict) else None
     text = str(error) or type(error).__name__
     return f"{text} ({code})" if code and code not in text else text

@@ -22,28 +22,29 @@ class LinkFault:
         self._on_remote_fault = on_told
         self.text = ""
         """The reason, to follow "cannot connect: "; empty while connected."""
-        self._mute_count = 0  # consecutive attempts without a reason from the other side
+        self._local_failures = 0  # consecutive attempts without a reason from the other side
 
     def record(self, reason: ConnectionEnded | str, addresses: int) -> None:
         """Record the reason of a failed attempt.
 
-        A reason given by one of the `addresses` is kept until all others have failed too.
+        `addresses` is the number of addresses that the name resolves to. A reason from the other
+        side is more useful than a local error, so it is kept until all have failed locally.
         """
         is_remote = isinstance(reason, ConnectionEnded) and reason.is_remote
-        self._mute_count = 0 if is_remote else self._mute_count + 1
-        before = self.text
-        if is_remote or not before or self._mute_count >= addresses:
-            self.text = _worded(reason)
-        if is_remote and self.text != before:
+        self._local_failures = 0 if is_remote else self._local_failures + 1
+        previous_text = self.text
+        if is_remote or not previous_text or self._local_failures >= addresses:
+            self.text = _describe(reason)
+        if is_remote and self.text != previous_text:
             self._on_remote_fault(self.text)
 
     def clear(self) -> None:
         """Clear the reason after connecting."""
         self.text = ""
-        self._mute_count = 0
+        self._local_failures = 0
 
 
-def _worded(reason: ConnectionEnded | str) -> str:
+def _describe(reason: ConnectionEnded | str) -> str:
     if isinstance(reason, str):
         return reason
     cause = reason.__cause__

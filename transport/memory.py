@@ -34,11 +34,11 @@ def _ignore() -> None:
 
 
 class MemoryNetwork:
-    """Addresses, and the links between named hosts.
+    """A simulated network of named hosts, with methods that inject faults.
 
     Args:
         timeline: the owner's virtual time; every delivery is an action scheduled on it.
-        luck: the only source of random numbers, used by nothing else.
+        luck: the random number generator, which nothing else may use.
         weather: the initial fault rates.
         peer_settings: limits between nodes.
         client_settings: limits between clients and nodes, from the node's point of view.
@@ -80,7 +80,7 @@ class MemoryNetwork:
         return MemoryDialer(self._network, host, wake)
 
     def take_certificate(self, host: str) -> None:
-        """Give clients on `host` no certificate, so that they have no user until they log in."""
+        """Remove the certificate of clients on `host`, so that they have no user until a login."""
         self._network.uncertified.add(host)
 
     def set_weather(self, weather: FaultRates) -> None:
@@ -118,7 +118,7 @@ class MemoryNetwork:
         self._mesh.close_link(source, target, for_ms, refuses=refuses)
 
     def hide_exits(self) -> None:
-        """Let no address of an ended process refuse its peers, as after a loss of power."""
+        """Make ended processes silent, as after a power loss, instead of refusing connections."""
         self._mesh.reports_exits = False
 
     def break_links(self, one: str, other: str) -> None:

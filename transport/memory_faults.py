@@ -46,7 +46,13 @@ _STRAGGLE_FACTOR_MAX = 50.0
 
 
 class Space:
-    """Time, random numbers, fault rates and blocked directions of one network."""
+    """The environment of one network: time, random numbers, faults and blocked directions.
+
+    Args:
+        timeline: the virtual time.
+        luck: the random number generator.
+        weather: the fault rates, which may be replaced during a run.
+    """
 
     def __init__(self, timeline: Timeline, luck: Random, weather: FaultRates) -> None:
         self.timeline = timeline
@@ -67,11 +73,11 @@ class Space:
 
     def delay_ms(self) -> float:
         """Return a random delay for one message."""
-        weather = self.weather
-        delay_ms = weather.delay_min_ms
-        if weather.delay_mean_ms > 0:
-            delay_ms += self._random.expovariate(1.0) * weather.delay_mean_ms
-        if self.happens(weather.straggler):
+        rates = self.weather
+        delay_ms = rates.delay_min_ms
+        if rates.delay_mean_ms > 0:
+            delay_ms += self._random.expovariate(1.0) * rates.delay_mean_ms
+        if self.happens(rates.straggler):
             delay_ms *= self._random.uniform(1.0, _STRAGGLE_FACTOR_MAX)
         self.last_arrival_ms = max(self.last_arrival_ms, self.now_ms + delay_ms)
         return delay_ms

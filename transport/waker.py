@@ -1,8 +1,8 @@
 """A descriptor with which one thread wakes another.
 
-The number of a closed descriptor soon belongs to another file, so a late wake could write into it.
-Here, whoever uses a descriptor holds a reference to its owner, and only the end of the last
-reference closes it. This needs no lock, so the garbage collector and signal handlers may ring, too.
+A closed descriptor's number is soon reused, so a late wakeup could write into another file. So
+users hold a reference to the descriptor's owner, and it is closed when the last reference is
+dropped. This needs no lock, so finalizers and signal handlers may wake too.
 """
 
 import contextlib
@@ -29,10 +29,10 @@ class _Descriptors:
 
     def __del__(self, close: Callable[[int], None] = os.close) -> None:
         for descriptor in {self.reading, self.writing}:
-            close(descriptor)  # an argument, because a program that ends may have forgotten `os`
+            close(descriptor)  # bound early, because `os` may be gone at shutdown
 
 
-def _opened() -> _Descriptors:
+def _open_descriptors() -> _Descriptors:
     if sys.platform == "linux" and hasattr(os, "eventfd"):
         event = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
         return _Descriptors(event, event)
@@ -50,53 +50,53 @@ class Waker:
     """
 
     def __init__(self) -> None:
-        self._open: _Descriptors | None = _opened()
-        _living.add(self)
+        self._descriptors: _Descriptors | None = _open_descriptors()
+        _all_wakers.add(self)
 
     @property
     def descriptor(self) -> int:
         """The descriptor to wait for, which is readable after `ring`; -1 if it is closed."""
-        opened = self._open
-        return -1 if opened is None else opened.reading
+        descriptors = self._descriptors
+        return -1 if descriptors is None else descriptors.reading
 
     def ring(self) -> None:
         """Make the descriptor readable."""
-        if (opened := self._open) is not None:
-            opened.ring()
+        if (descriptors := self._descriptors) is not None:
+            descriptors.ring()
 
     def hush(self) -> None:
         """Make the descriptor unreadable again."""
-        if (opened := self._open) is not None:
+        if (descriptors := self._descriptors) is not None:
             with contextlib.suppress(BlockingIOError):  # another thread was faster
-                os.read(opened.reading, _READ_BYTES)
+                os.read(descriptors.reading, _READ_BYTES)
 
     def wait(self, timeout_s: float | None) -> bool:
         """Wait for `ring`, and reset it. Return False if the time has passed, or it is closed."""
-        if (opened := self._open) is None:
+        if (descriptors := self._descriptors) is None:
             return False
         poller = select.poll()
-        poller.register(opened.reading, select.POLLIN)
+        poller.register(descriptors.reading, select.POLLIN)
         if not poller.poll(None if timeout_s is None else timeout_s * 1000):
             return False
         self.hush()
-        return self._open is not None
+        return self._descriptors is not None
 
     def close(self) -> None:
         """End all waits, and release the descriptor as soon as no thread uses it any more."""
-        # Closed before it rings, so that no waiter takes this for a wake-up, and waits again.
-        opened = self._open
-        self._open = None
-        if opened is not None:
-            opened.ring()
+        # Mark it as closed first, so that a woken thread does not wait again.
+        descriptors = self._descriptors
+        self._descriptors = None
+        if descriptors is not None:
+            descriptors.ring()
 
 
-_living: "weakref.WeakSet[Waker]" = weakref.WeakSet()
+_all_wakers: "weakref.WeakSet[Waker]" = weakref.WeakSet()
 
 
 def _close_inherited() -> None:
-    # At once: later, the child may have closed all files itself, and have opened others.
-    for waker in list(_living):
-        waker._open = None
+    # Close now: later, the child may have reused these descriptor numbers.
+    for waker in list(_all_wakers):
+        waker._descriptors = None
 
 
 if hasattr(os, "register_at_fork"):

@@ -70,28 +70,28 @@ def dialogue(name: str, client_nonce: str, nonce: str, salt: bytes, iterations: 
         salt: of the password.
         iterations: of the password.
     """
-    written = name.replace("=", "=3D").replace(",", "=2C")
-    asked = f"n={written},r={client_nonce}"
-    answered = f"r={nonce},s={b64encode(salt).decode()},i={iterations}"
-    return f"{asked},{answered},{_NO_BINDING},r={nonce}".encode()
+    escaped_name = name.replace("=", "=3D").replace(",", "=2C")
+    client_first = f"n={escaped_name},r={client_nonce}"
+    server_first = f"r={nonce},s={b64encode(salt).decode()},i={iterations}"
+    return f"{client_first},{server_first},{_NO_BINDING},r={nonce}".encode()
 
 
 def proof(salted_password: bytes, said: bytes) -> bytes:
-    """Return the client's proof that it knows the password."""
+    """Return the client's proof that it knows the password; `said` is the `dialogue`."""
     client_key = keys(salted_password).client_key
     return xor(client_key, sign(hashlib.sha256(client_key).digest(), said))
 
 
 def is_proof(kept: Verifier, said: bytes, given: bytes) -> bool:
-    """Whether the proof `given` matches the stored data `kept`."""
+    """Whether the proof `given` for the dialogue `said` matches the stored verifier `kept`."""
     if len(given) != hashlib.sha256().digest_size:
         return False
     return is_client_key(kept, xor(given, sign(kept.stored_key, said)))
 
 
-def is_client_key(kept: Verifier, client_key: bytes) -> bool:
-    """Whether a key is the client key of the password with the stored data `kept`."""
-    return hmac.compare_digest(hashlib.sha256(client_key).digest(), kept.stored_key)
+def is_client_key(stored: Verifier, client_key: bytes) -> bool:
+    """Whether a key is the client key of the password behind a verifier."""
+    return hmac.compare_digest(hashlib.sha256(client_key).digest(), stored.stored_key)
 
 
 def signature(kept: Verifier, said: bytes) -> bytes:
@@ -111,4 +111,4 @@ def sign(key: bytes, text: bytes) -> bytes:
 
 def xor(first: bytes, second: bytes) -> bytes:
     """Return the exclusive or of two byte strings of the same length."""
-    return bytes(a ^ b for a, b in zip(first, second, strict=True))
+    return bytes(left ^ right for left, right in zip(first, second, strict=True))

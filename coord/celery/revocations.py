@@ -39,9 +39,10 @@ from coord.recipes.parts.timer import WallTimer
 from coord.recipes.parts.waits import until_gone
 
 COVERS_MS = 3 * 3_600_000
+"""How long after a revocation newly sent messages are still revoked."""
 BACKLOG_MS = 7 * 86_400_000
 """How long a message may wait in its queue after it is due."""
-_AT_ONCE = 256
+_KEYS_PER_TXN = 256
 _NAME_BYTES_MAX = 200
 
 log = logging.getLogger("coord.celery")
@@ -55,9 +56,11 @@ def revoked_by(exchange: str, message: Mapping[str, Any]) -> list[bytes]:
     from kombu.exceptions import KombuError
     from kombu.serialization import loads
 
-    kind = message["content-type"]
+    content_type = message["content-type"]
     try:
-        command = loads(message["body"], kind, message["content-encoding"], accept={kind})
+        command = loads(
+            message["body"], content_type, message["content-encoding"], accept={content_type}
+        )
     except KombuError as error:
         log.warning(
             "cannot decode a control command; if it revokes a task, only running workers will "
@@ -67,11 +70,11 @@ def revoked_by(exchange: str, message: Mapping[str, Any]) -> list[bytes]:
         return []
     if not isinstance(command, dict) or command.get("destination") or command.get("pattern"):
         return []  # other workers are meant to run it
-    given = command.get("arguments") or {}
+    arguments = command.get("arguments") or {}
     if command.get("method") in ("revoke", "terminate"):
-        return [_name("task", task_id) for task_id in _listed(given.get("task_id"))]
+        return [_name("task", task_id) for task_id in _as_list(arguments.get("task_id"))]
     if command.get("method") == "revoke_by_stamped_headers":
-        stamps = given.get("headers") or {}
+        stamps = arguments.get("headers") or {}
         if isinstance(stamps, list):  # from the command line
             stamps = dict(stamp.partition("=")[::2] for stamp in stamps)
         return _stamp_names(stamps)
@@ -111,31 +114,31 @@ class Revocations:
         due_times = (int(kv.key[len(delayed) :][:TIME_DIGITS], 16) for kv in reply.kvs)
         kept_ms = max(next(due_times, 0) - now_unix_ms, COVERS_MS) + BACKLOG_MS
 
-        async def put(some: Sequence[bytes]) -> None:
-            lease = await self._leases.lease_for(kept_ms, len(some))
+        async def put(batch: Sequence[bytes]) -> None:
+            lease = await self._leases.lease_for(kept_ms, len(batch))
             value = b"%d" % now_unix_ms
-            puts = [ops.put(self._keys.revoked + name, value, lease=lease) for name in some]
+            puts = [ops.put(self._keys.revoked + name, value, lease=lease) for name in batch]
             await self._client.txn(success=puts)
 
-        unique = list(dict.fromkeys(names))
-        for at in range(0, len(unique), _AT_ONCE):
-            await self._leases.retrying(partial(put, unique[at : at + _AT_ONCE]))
+        unique_names = list(dict.fromkeys(names))
+        for start in range(0, len(unique_names), _KEYS_PER_TXN):
+            await self._leases.retrying(partial(put, unique_names[start : start + _KEYS_PER_TXN]))
 
     async def among(self, messages: Sequence[KeyValue]) -> set[bytes]:
-        """Return the keys of those stored messages that are revoked; this survives outages."""
+        """Return the keys of the revoked ones among stored messages; retries during outages."""
         if not self._may_exist:
             return set()
-        asked = [
+        lookups = [
             (kv.key, sent_unix_ms, self._keys.revoked + name)
             for kv in messages
             for sent_unix_ms, name in _names_of(kv.value)
         ]
-        if not asked:
+        if not lookups:
             return set()
-        kvs = await until_answered(lambda: read_keys(self._client, [key for *_, key in asked]))
+        kvs = await until_answered(lambda: read_keys(self._client, [key for *_, key in lookups]))
         return {
             key
-            for (key, sent_unix_ms, _), kv in zip(asked, kvs, strict=True)
+            for (key, sent_unix_ms, _), kv in zip(lookups, kvs, strict=True)
             if kv is not None and sent_unix_ms <= int(kv.value) + COVERS_MS
         }
 
@@ -168,7 +171,7 @@ def _names_of(value: bytes) -> list[tuple[int, bytes]]:
         message = decode_message(value)
         headers = kombu_json.loads(message.head).get("headers") or {}
     except (msgspec.DecodeError, ValueError):
-        return []  # whoever takes it reports that
+        return []  # the consumer that receives it reports the error
     if not (headers.get("task") and headers.get("id")):
         return []
     stamps = headers.get("stamps")
@@ -180,12 +183,14 @@ def _stamp_names(stamps: Mapping[str, Any]) -> list[bytes]:
     return [
         _name("stamp", f"{stamp}={json.dumps(value, sort_keys=True, default=str)}")
         for stamp, values in stamps.items()
-        for value in _listed(values)
+        for value in _as_list(values)
     ]
 
 
-def _listed(given: Any) -> list[Any]:
-    return [] if given is None else list(given) if isinstance(given, list | tuple) else [given]
+def _as_list(value: Any) -> list[Any]:
+    if value is None:
+        return []
+    return list(value) if isinstance(value, list | tuple) else [value]
 
 
 def _name(kind: str, text: object) -> bytes:

@@ -1,12 +1,11 @@
-"""Publishes all of some messages or none, even if they do not fit into one transaction.
+"""Publishes a list of messages atomically, even if they exceed one transaction.
 
-They are first stored in portions, as large values that soon expire. The transaction that has the
-caller's conditions keeps these values, and writes a key under unsent/ for each. From then on, the
-messages count as sent. The transaction that publishes a portion also deletes its key, on condition
-that it exists. So anybody may publish it, and only one succeeds.
+They are first stored in portions, as large values that soon expire. The transaction with the
+caller's conditions makes these values permanent, and writes a key under unsent/ for each. The
+messages then count as sent. Publishing a portion deletes its key in the same transaction, on
+condition that it exists, so it is published exactly once.
 
-The sender does that at once. If it dies, a consumer sees that the first key stays, and takes over
-after two seconds.
+The sender publishes the portions immediately. If it dies, a consumer takes over after two seconds.
 """
 
 import asyncio
@@ -32,9 +31,9 @@ from coord.recipes.parts.timer import WallTimer
 from coord.recipes.parts.waits import until_gone
 
 STALLED_S = 2.0
-"""After so long without progress, a consumer takes over. That does no harm if the sender lives."""
+"""A consumer takes over after this time without progress, which is safe if the sender lives."""
 NESTED_OPS = 256
-"""A list of operations is limited, so those that keep the portions are nested in several."""
+"""Operations per nested transaction, because the length of one list of operations is limited."""
 OWNER = b"unsent"
 
 log = logging.getLogger("coord.celery")
@@ -50,7 +49,7 @@ class UnsentMessages:
         self._keys = keys
         self._publisher = publisher
         self._expiry = ExpiryLeases(client, WallTimer())
-        self._large = LargeValues(client, keys.prefix, self._expiry)
+        self._large_values = LargeValues(client, keys.prefix, self._expiry)
 
     async def publish(
         self,
@@ -63,24 +62,29 @@ class UnsentMessages:
         portions = list(self._publisher.portions(messages, with_bodies=True))
         if len(portions) == 1:
             return await self._publisher.send(portions[0], compare, success, failure)
-        stored: dict[bytes, bytes] = {}
+        references: dict[bytes, bytes] = {}
 
         async def commit() -> TxnReply:
-            stored.clear()
+            references.clear()
             prefix = self._keys.unsent + uuid4().hex.encode()
             steps: list[TxnOp] = []
             for number, portion in enumerate(portions):
                 key = prefix + b"/%08d" % number
-                stored[key] = await self._large.shorten(OWNER, encode_portion(portion), 0)
-                steps += [ops.put(key, stored[key]), *self._large.keep(stored[key], 0)]
+                references[key] = await self._large_values.shorten(
+                    OWNER, encode_portion(portion), 0
+                )
+                steps += [
+                    ops.put(key, references[key]),
+                    *self._large_values.keep(references[key], 0),
+                ]
             starts = range(0, len(steps), NESTED_OPS)
-            nested = [ops.txn(success=steps[at : at + NESTED_OPS]) for at in starts]
+            nested = [ops.txn(success=steps[start : start + NESTED_OPS]) for start in starts]
             return await self._client.txn(compare, [*nested, *success], failure)
 
         reply = await self._expiry.retrying(commit)
         if reply.succeeded:
             try:
-                for (key, reference), portion in zip(stored.items(), portions, strict=True):
+                for (key, reference), portion in zip(references.items(), portions, strict=True):
                     await self._send(key, reference, portion)
             except CoordError as error:
                 log.warning(
@@ -109,7 +113,7 @@ class UnsentMessages:
                 await hold.abandon()
 
     async def _until_stalled(self) -> None:
-        """Return when the first portion has been the first for STALLED_S."""
+        """Return once the first unsent portion has waited for STALLED_S."""
         client = self._client
         unsent = self._keys.unsent
         while True:
@@ -129,7 +133,7 @@ class UnsentMessages:
     async def _send_stored(self, key: bytes, reference: bytes) -> None:
         """Publish a portion; one that is refused stays, and must not hold up the others."""
         try:
-            if (value := await self._large.read(reference)) is not None:
+            if (value := await self._large_values.read(reference)) is not None:
                 await self._send(key, reference, decode_portion(value))
             elif (await self._client.delete(key)).deleted:  # else somebody has just published it
                 log.error("the tasks of %r are lost, because their keys were deleted", key)
@@ -137,5 +141,5 @@ class UnsentMessages:
             log.error("the tasks of %r cannot be sent; will retry: %s", key, error)
 
     async def _send(self, key: bytes, reference: bytes, portion: Sequence[OutgoingMessage]) -> None:
-        sent = self._large.delete_with(key, reference)
+        sent = self._large_values.delete_with(key, reference)
         await self._publisher.send(portion, [ops.exists(key)], [sent])

@@ -1,7 +1,7 @@
 """Repeats a request until the cluster answers.
 
-The client itself tries each request until its timeout. Background work has nobody to raise that
-timeout to, so it asks again for as long as it runs. Only a closed client ends that.
+The client itself retries each request until its timeout. Background work has no caller to report
+that timeout to, so it keeps retrying until the client is closed.
 """
 
 import asyncio
@@ -11,12 +11,12 @@ from typing import NoReturn, TypeAlias, TypeVar
 from coord.errors import CoordError, ErrorCode, MaybeDone, Unavailable
 
 T = TypeVar("T")
-RETRY_S = 0.2  # avoids a busy loop where a request fails at once
-_NO_SPACE_S = 1.0  # room comes back slowly, and each repetition sends all its bytes again
+RETRY_S = 0.2  # avoids a busy loop where a request fails immediately
+_NO_SPACE_S = 1.0  # space is freed slowly, and each retry sends all its bytes again
 OUTAGE = (Unavailable, MaybeDone)
 
 OnError: TypeAlias = Callable[[CoordError], object]
-"""Is told each error before the pause. It may log it, note a doubt, or raise to give up."""
+"""Called with each error before the pause. It may log or record the error, or raise to stop."""
 Errors: TypeAlias = type[CoordError] | tuple[type[CoordError], ...]
 
 
@@ -48,7 +48,7 @@ async def keep_running(
 
 
 async def pause_before_retry(error: CoordError, pause_s: float = RETRY_S) -> None:
-    """Wait after an error that may pass; raise it again if the client was closed."""
+    """Wait after a temporary error; raise it again if the client was closed."""
     if is_closed(error):
         raise error
     await asyncio.sleep(pause_after(error, pause_s))
@@ -61,5 +61,5 @@ def pause_after(error: BaseException, pause_s: float = RETRY_S) -> float:
 
 
 def is_closed(error: CoordError) -> bool:
-    """Tell whether an error says that the client was closed, so that no repetition can succeed."""
+    """Return whether an error says that the client was closed, so that no retry can succeed."""
     return error.code is ErrorCode.STOPPING

@@ -1,7 +1,7 @@
-"""Who hears whom: the links between members, as the members that answer report them.
+"""Finds broken links and network partitions from the members' own reports.
 
-Every member hears the others each second, and each reports whom it has heard. So a member that this
-machine cannot reach is known to run if another one hears it. Pure functions.
+Each member sends a heartbeat every second, and reports whose it *hears*. So an unreachable member
+is known to be running if another one hears it. Pure functions.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -39,31 +39,31 @@ class Links:
 
     Attributes:
         members: the members by node.
-        rows: by answering node, what it reports of the others; none for older versions.
+        rows: for each answering node, the status of its peers; older versions report none.
         alive: the nodes that answer this machine, or are heard by another member.
-        endings: by node, why a member has ended and what helps, if it told the others.
-        broken: the links between living members on which at least one does not hear the other.
-        groups: living members that hear each other, at least through others; the working group,
-            with the leader, first.
+        endings: by node, why a member has exited and how to fix that, if it told the others.
+        broken: the links between live members on which at least one does not hear the other.
+        groups: the sets of live members that are connected, directly or indirectly; the leader's
+            group first.
     """
 
-    def __init__(self, ours: Sequence[StatusReply], listed: Sequence[MemberState] = ()) -> None:
+    def __init__(self, statuses: Sequence[StatusReply], listed: Sequence[MemberState] = ()) -> None:
         """Find the links.
 
         Args:
-            ours: the members that answer, all of one cluster.
+            statuses: the members that answer, all of one cluster.
             listed: the members as known to the leader, if it answers.
         """
-        newest = max(ours, key=lambda status: status.applied_index, default=None)
+        newest = max(statuses, key=lambda status: status.applied_index, default=None)
         reported = newest.members if newest is not None else ()
         self.members: dict[int, MemberStatus] = {member.node: member for member in reported}
         self.rows: dict[int, Mapping[int, PeerStatus]] = {
             status.node: {peer.node: peer for peer in status.peers}
-            for status in ours
+            for status in statuses
             if status.peers
         }
-        self._is_settled = {status.node: status.standing_ms >= SILENT_MS for status in ours}
-        self.alive = {status.node for status in ours}
+        self._is_settled = {status.node: status.standing_ms >= SILENT_MS for status in statuses}
+        self.alive = {status.node for status in statuses}
         self.alive |= {
             node for row in self.rows.values() for node, peer in row.items() if _is_reachable(peer)
         }
@@ -80,7 +80,7 @@ class Links:
             if peer.ending and node not in self.alive
         }
         self.broken = list(self._find_broken())
-        leaders = [(status.term, status.leader) for status in ours if status.leader]
+        leaders = [(status.term, status.leader) for status in statuses if status.leader]
         self.leader = max(leaders, default=(0, 0))[1]
         self.groups = self._find_groups()
 
@@ -119,37 +119,41 @@ class Links:
         return f"last contact between {name} and the other members: {since}"
 
     def silent_ms(self, node: int) -> int | None:
-        """Return how long ago a member was last heard by any other; None: nobody says."""
+        """Return how long ago another member heard this one; -1 for never, None if unknown."""
         reported = [row[node].silent_ms for row in self.rows.values() if node in row]
-        silences_ms = [ms for ms in reported if ms >= 0]
-        return min(silences_ms) if silences_ms else -1 if reported else None
+        silences_ms = [silence_ms for silence_ms in reported if silence_ms >= 0]
+        return min(silences_ms, default=-1) if reported else None
 
     def can_lead_without(self, lost: int) -> bool:
         """Whether some voter would still hear a majority if a member stopped."""
         voters = {node for node, member in self.members.items() if member.voter}
-        left = (voters & self.alive) - {lost}
+        survivors = (voters & self.alive) - {lost}
         cut = {(link.one, link.other) for link in self.broken}
         cut |= {(other, node) for node, other in cut}
-        reach = (sum((node, other) not in cut for other in left) for node in left)
-        return max(reach, default=0) > len(voters) // 2
+        reachable_counts = (
+            sum((node, other) not in cut for other in survivors) for node in survivors
+        )
+        return max(reachable_counts, default=0) > len(voters) // 2
 
     def _find_broken(self) -> Iterator[Link]:
         nodes = sorted(self.alive & self.members.keys())
-        for at, node in enumerate(nodes):
-            for other in nodes[at + 1 :]:
-                here = self._peer(node, other)
-                there = self._peer(other, node)
-                deaf = [
-                    (hearer, spoken, peer)
-                    for hearer, spoken, peer in ((node, other, here), (other, node, there))
+        for index, node in enumerate(nodes):
+            for other in nodes[index + 1 :]:
+                forward = self._peer(node, other)
+                backward = self._peer(other, node)
+                silent_directions = [
+                    (receiver, sender, peer)
+                    for receiver, sender, peer in ((node, other, forward), (other, node, backward))
                     if peer is not None and not _is_reachable(peer)
                 ]
-                if deaf:
-                    first, second, peer = deaf[0]
-                    faults = [peer.fault for peer in (here, there) if peer and peer.fault]
-                    is_one_way = len(deaf) == 1 and here is not None and there is not None
+                if silent_directions:
+                    receiver_node, sender_node, peer = silent_directions[0]
+                    faults = [peer.fault for peer in (forward, backward) if peer and peer.fault]
+                    is_one_way = (
+                        len(silent_directions) == 1 and forward is not None and backward is not None
+                    )
                     fault = faults[0] if faults else ""
-                    yield Link(first, second, is_one_way, peer.silent_ms, fault)
+                    yield Link(receiver_node, sender_node, is_one_way, peer.silent_ms, fault)
 
     def _peer(self, node: int, other: int) -> PeerStatus | None:
         """Return what one member says of another; None if it says nothing, or just started."""
@@ -160,19 +164,19 @@ class Links:
 
     def _find_groups(self) -> list[set[int]]:
         cut = {frozenset((link.one, link.other)) for link in self.broken}
-        left = self.alive & self.members.keys()
+        ungrouped = self.alive & self.members.keys()
         groups = []
-        while left:
+        while ungrouped:
             group = set[int]()
-            new = {min(left)}
-            while new:
-                group |= new
-                new = {
+            frontier = {min(ungrouped)}
+            while frontier:
+                group |= frontier
+                frontier = {
                     other
-                    for other in left - group
-                    if any(frozenset((node, other)) not in cut for node in new)
+                    for other in ungrouped - group
+                    if any(frozenset((node, other)) not in cut for node in frontier)
                 }
-            left = left - group
+            ungrouped = ungrouped - group
             groups.append(group)
         return sorted(groups, key=lambda group: (self.leader not in group, -len(group)))
 

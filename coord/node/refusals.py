@@ -1,6 +1,6 @@
 """Answers invalid client frames with clear errors, without affecting the valid operations.
 
-Normally, a whole frame is decoded at once. Only if that fails, each operation is checked separately
+Normally, a frame is decoded in one step. Only if that fails is each operation checked separately
 here. Invalid ones are replaced by Invalid, whose reply says what was wrong and what is allowed.
 """
 
@@ -59,8 +59,8 @@ def with_member_names(reply: Reply, name_of: Callable[[int], str]) -> Reply:
     return ErrorReply(reply.code, f"no disk space on {names}{separator}{rest}")
 
 
-def _over(what: str, size: int, most: int) -> str:
-    return f"{what} has {size} bytes; at most {most} are allowed"
+def _too_large_text(subject: str, size: int, bytes_max: int) -> str:
+    return f"{subject} has {size} bytes; at most {bytes_max} are allowed"
 
 
 def explain_write(raw: bytes | memoryview) -> WriteOp:
@@ -73,13 +73,13 @@ def explain_write(raw: bytes | memoryview) -> WriteOp:
         The operation if it is valid, else an Invalid with code and detail.
     """
     if len(raw) > limits.REQUEST_BYTES_MAX:
-        detail = _over("the operation", len(raw), limits.REQUEST_BYTES_MAX)
+        detail = _too_large_text("the operation", len(raw), limits.REQUEST_BYTES_MAX)
         return Invalid(ErrorCode.REQUEST_TOO_LARGE, detail)
     try:
         op = _write_ops.decode(raw)
     except ProtocolError as error:
         return _explain_undecodable(_decode_untyped(raw), str(error))
-    if expansion_bytes((op,)):  # its limit is that of a whole frame; the client sends it expanded
+    if expansion_bytes((op,)):  # only a whole frame can be checked for its expanded size
         return Invalid(ErrorCode.MALFORMED, "ForEach in a frame with a malformed operation")
     problem = _check(op)
     return op if problem is None else Invalid(problem.code, problem.detail)
@@ -104,12 +104,13 @@ def _explain_undecodable(untyped: Any, reason: str) -> Invalid:
             return Invalid(ErrorCode.EMPTY_KEY)
         if len(key) > limits.KEY_BYTES_MAX:
             return Invalid(
-                ErrorCode.KEY_TOO_LARGE, _over("the key", len(key), limits.KEY_BYTES_MAX)
+                ErrorCode.KEY_TOO_LARGE, _too_large_text("the key", len(key), limits.KEY_BYTES_MAX)
             )
         value = untyped[2] if untyped[0] == _PUT_TAG and len(untyped) > 2 else b""
         if isinstance(value, bytes) and len(value) > limits.VALUE_BYTES_MAX:
             return Invalid(
-                ErrorCode.VALUE_TOO_LARGE, _over("the value", len(value), limits.VALUE_BYTES_MAX)
+                ErrorCode.VALUE_TOO_LARGE,
+                _too_large_text("the value", len(value), limits.VALUE_BYTES_MAX),
             )
     return Invalid(ErrorCode.MALFORMED, reason)
 
@@ -121,23 +122,25 @@ def sanitize_write_frame(frame: WriteFrame, size_bytes: int = 0) -> WriteFrame |
         None if all are valid (the usual case), else the frame with Invalid in their places.
     """
     # A put without these options needs no checks beyond the limits of its type.
-    suspects = [
-        at
-        for at, op in enumerate(frame.ops)
+    indexes_to_check = [
+        index
+        for index, op in enumerate(frame.ops)
         if type(op) is not Put or op.ignore_value or op.ignore_lease or op.sequence
     ]
-    if not suspects:
+    if not indexes_to_check:
         return None
     if size_bytes + expansion_bytes(frame.ops) > limits.FRAME_BYTES_MAX:
         detail = f"its frame expands to more than {limits.FRAME_BYTES_MAX} bytes"
-        problems = dict.fromkeys(suspects, ErrorReply(ErrorCode.REQUEST_TOO_LARGE, detail))
+        problems = dict.fromkeys(indexes_to_check, ErrorReply(ErrorCode.REQUEST_TOO_LARGE, detail))
     else:
-        problems = {at: problem for at in suspects if (problem := _check(frame.ops[at]))}
+        problems = {
+            index: problem for index in indexes_to_check if (problem := _check(frame.ops[index]))
+        }
     if not problems:
         return None
     ops = tuple(
-        Invalid(problems[at].code, problems[at].detail) if at in problems else op
-        for at, op in enumerate(frame.ops)
+        Invalid(problems[index].code, problems[index].detail) if index in problems else op
+        for index, op in enumerate(frame.ops)
     )
     return msgspec.structs.replace(frame, ops=ops)
 

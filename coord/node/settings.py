@@ -34,7 +34,7 @@ class NodeSettings:
     token: str = ""
     """The cluster token, which new members need."""
     joins_need_approval: bool = False
-    """Whether only expected members may join while log-ins are required."""
+    """Whether only expected members may join while logins are required."""
     first_list: Membership | None = None
     """The initial member list; None: all of `members` vote."""
     founders: tuple[Member, ...] = ()
@@ -42,7 +42,7 @@ class NodeSettings:
     lineage: int = 0
     """The cluster id used by clients before a restore; 0: none."""
     start_revision: int = 0
-    """See Origin."""
+    """The first revision of a restored cluster; see `Origin`."""
 
     tick_ms: int = limits.TICK_MS
     heartbeat_ticks: int = limits.HEARTBEAT_TICKS
@@ -76,7 +76,7 @@ class NodeSettings:
     packing: PackingSettings = attrs.Factory(PackingSettings)
     memory: MemoryPlan = attrs.Factory(MemoryPlan)
     feature_level: int = 0
-    """The greatest level that this node announces; 0: that of its version."""
+    """The highest feature level that this node announces; 0: the newest that it supports."""
 
     @property
     def client_cluster(self) -> int:

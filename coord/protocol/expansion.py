@@ -1,6 +1,6 @@
-"""Defines `ForEach` by the ordinary transaction that it stands for.
+"""Expands a `ForEach` into the equivalent ordinary transaction.
 
-Permissions and memory alarms judge this expansion, and a log of an older format stores it.
+Permission and memory checks use this expansion, and logs of an older format store it.
 """
 
 from collections.abc import Iterable, Iterator
@@ -22,29 +22,30 @@ from coord.protocol.requests import (
 )
 
 _Op = TypeVar("_Op", bound=WriteOp | TxnOp)
-_OP_BYTES = 32  # at most, in an encoded operation or compare beside its key and value
-_PLACE_DIGITS = 4
+_OP_BYTES = 32  # maximum size of an encoded operation or compare, without key and value
+_SEQUENCE_DIGITS = 4  # the last hexadecimal digits of a sequenced key
 
 
 def expand(op: ForEach) -> Txn:
     """Return the transaction with the same effect."""
-    if not op.items:
+    if not op.items:  # each row inserts new keys, which share one sequence number
         puts = (
             Put(
                 column.prefix,
                 column.value(row),
                 column.lease,
-                sequence=not at,
-                same_sequence=at > 0,
+                sequence=column_index == 0,
+                same_sequence=column_index > 0,
             )
             for row in range(op.rows)
-            for at, column in enumerate(op.columns)
+            for column_index, column in enumerate(op.columns)
         )
         return Txn((), tuple(puts))
     return Txn((), tuple(_fenced_row(op, row) for row in range(op.rows)))
 
 
 def _fenced_row(op: ForEach, row: int) -> Txn:
+    """Return the edits of one row, on condition that its first key matches the row's fence."""
     item = op.items[row]
     fence = Compare(op.columns[0].prefix + item, op.target, CompareResult.EQUAL, op.fences[row])
     edits = (
@@ -78,7 +79,7 @@ def expansion_bytes(ops: Iterable[WriteOp | TxnOp], depth: int = 0) -> int:
 
 
 def rows_done(op: ForEach, reply: Reply) -> list[bool]:
-    """Tell for each item whether its fence held, from the reply to `op` or to its expansion."""
+    """Return for each item whether its fence held, from the reply to `op` or to its expansion."""
     assert isinstance(reply, TxnReply)
     done = [isinstance(row_reply, TxnReply) and row_reply.succeeded for row_reply in reply.replies]
     return done or [True] * op.rows
@@ -90,6 +91,8 @@ def sequenced_keys(op: ForEach, reply: Reply) -> Iterator[bytes]:
     first = reply.replies[0]
     width = len(op.columns)
     assert isinstance(first, PutReply)
-    stem = first.key[:-_PLACE_DIGITS]
-    start = int(first.key[-_PLACE_DIGITS:], 16)
-    return (b"%b%04x" % (stem, place) for place in range(start, start + width * op.rows, width))
+    key_prefix = first.key[:-_SEQUENCE_DIGITS]
+    start = int(first.key[-_SEQUENCE_DIGITS:], 16)
+    return (
+        b"%b%04x" % (key_prefix, number) for number in range(start, start + width * op.rows, width)
+    )

@@ -1,8 +1,7 @@
-"""A claim that waits in a member until one of many folders has keys: its parts and its transaction.
+"""The messages and the transaction of a claim that waits until one of many folders has keys.
 
-The member holds it in memory only. When there is something to take, the member proposes an ordinary
-transaction under the client's number, so the log, the permissions and the rule that a number is
-applied once are those of any other write.
+A member holds the claim in memory only. When keys arrive, it proposes an ordinary transaction under
+the client's write number. So logging, permissions and deduplication work as for any other write.
 """
 
 from collections.abc import Iterable, Iterator
@@ -25,21 +24,21 @@ from coord.protocol.requests import (
     TxnReply,
 )
 
-NOTES_READ = 64  # with the claim from each folder
+NOTES_READ = 64  # the maximum number of notes that are read with each folder's claim
 Part = Annotated[bytes, Meta(max_length=limits.KEY_BYTES_MAX // 4)]
 Keys = Annotated[int, Meta(ge=0, le=limits.CLAIM_KEYS_MAX)]
 
 
 class Sources(msgspec.Struct, frozen=True, array_like=True):
-    """The folders to claim from. Each is `root`, a name and a slash.
+    """The folders to claim from, such as job queues. Each is `root`, a name and a slash.
 
     Attributes:
         root: ends with a slash.
-        ranks: how names begin, most preferred first; b"mail/" is one folder, b"mail." many.
+        ranks: groups of name prefixes, most preferred first; b"mail/" is one folder, b"mail." many.
             A folder has the rank of its longest match, and those of one rank take turns.
         source: the subfolder whose keys are claimed, such as b"ready/". It has no subfolders.
-        unless: a folder is passed over while this subfolder has a key. It has no subfolders.
-        notes: the keys under this prefix, the folder's name and a colon are read with its claim.
+        unless: a folder is skipped while this subfolder has a key. It has no subfolders.
+        notes: a prefix. The keys that begin with PREFIX + NAME + ":" are read with each claim.
     """
 
     root: Part
@@ -49,9 +48,11 @@ class Sources(msgspec.Struct, frozen=True, array_like=True):
     notes: Part
 
     def __post_init__(self) -> None:
-        """Refuse what a member could not follow, also when it is decoded."""
-        starts = [start for rank in self.ranks for start in rank]
-        if len(starts) > limits.CLAIM_SOURCES_MAX or any(b"/" in start[:-1] for start in starts):
+        """Validate the fields; this also runs when a message is decoded."""
+        prefixes = [prefix for rank in self.ranks for prefix in rank]
+        if len(prefixes) > limits.CLAIM_SOURCES_MAX or any(
+            b"/" in prefix[:-1] for prefix in prefixes
+        ):
             raise ValueError(f"at most {limits.CLAIM_SOURCES_MAX} names, each of one folder")
         if any(
             folder.find(b"/") + 1 != len(folder) or not folder
@@ -67,9 +68,9 @@ class Demand(msgspec.Struct, frozen=True, array_like=True):
 
     Attributes:
         room: how many keys; 0 for none.
-        ranks: only from so many ranks; 0 for all.
-        bounds: exceptions, each with the name of a folder and its slash, how many of its keys fit
-            into any share of `room`, and the most that may be claimed from it.
+        ranks: use only this many of the first ranks; 0 for all.
+        bounds: special limits. Each has a folder's name with its slash, how many of its keys fit
+            into any share of `room`, and the maximum to claim from it.
     """
 
     room: Keys = 0
@@ -90,17 +91,17 @@ class Taken(msgspec.Struct, frozen=True):
 def claim_txn(
     sources: Sources, target: bytes, lease: int, shares: Iterable[tuple[bytes, int]]
 ) -> Txn:
-    """Return the transaction that claims so many keys of each folder to its subfolder `target`."""
+    """Return a transaction that claims each (folder, count) into the subfolder `target`."""
     steps = []
     for folder, count in shares:
         source = folder + sources.source
         unless = folder + sources.unless
         notes = sources.notes + folder[len(sources.root) : -1]
         is_open = Compare(unless, CompareTarget.CREATE, CompareResult.EQUAL, 0, end_of(unless))
-        reading = Range(notes + b":", notes + b";", NOTES_READ)
-        counting = Range(source, end_of(source), count_only=True)
+        read_notes = Range(notes + b":", notes + b";", NOTES_READ)
+        count_rest = Range(source, end_of(source), count_only=True)
         steps.append(
-            Txn((is_open,), (reading, Claim(source, folder + target, lease, count), counting))
+            Txn((is_open,), (read_notes, Claim(source, folder + target, lease, count), count_rest))
         )
     return Txn((), tuple(steps))
 
@@ -119,4 +120,4 @@ def results_by_folder(reply: TxnReply) -> Iterator[Taken]:
 
 def end_of(folder: bytes) -> bytes:
     """Return the first key after a folder, which ends with a slash."""
-    return folder[:-1] + b"0"
+    return folder[:-1] + b"0"  # "0" is the byte after "/"

@@ -16,21 +16,21 @@ from coord.store.state_machine import Store
 Deliver = Callable[[Callable[[], None]], object]
 
 
-def _at_once(message: Callable[[], None]) -> None:
+def _deliver_now(message: Callable[[], None]) -> None:
     message()
 
 
 @frozen
 class Link:
-    """The way between a claimer and the store; each direction keeps its order.
+    """The connection between a claimer and the store; each direction keeps its order.
 
     Attributes:
-        write: applies a transaction of the claimer, or raises the error that it is to see.
+        write: applies a transaction of the claimer, or raises the claimer's error.
     """
 
     write: Callable[[Txn], TxnReply]
-    to_store: Deliver = _at_once
-    to_claimer: Deliver = _at_once
+    to_store: Deliver = _deliver_now
+    to_claimer: Deliver = _deliver_now
     is_up: Callable[[], bool] = lambda: True
 
 
@@ -74,12 +74,13 @@ class LocalCarrier:
         self._claim = claim
         self._sink = sink
         self._id = next(claims.ids)
-        self._answered = self._heard = 0  # counted by the store, and by the claimer
+        self._answers_sent = 0  # by the store
+        self._answers_received = 0  # by the claimer
         claims.carriers[self._id] = self
 
     def ask(self, demand: Demand, *, wants_notice: bool) -> None:
         """See `Carrier`."""
-        self._send(partial(self._hold, demand, wants_notice))
+        self._send(partial(self._register_claim, demand, wants_notice))
 
     def write(self, txn: Txn) -> None:
         """See `Carrier`."""
@@ -93,24 +94,25 @@ class LocalCarrier:
     def carry_out(self, txn: Txn) -> None:
         """Apply the transaction that ends the open claim."""
         self._claims.waits.remove(self._id)
-        self._answered += 1
+        self._answers_sent += 1
         answer: TxnReply | CoordError
         try:
             answer = self.link.write(txn)
         except CoordError as error:
             answer = error
-        self.link.to_claimer(partial(self._hear, answer))
+        self.link.to_claimer(partial(self._receive_answer, answer))
 
     def _send(self, step: Callable[[], None]) -> None:
-        number = self._heard
+        """Run a step in the store, unless an answer has crossed this message on the way."""
+        received_before = self._answers_received
 
         def arrive() -> None:
-            if number == self._answered and self._id in self._claims.carriers:
+            if received_before == self._answers_sent and self._id in self._claims.carriers:
                 step()
 
         self.link.to_store(arrive)
 
-    def _hold(self, demand: Demand, wants_notice: bool) -> None:
+    def _register_claim(self, demand: Demand, wants_notice: bool) -> None:
         waits = self._claims.waits
         if not demand.room:
             waits.remove(self._id)
@@ -120,6 +122,6 @@ class LocalCarrier:
         if wants_notice and waits.is_waiting(self._id):
             self.link.to_claimer(self._sink.on_notice)
 
-    def _hear(self, answer: TxnReply | CoordError) -> None:
-        self._heard += 1
+    def _receive_answer(self, answer: TxnReply | CoordError) -> None:
+        self._answers_received += 1
         self._sink.on_answer(answer)

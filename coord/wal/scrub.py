@@ -1,13 +1,13 @@
-"""Checks the data folder of a running member: would the next start find everything?
+"""Checks that a running member's data folder has everything that its next start needs.
 
-Writes to an open file succeed even if it was deleted, cut or replaced. So the files are opened by
-name, as at a start. Each check confirms that all are there and that the log ends with its newest
-record. It also verifies the checksums of a small part, so that all data is read again in turn. If
-there are many part files, each check looks for only some of them.
+Writes to an open file succeed even if it was deleted, truncated or replaced, so files are reopened
+by name. Each check confirms that they exist and that the log ends with its newest record. It also
+verifies some checksums, continuing a *pass* over all data.
 
 A check runs every second, and covers up to 64 part files, and 2 MiB or 256 records.
 """
 
+import math
 from collections.abc import Generator, Iterator
 from contextlib import closing, contextmanager
 
@@ -25,24 +25,24 @@ from coord.wal.segment import HEAD_BYTES, SegmentHead, decode_head, segment_name
 from coord.wal.snapshot import read_chunks, read_digest
 
 CHECK_BYTES = 2 * limits.MIB  # verified by one check
-PASS_CHECKS = 30  # least number of checks from the start of one pass to that of the next
+PASS_CHECKS = 30  # minimum number of checks between the starts of two passes
 _RECORD_COST_BYTES = 8 * limits.KIB  # a record counts as at least this much: parsing takes time
-_OPENED_PARTS = 64  # part files looked for by one check; a large store has thousands
+_PARTS_PER_CHECK = 64  # part files looked for by one check; a large store has thousands
 _BLOCK_BYTES = 64 * limits.KIB
 
 
 class Scrubber:
-    """The checks of one folder. For the thread that removes its files."""
+    """The checks of one folder. Call it only from the thread that removes the folder's files."""
 
     def __init__(self, folder: ReadableDisk, identity: Identity) -> None:
         self._folder = folder
         self._identity = identity
         self._has_origin = ORIGIN_NAME in folder.list()
         self._pass: Generator[int, None, None] | None = None
-        self._checks_to_pass = 0
+        self._checks_until_pass = 0
         # Part files outlive snapshots, so they have a pass of their own.
-        self._unverified: dict[int, int] = {}  # from which offset on
-        self._checks_to_parts = 0
+        self._unverified: dict[int, int] = {}  # the next offset to verify, by part file
+        self._checks_until_parts_pass = 0
         self._checks = 0
 
     def check(
@@ -61,57 +61,58 @@ class Scrubber:
             parts: its part files.
 
         Raises:
-            Corruption: a file is missing, unreadable, damaged or another one; names it.
+            Corruption: a file is missing, unreadable, damaged or replaced; the message names it.
         """
         try:
             self._check_owner(end.link.log)
             self._check_files(first_segment, end, snapshot)
-            self._checks_to_pass -= 1
-            if self._pass is None and self._checks_to_pass <= 0:
-                self._checks_to_pass = PASS_CHECKS
+            self._checks_until_pass -= 1
+            if self._pass is None and self._checks_until_pass <= 0:
+                self._checks_until_pass = PASS_CHECKS
                 self._pass = self._verify(first_segment, end, snapshot)
-            self._go_on()
+            self._continue_pass()
             self._check_parts(parts or {})
         except OSError as error:
             if not is_shortage(error):  # else the next check tries again
                 raise
 
     def end_pass(self) -> None:
-        """Give up the present pass, because its files are about to be removed or closed."""
+        """Abandon the current pass, because its files are about to be removed or closed."""
         if self._pass is not None:
             self._pass.close()
             self._pass = None
 
-    def _go_on(self) -> None:
-        left_bytes = CHECK_BYTES
+    def _continue_pass(self) -> None:
+        budget_bytes = CHECK_BYTES
         for size_bytes in self._pass or ():
-            left_bytes -= size_bytes
-            if left_bytes <= 0:
+            budget_bytes -= size_bytes
+            if budget_bytes <= 0:
                 return
         self._pass = None
 
     def _check_parts(self, parts: PartReaders) -> None:
-        self._checks_to_parts -= 1
+        self._checks_until_parts_pass -= 1
         self._unverified = {
-            part_id: at for part_id, at in self._unverified.items() if part_id in parts
+            part_id: offset for part_id, offset in self._unverified.items() if part_id in parts
         }
-        if parts and not self._unverified and self._checks_to_parts <= 0:
+        if parts and not self._unverified and self._checks_until_parts_pass <= 0:
             self._unverified = dict.fromkeys(parts, 0)
-            self._checks_to_parts = PASS_CHECKS
-        left_bytes = CHECK_BYTES
+            self._checks_until_parts_pass = PASS_CHECKS
+        budget_bytes = CHECK_BYTES
         self._checks += 1
-        turns = -(-len(parts) // _OPENED_PARTS)
-        for at, (file_id, part) in enumerate(parts.items()):
-            if (at + self._checks) % turns:
+        # Each check opens every n-th part file, starting with a different one.
+        stride = math.ceil(len(parts) / _PARTS_PER_CHECK)
+        for index, (file_id, part) in enumerate(parts.items()):
+            if (index + self._checks) % stride:
                 continue
             with self._open(part_name(file_id)) as file:
                 if file.size_bytes != part.size_bytes:
                     raise Corruption("truncated or replaced")
-                if left_bytes > 0 and file_id in self._unverified:
+                if budget_bytes > 0 and file_id in self._unverified:
                     start = self._unverified.pop(file_id)
-                    stop = min(start + left_bytes, part.size_bytes)
+                    stop = min(start + budget_bytes, part.size_bytes)
                     stop = max(verify_parts(file, file_id, start, stop))
-                    left_bytes -= stop - start
+                    budget_bytes -= stop - start
                     if stop < part.size_bytes:
                         self._unverified[file_id] = stop
 
@@ -126,7 +127,7 @@ class Scrubber:
 
     def _check_files(self, first_segment: int, end: LogEnd, snapshot: SnapshotMark | None) -> None:
         for number in range(first_segment, end.segment + 1):
-            self._head(number, end.link.log)
+            self._read_head(number, end.link.log)
         with self._open(segment_name(end.segment)) as file:
             header = record.decode_header(file.read(end.last_record, record.HEADER_BYTES), 0)
             if header is None or header.next_link() != end.link or file.size_bytes < end.offset:
@@ -143,13 +144,16 @@ class Scrubber:
         if snapshot is not None:
             with self._open(snapshot.name) as file:
                 yield from map(len, read_chunks(file))
-        heads = [self._head(n, end.link.log) for n in range(first_segment, end.segment + 1)]
+        heads = [
+            self._read_head(number, end.link.log)
+            for number in range(first_segment, end.segment + 1)
+        ]
         ends = [*(head.previous_end for head in heads[1:]), end.offset]
         for head, offset in zip(heads, ends, strict=True):
             with self._open(segment_name(head.number)) as file:
                 yield from _verify_records(file, head.link, offset)
 
-    def _head(self, number: int, log: int) -> SegmentHead:
+    def _read_head(self, number: int, log: int) -> SegmentHead:
         with self._open(segment_name(number)) as file:
             head = decode_head(file.read(0, HEAD_BYTES))
             if (head.log, head.number) != (log, number):
@@ -158,7 +162,7 @@ class Scrubber:
 
     @contextmanager
     def _open(self, name: str) -> Iterator[ReadableFile]:
-        """Open a file, and name it in whatever is found wrong with it."""
+        """Open a file, and turn errors in the block into a `Corruption` that names the file."""
         try:
             with closing(self._folder.open(name)) as file:
                 yield file

@@ -31,7 +31,7 @@ from coord.recipes.parts.decoding import UNREADABLE
 
 T = TypeVar("T")
 LISTED = b"coord.builds/"
-"""With the prefix of a build, an empty key by which the doctor finds it."""
+"""Followed by a build's prefix, this is an empty key by which the doctor finds the build."""
 RESULT = b"result"
 WANTED = b"result/wanted"
 ATTEMPT = b"result/attempt"
@@ -39,13 +39,13 @@ RUNNING = b"result/running"
 PUBLISHED = b"result/published"
 UNFINISHED = b"result/unended"
 ROLLBACK = b"result/rollback"
-BESIDE_RESULT = (WANTED, ATTEMPT, RUNNING, UNFINISHED, PUBLISHED)
+BESIDE_RESULT = (WANTED, ATTEMPT, RUNNING, UNFINISHED, PUBLISHED)  # the status keys
 BEHIND = b"behind/"
-"""Begins a leased key for each view that fails to receive a version. It has its name and why."""
+"""The prefix of a leased key for each view that cannot get a version, with its name and error."""
 SERVERS = b"servers/"
-"""Begins a leased key for each open view, with a Server. Its key under BEHIND ends the same."""
+"""The prefix of a leased `Server` key for each open view. BEHIND uses the same suffixes."""
 LAST_REPORTS = SERVERS + b"last-"
-"""Begins a copy of each such key that has a long lease; see `server_keys`."""
+"""The prefix of copies of those keys, which have a long lease; see `server_keys`."""
 
 CRASHES_MAX = 3  # for one rebuild request
 PAUSE_S = 1.0  # after a failure; it doubles with each further one
@@ -68,7 +68,7 @@ class Attempt(msgspec.Struct, frozen=True, omit_defaults=True):
         wish: the revision of the rebuild request that it fulfils; 0 for none.
         after: the revision of the version that it replaces; 0 for none.
         crashes: how many earlier attempts at this request have lost their builder.
-        error: why the last attempt that failed did so, which may be an earlier one.
+        error: the error of the last failed attempt, which may be an earlier one.
         has_ended: the builder recorded that it failed or stopped, so it did not crash.
         needs_storage: the blob store caused that failure.
     """
@@ -119,7 +119,7 @@ class Rollback(msgspec.Struct, frozen=True):
 
     Attributes:
         version: the number of the version that it published.
-        to: the number of the version whose content that has.
+        to: the number of the earlier version whose content it restored.
         withdrawn: the numbers of the versions that it withdrew.
     """
 
@@ -176,12 +176,13 @@ class Status:
                 f"an error that the full cluster could not store: see the log of {attempt.builder}"
             )
             attempt = msgspec.structs.replace(attempt, error=error, has_ended=True)
+        # An attempt matters only while its request, or else the version that it replaces, exists.
         if attempt and attempt.wish:
-            is_open = wanted is not None and wanted.create_revision <= attempt.wish
+            is_current = wanted is not None and wanted.create_revision <= attempt.wish
         else:
-            is_open = attempt is not None and attempt.after == revision
+            is_current = attempt is not None and attempt.after == revision
         request_revision = wanted.mod_revision if wanted else 0
-        if not is_open:
+        if not is_current:
             return cls(version, revision, stamp, request_revision)
         return cls(version, revision, stamp, request_revision, attempt, running is not None)
 
@@ -212,7 +213,7 @@ class Status:
 
     @property
     def error(self) -> str:
-        """Why the last attempt that failed did so; "" if none has. Its kind ends at a colon."""
+        """The last failed attempt's error, as "KIND: DETAIL"; "" if none has failed."""
         if self.attempt is None:
             return ""
         lost = f"the loss of its builder: {self.attempt.builder}"
@@ -220,7 +221,7 @@ class Status:
 
     @property
     def needs_storage(self) -> bool:
-        """Whether the last attempt that failed did so at the storage for large values."""
+        """Whether the blob store caused the last failure."""
         return self.attempt is not None and self.attempt.needs_storage
 
     @property
@@ -230,12 +231,14 @@ class Status:
 
     def next_attempt(self, builder: str, now_unix_ms: int) -> Attempt:
         """Return the attempt that a leader begins now."""
-        carried_fields = (self.wish, self.revision, self.crashes, self.error)
         return Attempt(
-            self.attempts + 1,
-            builder,
-            now_unix_ms,
-            *carried_fields,
+            number=self.attempts + 1,
+            builder=builder,
+            started_unix_ms=now_unix_ms,
+            wish=self.wish,
+            after=self.revision,
+            crashes=self.crashes,
+            error=self.error,
             needs_storage=self.needs_storage,
         )
 
@@ -246,10 +249,10 @@ class Status:
         return max(0, now_unix_ms - self.attempt.started_unix_ms)
 
     def is_slow(self, now_unix_ms: int) -> bool:
-        """Tell whether a version is due, and its computation seems to hang."""
+        """Return whether a version is due, and its computation seems to hang."""
         took_ms = self.stamp.took_ms
-        usual_ms = max(SLOW_MS_MIN, SLOW_FACTOR * took_ms) if took_ms else SLOW_FIRST_MS
-        return self.is_due and self.running_ms(now_unix_ms) > usual_ms
+        limit_ms = max(SLOW_MS_MIN, SLOW_FACTOR * took_ms) if took_ms else SLOW_FIRST_MS
+        return self.is_due and self.running_ms(now_unix_ms) > limit_ms
 
     def trouble(self, now_unix_ms: int) -> str:
         """Return why the newest version may be out of date; "" if all is well."""
@@ -262,7 +265,7 @@ class Status:
 
 
 def pause_after(failures: int) -> float:
-    """Return the seconds to wait after a failure that has followed so many others."""
+    """Return the seconds to wait after a failure; `failures` counts the earlier ones."""
     return min(PAUSE_S * 2.0 ** min(failures, 16), PAUSE_S_MAX)
 
 

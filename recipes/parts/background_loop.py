@@ -1,8 +1,7 @@
-"""Duty: the one loop of all that recipes do in the background.
+"""The retry loop for all background work of recipes.
 
-The invariant: a loop works, or its `error` says why not and the log has said so. It survives
-whatever may pass: an outage, a lost session, a withdrawn permission. It ends only with an error
-that cannot, which is the end of its client or a `Misuse`.
+A loop either works, or has set and logged its `error`. It survives temporary errors: an outage, a
+lost session, a withdrawn permission. It ends only if its client is closed, or with a `Misuse`.
 """
 
 import asyncio
@@ -13,7 +12,7 @@ from typing import NoReturn
 from coord.client.retrying import keep_running
 from coord.errors import CoordError, Misuse, Refused
 
-REFUSED_S = 0.8  # a further pause after a refusal, which lasts until somebody changes a role
+REFUSED_S = 0.8  # an extra pause after a refusal, which lasts until a role is changed
 
 log = logging.getLogger("coord")
 
@@ -22,8 +21,8 @@ class BackgroundLoop:
     """Repeats a step for as long as it runs.
 
     Args:
-        label: names it in the log.
-        ends: further errors that end it.
+        label: the loop's name in the log.
+        ends: further error types that end the loop.
         changed: called, in place of logging, whenever `error` is set or cleared.
     """
 
@@ -39,39 +38,39 @@ class BackgroundLoop:
         self.failures = 0
         """How many steps in a row have failed."""
         self._label = label
-        self._ends: tuple[type[CoordError], ...] = (Misuse, *ends)
-        self._changed = changed
+        self._fatal_errors: tuple[type[CoordError], ...] = (Misuse, *ends)
+        self._on_change = changed
 
     async def repeat(self, step: Callable[[], Awaitable[object]]) -> NoReturn:
-        """Await `step()` again and again. The step calls `works` as soon as it knows that."""
+        """Await `step()` repeatedly. The step must call `works` once it has succeeded."""
 
-        async def paced() -> None:
+        async def run_step() -> None:
             if isinstance(self.error, Refused):
                 await asyncio.sleep(REFUSED_S)
             await step()
 
-        await keep_running(paced, self._go_on_after, on=CoordError)
+        await keep_running(run_step, self._on_error, on=CoordError)
 
     def works(self) -> None:
         """Clear the error."""
         if self.error is not None:
             self.error = None
             self.failures = 0
-            if self._changed is None:
+            if self._on_change is None:
                 log.info("%s has recovered", self._label)
             else:
-                self._changed()
+                self._on_change()
 
     def fails(self, error: CoordError) -> None:
         """Set the error."""
         self.error = error
         self.failures += 1
-        if self._changed is not None:
-            self._changed()
+        if self._on_change is not None:
+            self._on_change()
         elif self.failures == 1:
             log.warning("%s was interrupted and will retry: %s", self._label, error)
 
-    def _go_on_after(self, error: CoordError) -> None:
-        if isinstance(error, self._ends):
+    def _on_error(self, error: CoordError) -> None:
+        if isinstance(error, self._fatal_errors):
             raise error
         self.fails(error)

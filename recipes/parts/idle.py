@@ -1,6 +1,6 @@
 """Idle line: claimers that find nothing to claim wait in line, and only the first one watches.
 
-Guarantee: while claimers are in line, at least one living claimer watches the source. One new item
+Guarantee: while claimers are in line, at least one live claimer watches the source. One new item
 wakes one claimer, however many are idle. A claimer leaves the line in the transaction of its claim.
 This wakes the next one, which claims what is left. If much is left, several are woken at once.
 Claimers that find something do not enter the line. A place is deleted when its session ends or its
@@ -36,7 +36,7 @@ from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.line import Entered, lease_name
 from coord.recipes.parts.waits import until_gone, while_kept
 
-CALLED_MAX = 256  # most claimers woken at once when much is left
+CALLED_MAX = 256  # the maximum number of claimers that are woken together when many keys remain
 
 Listen = Callable[[], Awaitable[None]]
 
@@ -83,7 +83,7 @@ class IdleLine:
         self._entering = entering
         self.limit = 0
         self._holds = Holds(client)
-        self._calling: set[asyncio.Task[None]] = set()
+        self._wake_tasks: set[asyncio.Task[None]] = set()
 
     async def claim(
         self,
@@ -113,14 +113,16 @@ class IdleLine:
         while True:
             claimed_kvs = []
             if not seen_empty or self._claimer.is_in_doubt:
-                claimed_kvs = await self._claimer.try_claim(self._fitting(limit), before, after)
+                claimed_kvs = await self._claimer.try_claim(
+                    self._request_limit(limit), before, after
+                )
             seen_empty = False
             if not claimed_kvs:
-                claimed_kvs = await self._in_line(limit, before, after)
+                claimed_kvs = await self._claim_in_line(limit, before, after)
             if claimed_kvs or self._is_full:
                 return claimed_kvs
 
-    async def _in_line(
+    async def _claim_in_line(
         self, limit: int, before: tuple[TxnOp, ...], after: tuple[TxnOp, ...]
     ) -> list[KeyValue]:
         """Wait in line until a claim succeeds or the place is lost."""
@@ -129,13 +131,13 @@ class IdleLine:
         key = self._folder + order + b"-" + self._name
         turn = _Turn(self, key, limit, before, after)
 
-        async def turn_come(entered: Entered) -> bool:
+        async def wait_for_turn(entered: Entered) -> bool:
             await while_kept(session, turn.wait(entered.answers[0]))
             return True
 
-        steps = [self._ahead_of(key), *self._entering()]
+        steps = [self._read_predecessor(key), *self._entering()]
         try:
-            hold = await self._holds.take(session, key, b"", steps, turn_come)
+            hold = await self._holds.take(session, key, b"", steps, wait_for_turn)
             assert hold is not None
             if turn.is_left:
                 self._holds.forget(session, key)
@@ -151,27 +153,27 @@ class IdleLine:
     def _is_full(self) -> bool:
         return self._room is not None and self._room() <= 0
 
-    def _fitting(self, limit: int) -> int:
+    def _request_limit(self, limit: int) -> int:
         """Return how many keys to request, and store it in `limit`."""
         self.limit = limit if self._room is None else max(1, min(limit, self._room()))
         return self.limit
 
-    def _ahead_of(self, key: bytes) -> Range:
+    def _read_predecessor(self, key: bytes) -> Range:
         return ops.get(self._folder, range_end=key, limit=1, sort_order=SortOrder.DESCEND)
 
-    async def _listen(self) -> None:
+    async def _wait_for_source(self) -> None:
         if self._claimer.shut and self._opening is not None:
             await self._opening()
         else:
             await self._arrival()
 
-    def _call(self, count: int) -> None:
-        """Wake the first `count` claimers in line at once."""
-        calling = asyncio.create_task(self._call_now(count))
-        self._calling.add(calling)
-        calling.add_done_callback(self._calling.discard)
+    def _wake_soon(self, count: int) -> None:
+        """Wake the first `count` claimers in line together, in the background."""
+        task = asyncio.create_task(self._wake(count))
+        self._wake_tasks.add(task)
+        task.add_done_callback(self._wake_tasks.discard)
 
-    async def _call_now(self, count: int) -> None:
+    async def _wake(self, count: int) -> None:
         # A claimer wakes when its place is deleted, or the one ahead. So the last deletion wakes
         # one more.
         try:
@@ -201,45 +203,45 @@ class _Turn:
         self._limit = limit
         self._before = before
         self._after = after
-        self._left_over = 0
+        self._remaining_keys = 0
         self._ahead: Reply = RangeReply(0)
 
     async def wait(self, ahead: Reply) -> None:
-        """Wait until something is claimed or the place is left. `ahead` is who blocks it."""
+        """Wait until something is claimed or the place is left. `ahead` has its predecessor."""
         while True:
             assert isinstance(ahead, RangeReply)
             blocker = only(ahead)
             if blocker is None:
-                await self._line._listen()
+                await self._line._wait_for_source()
             else:
                 client = self._line._client
                 token = blocker.create_revision
                 await until_gone(client, blocker.key, token, ahead.revision)
             if self._line._is_full:
                 return
-            self.found = await self._claimer.claimed_by(self._try)
+            self.found = await self._claimer.claimed_by(self._try_claim)
             if self.found and blocker is None:
-                calls = min(-(-self._left_over // self._limit), CALLED_MAX)
-                if calls > 1:
-                    self._line._call(calls)
+                wake_count = min(-(-self._remaining_keys // self._limit), CALLED_MAX)
+                if wake_count > 1:
+                    self._line._wake_soon(wake_count)
             if self.found or self.is_left:
                 return
             ahead = self._ahead
 
-    async def _try(self) -> ClaimReply:
+    async def _try_claim(self) -> ClaimReply:
         """Claim and leave the line. If there is nothing to claim, stay and read who is ahead."""
         empty = self._claimer.empty()
         reads: list[TxnOp] = [
             ops.get(self._key),
-            self._line._ahead_of(self._key),
+            self._line._read_predecessor(self._key),
             ops.get(empty.key, range_end=empty.range_end, count_only=True),
         ]
-        claim = self._claimer.claiming(self._line._fitting(self._limit))
+        claim = self._claimer.claiming(self._line._request_limit(self._limit))
         steps = (*self._before, claim, *self._after, ops.delete(self._key))
-        # One transaction: the place stays if there is nothing to claim, so somebody keeps watching.
-        leaving = Txn((empty,), (), steps)
+        # One transaction: the place stays if there is nothing to claim, so the watch continues.
+        claim_and_leave = Txn((empty,), (), steps)
         reply = await self._line._client.txn(
-            compare=self._claimer.guards(), success=[leaving, *reads], failure=reads
+            compare=self._claimer.guards(), success=[claim_and_leave, *reads], failure=reads
         )
         self._claimer.shut = not reply.succeeded
         own, ahead, ready = reply.replies[-len(reads) :]
@@ -248,7 +250,7 @@ class _Turn:
         assert isinstance(ready, RangeReply)
         self.is_left = not own.kvs
         self._ahead = ahead
-        self._left_over = ready.count
+        self._remaining_keys = ready.count
         first = reply.replies[0]
         if isinstance(first, TxnReply) and not first.succeeded:
             return self._claimer.read(first)

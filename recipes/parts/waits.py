@@ -20,7 +20,7 @@ T = TypeVar("T")
 
 
 async def through_outages(session: KeptLease, attempt: Callable[[], Awaitable[T]]) -> T:
-    """Await `attempt()`. Under a patient session, repeat it until the cluster answers."""
+    """Await `attempt()`. If the session is `patient`, retry until the cluster answers."""
     if not getattr(session, "patient", False):
         return await attempt()
     return await until_answered(attempt, on=Unavailable)
@@ -52,7 +52,7 @@ async def while_kept(session: KeptLease, awaited: Coroutine[Any, Any, T]) -> T:
 
 
 async def until_set(told: asyncio.Event, timer: Timer, due_unix_ms: int | None) -> None:
-    """Return when `told` is set, or at `due_unix_ms` (None: never)."""
+    """Return when the event `told` is set, or at `due_unix_ms` (None: never)."""
     if due_unix_ms is None:
         await told.wait()
     else:
@@ -86,7 +86,7 @@ async def until_gone(
 
 
 async def within(timeout_ms: float | None, taking: Awaitable[T | None]) -> T:
-    """Await `taking` for at most `timeout_ms` milliseconds, or without limit if None.
+    """Await the acquisition `taking` for at most `timeout_ms` milliseconds; None for no limit.
 
     With 0, `taking` must not wait for others, and returns None if it would have to.
 
@@ -105,7 +105,10 @@ async def within(timeout_ms: float | None, taking: Awaitable[T | None]) -> T:
 
 
 def given_up(error: TimeoutError) -> Unavailable:
-    """Return the error for a wait that `asyncio.timeout` has ended; see `Holds.take`."""
+    """Return the error for an acquisition that timed out.
+
+    `Holds.take` attaches `StillHeld` to its cancellation if it was waiting for another holder.
+    """
     cancelled = error.__cause__ or error.__context__  # Python 3.11.2 sets only the context
     if cancelled is not None and isinstance(cancelled.__cause__, StillHeld):
         return cancelled.__cause__

@@ -26,8 +26,11 @@ def rule_name(limit: str) -> str:
 
 def is_declared(name: str, declared: Collection[str]) -> bool:
     """Return whether a limit name or pattern overlaps with any declared rule."""
-    pairs = (pair for rule in declared for pair in ((name, rule), (rule, name)))
-    return any(a == b or (b.endswith(".*") and a.startswith(b[:-1])) for a, b in pairs)
+    return any(_covers(rule, name) or _covers(name, rule) for rule in declared)
+
+
+def _covers(pattern: str, name: str) -> bool:
+    return name == pattern or (pattern.endswith(".*") and name.startswith(pattern[:-1]))
 
 
 def suggest_rule(name: str, declared: Collection[str]) -> str:
@@ -45,11 +48,12 @@ def _is_typo(name: str, other: str) -> bool:
     """
     if len(name) != len(other):
         return False
-    differing_letters = "".join(a + b for a, b in zip(name, other, strict=True) if a != b)
-    is_swap = len(differing_letters) == 4 and differing_letters == differing_letters[::-1]
-    return differing_letters.isalpha() and (
-        is_swap or (len(differing_letters) == 2 and len(name) > 3)
-    )
+    differences = [(own, theirs) for own, theirs in zip(name, other, strict=True) if own != theirs]
+    if not all(own.isalpha() and theirs.isalpha() for own, theirs in differences):
+        return False  # "gpu1" and "gpu2" are different names
+    is_swap = len(differences) == 2 and differences[0] == differences[1][::-1]
+    is_one_wrong_letter = len(differences) == 1 and len(name) > 3
+    return is_swap or is_one_wrong_letter
 
 
 def format_missing_rule(about: str, name: str, similar: str) -> str:

@@ -38,9 +38,15 @@ async def try_commit_retry(
     is_quiet: bool = False,
     said: set[str] | None = None,
 ) -> bool:
-    """Commit a prepared retry together with `beside`; return False if a guard failed.
+    """Commit a prepared retry; return False if a guard failed.
 
-    Unless `is_quiet` is set, the retry's warnings are logged first, except those already in `said`.
+    Args:
+        job_space: the space of the pipeline.
+        retry: the retry.
+        overlap: whether it may run concurrently with another run of its schedule.
+        beside: more conditions and operations for the same transaction.
+        is_quiet: whether to omit the retry's warnings, which are otherwise logged first.
+        said: the warnings that were already logged; new ones are added.
 
     Raises:
         NotEnded: `overlap` is false, and the schedule has another active run and forbids overlaps.
@@ -141,7 +147,7 @@ async def check_no_overlap(job_space: JobSpace, retry: PreparedRetry) -> None:
 
 
 def _must_run_alone(retry: PreparedRetry) -> bool:
-    """Tell whether a retry has to wait until its schedule has no other active run."""
+    """Return whether a retry has to wait until its schedule has no other active run."""
     run = retry.run
     if not run.schedule or run.may_overlap or retry.is_live:
         return False
@@ -187,7 +193,7 @@ async def format_decision(job_space: JobSpace, action: str, reason: str, by: str
 async def find_stages_holding_keys(
     client: KeyStore, places: Places, pipeline: str, stages: set[str], ended_revision: int
 ) -> set[str]:
-    """Return those of `stages` that have an ended job whose unique key is still taken."""
+    """Return the stages among `stages` with a finished job that still holds its unique key."""
     lifetime = range(start_revision(pipeline), ended_revision + 1)
     holding_stages: set[str] = set()
     pages = Pages(client, places.uniques, limit=PAGE_KEYS)

@@ -27,9 +27,9 @@ from coord.workers.steward.chore import Chore, Tenure
 
 PAUSE_MS_MIN = 100  # before a failed chore is run again
 PAUSE_MS_MAX = 5_000
-STEADY_MS = 30_000  # after so long without a failure, pauses are short again
-SET_BACK_MS = 1_000
-RESIGN_TIMEOUT_S = 1.0  # after that, the office ends with the session
+STEADY_MS = 30_000  # after this time without a failure, pauses are short again
+SET_BACK_MS = 1_000  # a larger backward step of the clock restarts the chores
+RESIGN_TIMEOUT_S = 1.0  # after that, the leadership ends with the session
 
 log = structlog.get_logger("steward")
 
@@ -57,7 +57,7 @@ class Steward:
             timer: the clock for pauses.
             chores: the background tasks to run while elected.
             name: the display name of this process.
-            office: which election to stand in.
+            office: the role for which it is a candidate.
         """
         self._client = client
         self._session = session
@@ -66,7 +66,7 @@ class Steward:
         self._chores = tuple(chores)
         self._name = name
         self._election = Election(client, places.steward if office == "steward" else places.waker)
-        self._office = office
+        self._role = office
         self.is_in_office = False
         """Whether it was elected and is doing the chores."""
 
@@ -76,50 +76,52 @@ class Steward:
         If cancelled, it ends the chores and resigns, so that the next worker takes over
         immediately.
         """
-        pause = _Backoff(self._timer)
+        backoff = _Backoff(self._timer)
         while not self._session.lost.is_set():
             try:
-                office = await self._election.campaign(self._session, self._name)
-                await self._serve_tenure(office)
+                leadership = await self._election.campaign(self._session, self._name)
+                await self._serve_tenure(leadership)
             except CoordError as error:
                 # If only the place in the election was deleted, this looks like a lost session but
                 # is not one.
                 if not self._session.lost.is_set():
                     log.warning(
-                        "cannot take part in the election", error=str(error), pause_ms=pause.next_ms
+                        "cannot take part in the election",
+                        error=str(error),
+                        pause_ms=backoff.next_ms,
                     )
                     with contextlib.suppress(SessionLost):
-                        await while_kept(self._session, pause.wait())
+                        await while_kept(self._session, backoff.wait())
 
-    async def _serve_tenure(self, office: Leadership) -> None:
+    async def _serve_tenure(self, leadership: Leadership) -> None:
         """Run the chores until the leadership ends, and then stop them and resign."""
-        log.info(f"became {self._office}", worker=self._name, token=office.token)
-        tenure = Tenure(self._client, self._places, office)
+        log.info(f"became {self._role}", worker=self._name, token=leadership.token)
+        tenure = Tenure(self._client, self._places, leadership)
         chores_task = asyncio.create_task(self._run_chores(tenure))
         self.is_in_office = True
         try:
-            await self._wait_for_tenure_end(office)
+            await self._wait_for_tenure_end(leadership)
         finally:
             self.is_in_office = False
             tenure.lost.set()
             chores_task.cancel()
             await asyncio.gather(chores_task, return_exceptions=True)
-            log.info(f"is no longer {self._office}", worker=self._name, token=office.token)
+            log.info(f"is no longer {self._role}", worker=self._name, token=leadership.token)
             # Resign only after the chores have stopped, so that they never overlap with the
             # successor's.
             with contextlib.suppress(CoordError, TimeoutError):
                 async with asyncio.timeout(RESIGN_TIMEOUT_S):
-                    await office.resign()
+                    await leadership.resign()
 
-    async def _wait_for_tenure_end(self, office: Leadership) -> None:
+    async def _wait_for_tenure_end(self, leadership: Leadership) -> None:
         """Wait until the leadership ends with its lease; a short outage does not end it."""
-        pause = _Backoff(self._timer)
+        backoff = _Backoff(self._timer)
         while True:
             try:
-                return await office.ended()
+                return await leadership.ended()
             except CoordError as error:
-                log.warning("cannot watch the election", error=str(error), pause_ms=pause.next_ms)
-                await pause.wait()
+                log.warning("cannot watch the election", error=str(error), pause_ms=backoff.next_ms)
+                await backoff.wait()
 
     async def _run_chores(self, tenure: Tenure) -> None:
         """Do the chores; restart them if the clock was set back, as they wait for the old time."""
@@ -145,7 +147,7 @@ class Steward:
 
     async def _supervise(self, chore: Chore, tenure: Tenure) -> None:
         """Run a chore, and restart it whenever it fails."""
-        pause = _Backoff(self._timer)
+        backoff = _Backoff(self._timer)
         while True:
             try:
                 return await chore.run(tenure)
@@ -154,11 +156,11 @@ class Steward:
                 await tenure.lost.wait()
             except CoordError as error:
                 log.warning(
-                    "chore failed", chore=chore.name, error=str(error), pause_ms=pause.next_ms
+                    "chore failed", chore=chore.name, error=str(error), pause_ms=backoff.next_ms
                 )
             except Exception:
-                log.exception("chore failed", chore=chore.name, pause_ms=pause.next_ms)
-            await pause.wait()
+                log.exception("chore failed", chore=chore.name, pause_ms=backoff.next_ms)
+            await backoff.wait()
 
 
 class _Backoff:

@@ -8,7 +8,7 @@ START_UNIX_MS = 1_700_000_000_000
 
 
 class HandTimer:
-    """Starts at `unix_ms`; `advance` changes the time and wakes those who wait for it."""
+    """Starts at `unix_ms`; `advance` changes the time and wakes the tasks that wait for it."""
 
     def __init__(self, unix_ms: int = START_UNIX_MS) -> None:
         self._now_unix_ms = unix_ms
@@ -28,7 +28,7 @@ class HandTimer:
 
     @property
     def soonest_unix_ms(self) -> int | None:
-        """The earliest time that somebody waits for; None if nobody waits."""
+        """The earliest time that a task waits for; None if no task waits."""
         self._drop_cancelled_waiters()
         return self._waiters[0][0] if self._waiters else None
 

@@ -1,4 +1,4 @@
-"""Addresses of gateways: as typed in options, and as clients of etcd reach them."""
+"""Parses the gateway's address options, and derives its URL for etcd clients."""
 
 from coord.config import NodeConfig
 from coord.errors import Misuse
@@ -13,14 +13,14 @@ def host_and_port(address: str) -> str:
     Raises:
         Misuse: it is no such address.
     """
-    given = (
+    bare_address = (
         address.strip()
         .removeprefix("http://")
         .removeprefix("https://")
         .removeprefix("tcp://")
         .rstrip("/")
     )
-    host, _, port = given.rpartition(":")
+    host, _, port = bare_address.rpartition(":")
     if not host or not port.isdecimal() or int(port) > 65535:
         raise Misuse(
             f"invalid --listen-etcd {address!r}; expected HOST:PORT, such as 127.0.0.1:2379"
@@ -35,8 +35,8 @@ def named_url(text: str) -> tuple[str, str]:
     Raises:
         Misuse: it is not NAME=URL.
     """
-    name, is_given, url = text.partition("=")
-    if not is_given or "://" not in url:
+    name, separator, url = text.partition("=")
+    if not separator or "://" not in url:
         raise Misuse(
             f"invalid --member-url {text!r}; expected NAME=URL, such as n1=http://127.0.0.1:2379"
         )
@@ -44,16 +44,16 @@ def named_url(text: str) -> tuple[str, str]:
 
 
 def url_beside(config: NodeConfig, listening: str) -> str:
-    """Return the URL of a gateway beside a node.
+    """Return the URL of a gateway that runs alongside a node.
 
-    A gateway that listens on all addresses is reached where the node's clients reach the node.
+    A gateway that listens on all addresses gets the host name that the node advertises.
 
     Args:
-        config: the node's.
+        config: the node's configuration.
         listening: HOST:PORT where the gateway listens.
     """
     host, _, port = listening.rpartition(":")
-    scheme, _, place = config.advertise_client.partition("://")
+    scheme, _, node_address = config.advertise_client.partition("://")
     if host in _WILDCARDS and scheme != "ipc":
-        host = place.rpartition(":")[0]
+        host = node_address.rpartition(":")[0]
     return f"{'https' if config.client_tls.is_on else 'http'}://{host}:{port}"

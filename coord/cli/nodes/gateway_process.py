@@ -24,10 +24,10 @@ _STOP_S = 5.0
 def gateway_beside(
     config: NodeConfig, listen_etcd: str | None, urls: Iterable[str]
 ) -> Iterator[Callable[[], tuple[str, ...]]]:
-    """Run a gateway beside a node for the length of a `with` block.
+    """Run a gateway alongside a node for the duration of a `with` block.
 
     Args:
-        config: the node's; the gateway uses its certificate and authorities.
+        config: the node's configuration; the gateway uses its certificate and CA.
         listen_etcd: address of the gateway; None for no gateway.
         urls: see `coord gateway --member-url`.
 
@@ -39,7 +39,7 @@ def gateway_beside(
             address is invalid.
     """
     if listen_etcd is None:
-        yield tuple
+        yield lambda: ()
         return
     if any(importlib.util.find_spec(name) is None for name in MODULES):
         raise Misuse(EXTRA)
@@ -49,7 +49,7 @@ def gateway_beside(
         raise Misuse("--listen-etcd needs --cert-file and --key-file when the client port uses TLS")
     host_and_port(listen_etcd)
     own_url = dict(map(named_url, urls)).get(config.name)
-    files = {
+    tls_files = {
         "--cert-file": (CERT, tls.cert_file),
         "--key-file": (KEY, tls.key_file),
         "--trusted-ca-file": (CACERT, tls.trusted_ca_file),
@@ -57,15 +57,15 @@ def gateway_beside(
     options = [
         *("--listen-etcd", listen_etcd, "--endpoints", address, "--member", address),
         *(word for url in urls for word in ("--member-url", url)),
-        *(word for option, (_, file) in files.items() if file for word in (option, file)),
+        *(word for option, (_, file) in tls_files.items() if file for word in (option, file)),
     ]
-    with kept_running(options, environment=dict(files.values())) as running:
+    with kept_running(options, environment=dict(tls_files.values())) as gateway:
 
-        def reached() -> tuple[str, ...]:
-            listening = running.address
-            return (own_url or url_beside(config, listening),) if listening else ()
+        def client_urls() -> tuple[str, ...]:
+            listen_address = gateway.address
+            return (own_url or url_beside(config, listen_address),) if listen_address else ()
 
-        yield reached
+        yield client_urls
 
 
 @contextlib.contextmanager
@@ -79,16 +79,20 @@ def kept_running(
         said: ignored; the command no longer reads a key from its standard input.
         environment: additional environment variables.
     """
-    kept = KeptGateway(options, {**os.environ, **(environment or {})})
-    kept.start()
+    gateway = KeptGateway(options, {**os.environ, **(environment or {})})
+    gateway.start()
     try:
-        yield kept
+        yield gateway
     finally:
-        kept.stop()
+        gateway.stop()
 
 
 class KeptGateway(threading.Thread):
-    """Starts the process from a thread that lives as long as it does; see parent_death."""
+    """Starts and restarts the gateway's process.
+
+    The thread lives as long as the process, which dies with the thread that started it; see
+    `parent_death`.
+    """
 
     def __init__(self, options: Iterable[str], environment: Mapping[str, str]) -> None:
         super().__init__(name="coord-gateway", daemon=True)
@@ -101,7 +105,7 @@ class KeptGateway(threading.Thread):
         """HOST:PORT where it serves; empty while it does not."""
 
     def run(self) -> None:
-        """Keep the process running until told to stop."""
+        """Keep the process running until `stop` is called."""
         while not self._stopping.is_set():
             self._process = subprocess.Popen(
                 self._command,

@@ -2,11 +2,11 @@
 
     python -I -S reaper.py PARENT GRACE_MS ORPHAN_GRACE_MS COMMAND...
 
-Processes that lose their parent become its children, whatever their session, group or user, so none
-is missed. It passes TERM to the command first, which may know how to stop the others. The others
-get TERM when the command has exited, or after a moment. Those left after GRACE_MS get KILL. If
-PARENT dies, it does the same by itself within ORPHAN_GRACE_MS, because others may soon hold what
-PARENT held. Its exit code is that of the command, as in a shell.
+As a subreaper, it adopts all orphaned descendants, whatever their session, group or user. It passes
+TERM to the command first, which may know how to stop the others. They get TERM when the command has
+exited, or after a second, and KILL after GRACE_MS. If PARENT dies, it stops them likewise within
+ORPHAN_GRACE_MS, because another program may soon get PARENT's lock. It exits with the command's
+code, as a shell does.
 
 It does not import coord, so that it starts fast. It needs Linux.
 """
@@ -22,6 +22,7 @@ PR_SET_PDEATHSIG = 1
 PR_SET_CHILD_SUBREAPER = 36
 NOT_EXECUTABLE = 126
 NOT_FOUND = 127
+# The signals that are blocked, and then received one at a time.
 HEARD: tuple[signal.Signals, ...] = (signal.SIGTERM, signal.SIGINT)
 if sys.platform != "win32":  # there, commands only import this module
     HEARD += (signal.SIGCHLD, signal.SIGHUP, signal.SIGQUIT)
@@ -36,14 +37,14 @@ class Reaper:
         self._parent = parent
         self._grace_s = grace_s
         self._orphan_grace_s = orphan_grace_s
-        self._command = 0
-        self._code: int | None = None
+        self._command_pid = 0
+        self._exit_code: int | None = None
         self._warn_at_s = float("inf")
         self._term_at_s = float("inf")
         self._kill_at_s = float("inf")
         self._interrupted_s = float("-inf")
         """When the whole group last got INT, as with Ctrl-C; the command then has it already."""
-        self._is_refused = False
+        self._has_warned_of_permission = False
 
     def run(self, command: Sequence[str]) -> int:
         """Run a command until all its processes have exited; return its exit code."""
@@ -53,17 +54,17 @@ class Reaper:
         _prctl(PR_SET_PDEATHSIG, signal.SIGTERM)
         if self._is_orphan():
             return 128 + signal.SIGTERM
-        own = os.getpid()
-        self._command = os.fork()
-        if not self._command:
+        own_pid = os.getpid()
+        self._command_pid = os.fork()
+        if not self._command_pid:
             _prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
-            if os.getppid() == own:
-                _become(command)
+            if os.getppid() == own_pid:
+                _exec_command(command)
             os._exit(128 + signal.SIGTERM)
         while self._reap():
             self._forward_signal()
-        assert self._code is not None
-        return self._code
+        assert self._exit_code is not None
+        return self._exit_code
 
     def _reap(self) -> bool:
         """Collect the exited processes; return whether any are left."""
@@ -74,41 +75,41 @@ class Reaper:
                 return False
             if not pid:
                 return True
-            if pid == self._command:
-                returned = os.waitstatus_to_exitcode(status)
-                self._code = returned if returned >= 0 else 128 - returned
+            if pid == self._command_pid:
+                exit_code = os.waitstatus_to_exitcode(status)
+                self._exit_code = exit_code if exit_code >= 0 else 128 - exit_code
                 if self._kill_at_s < float("inf"):
                     self._term_at_s = time.monotonic()
                 else:
                     self._warn_at_s = time.monotonic() + PATIENCE_S
 
     def _forward_signal(self) -> None:
-        """Wait for a signal, and pass it on unless the command already got it."""
+        """Do the steps that are due, then wait for a signal, and forward it if necessary."""
         now_s = time.monotonic()
         if now_s >= self._warn_at_s:
             self._warn_at_s = float("inf")
-            left = " ".join(map(str, _descendants(os.getpid())))
-            _warn(f"the command has ended; waiting for processes that it left running: {left}")
+            pids = " ".join(map(str, _descendants(os.getpid())))
+            _warn(f"the command has ended; waiting for processes that it left running: {pids}")
         if now_s >= self._term_at_s:
             self._term_at_s = float("inf")
             self._send(signal.SIGTERM, _descendants(os.getpid()))
         if now_s >= self._kill_at_s:
             self._send(signal.SIGKILL, _descendants(os.getpid()))
             # A process created meanwhile is found when its parent exits.
-            number, sender = _next_signal(None)
+            signal_number, sender = _next_signal(None)
         else:
             next_s = min(self._warn_at_s, self._term_at_s, self._kill_at_s, now_s + 86_400)
-            number, sender = _next_signal(max(0.0, next_s - now_s))
-        if number == signal.SIGTERM:
+            signal_number, sender = _next_signal(max(0.0, next_s - now_s))
+        if signal_number == signal.SIGTERM:
             grace_s = self._orphan_grace_s if self._is_orphan() else self._grace_s
             self._kill_at_s = min(self._kill_at_s, time.monotonic() + grace_s)
             self._warn_at_s = float("inf")
-            if self._code is None:
-                self._send(signal.SIGTERM, (self._command,))
+            if self._exit_code is None:
+                self._send(signal.SIGTERM, (self._command_pid,))
                 self._term_at_s = time.monotonic() + min(PATIENCE_S, grace_s / 2)
             else:
                 self._term_at_s = time.monotonic()
-        elif number == signal.SIGINT:
+        elif signal_number == signal.SIGINT:
             if sender != self._parent:
                 self._interrupted_s = time.monotonic()
             elif time.monotonic() - self._interrupted_s > SAME_S:
@@ -117,16 +118,16 @@ class Reaper:
     def _is_orphan(self) -> bool:
         return os.getppid() != self._parent
 
-    def _send(self, number: signal.Signals, pids: Iterable[int]) -> None:
+    def _send(self, signal_number: signal.Signals, pids: Iterable[int]) -> None:
         for pid in pids:
             try:
-                os.kill(pid, number)
+                os.kill(pid, signal_number)
             except ProcessLookupError:
                 continue
             except PermissionError:
-                if not self._is_refused:
+                if not self._has_warned_of_permission:
                     _warn(f"no permission to signal process {pid}; waiting until it exits")
-                self._is_refused = True
+                self._has_warned_of_permission = True
 
 
 def _next_signal(wait_s: float | None) -> tuple[int, int]:
@@ -140,10 +141,10 @@ def _next_signal(wait_s: float | None) -> tuple[int, int]:
         raise NotImplementedError("the reaper needs Linux")
 
 
-def _become(command: Sequence[str]) -> None:
+def _exec_command(command: Sequence[str]) -> None:
     """Replace this process by the command, with the original signal handling; report errors."""
-    for number in (signal.SIGPIPE, signal.SIGXFSZ, signal.SIGINT):
-        signal.signal(number, signal.SIG_DFL)
+    for signal_number in (signal.SIGPIPE, signal.SIGXFSZ, signal.SIGINT):
+        signal.signal(signal_number, signal.SIG_DFL)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, HEARD)
     try:
         os.execvp(command[0], list(command))
@@ -155,8 +156,8 @@ def _become(command: Sequence[str]) -> None:
         os._exit(NOT_EXECUTABLE)
 
 
-def _descendants(own: int) -> Iterator[int]:
-    """Yield the running descendants of `own`, parents first."""
+def _descendants(own_pid: int) -> Iterator[int]:
+    """Yield the running descendants of `own_pid`, parents first."""
     children: dict[int, list[tuple[int, bool]]] = {}
     for name in os.listdir("/proc"):
         if name.isdigit():
@@ -166,11 +167,11 @@ def _descendants(own: int) -> Iterator[int]:
             except OSError:
                 continue  # has exited since, or is not visible to us
             children.setdefault(int(parent), []).append((int(name), state != b"Z"))
-    line = [own]
-    for pid in line:
-        for child, lives in children.get(pid, ()):
-            line.append(child)
-            if lives:
+    pending = [own_pid]
+    for pid in pending:
+        for child, is_running in children.get(pid, ()):
+            pending.append(child)
+            if is_running:
                 yield child
 
 

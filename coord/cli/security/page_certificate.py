@@ -1,4 +1,4 @@
-"""The certificate of a console or a gateway: its hosts, and the notices for `coord doctor`."""
+"""Checks the TLS certificate of a console or gateway, and informs `coord doctor`."""
 
 import asyncio
 import contextlib
@@ -22,14 +22,16 @@ from coord.protocol.member_warnings import EXPOSED_PAGE
 
 @contextlib.asynccontextmanager
 async def report_certificate(
-    what: str, cert_file: str | None, endpoints: str | None
+    server_kind: str, cert_file: str | None, endpoints: str | None
 ) -> AsyncIterator[None]:
-    """During the block, tell the members if a certificate expires soon or is a member's.
+    """During the block, notify the members if the server's certificate is a risk.
+
+    That is so if it expires soon, or if it is a member's certificate, whose key gives full access.
 
     Args:
-        what: "console" or "gateway".
-        cert_file: the certificate that it serves with, if any.
-        endpoints: those of its cluster.
+        server_kind: "console" or "gateway".
+        cert_file: the server's certificate, if any.
+        endpoints: the addresses of its cluster.
     """
     if not cert_file:
         yield
@@ -37,12 +39,12 @@ async def report_certificate(
     connection = Connection.of(endpoints, access(), os.environ)
     file = Path.cwd() / cert_file
     host = socket.gethostname()
-    exposed_page = ""
+    exposed_server = ""
     if connection.cacert and is_a_members(file, connection.cacert):
-        exposed_page = f"{what} on {host} with {file}"
-        click.echo(f"warning: {exposed_page}: {EXPOSED_PAGE}", err=True)
+        exposed_server = f"{server_kind} on {host} with {file}"
+        click.echo(f"warning: {exposed_server}: {EXPOSED_PAGE}", err=True)
     client = aio.connect(endpoints, **connection.access)
-    notices = _repeat_notices(client, f"{what} {host}", file, exposed_page)
+    notices = _repeat_notices(client, f"{server_kind} {host}", file, exposed_server)
     task = asyncio.create_task(notices, name="page notice")
     try:
         yield
@@ -52,19 +54,21 @@ async def report_certificate(
         await client.close()
 
 
-async def _repeat_notices(client: aio.Client, page: str, file: Path, exposed_page: str) -> None:
-    from coord.certificates.certificate import read_certificate  # slow
+async def _repeat_notices(
+    client: aio.Client, server_name: str, file: Path, exposed_server: str
+) -> None:
+    from coord.certificates.certificate import read_certificate  # a slow import
     from coord.certificates.folder import read_pem
 
-    ends_unix_ms = 0
+    expiry_unix_ms = 0
     while True:
         # If the file has become unusable, the server keeps the previous certificate.
         with contextlib.suppress(Misuse):
-            ends_unix_ms = int(1000 * read_certificate(read_pem(file)).ends.timestamp())
-        is_expiring = 0 < ends_unix_ms < 1000 * time.time() + CERTIFICATE_WARNING_MS
-        certificate = (page, str(file), ends_unix_ms) if is_expiring else None
-        if exposed_page or certificate:
-            await send_notice(client, exposed_page, certificate)
+            expiry_unix_ms = int(1000 * read_certificate(read_pem(file)).ends.timestamp())
+        is_expiring = 0 < expiry_unix_ms < 1000 * time.time() + CERTIFICATE_WARNING_MS
+        certificate = (server_name, str(file), expiry_unix_ms) if is_expiring else None
+        if exposed_server or certificate:
+            await send_notice(client, exposed_server, certificate)
         await asyncio.sleep(PAGE_NOTICE_MS / 1000)
 
 
@@ -72,15 +76,18 @@ def hosts_of(cert_file: str | None) -> tuple[str, ...]:
     """Return the hosts for which a certificate is valid; none without one."""
     if not cert_file:
         return ()
-    from coord.certificates.certificate import read_certificate  # slow
+    from coord.certificates.certificate import read_certificate  # a slow import
     from coord.certificates.folder import read_pem
 
     return read_certificate(read_pem(Path(cert_file))).hosts
 
 
 def is_a_members(cert_file: Path, cacert: str) -> bool:
-    """Whether the cluster's authority has signed it for members; public ones have both usages."""
-    from coord.certificates.certificate import Kind, is_signed_by, read_certificate  # slow
+    """Whether a certificate identifies a member of the cluster.
+
+    The key usages alone do not show that, because public certificates can have the same ones.
+    """
+    from coord.certificates.certificate import Kind, is_signed_by, read_certificate  # a slow import
     from coord.certificates.folder import read_pem
 
     pem = read_pem(cert_file)

@@ -1,5 +1,6 @@
 """Encodes events once for all watches that receive the same ones."""
 
+import operator
 from collections.abc import Iterator
 
 from coord.gateway.messages import Message, etcdserverpb, mvccpb
@@ -23,14 +24,14 @@ class EventEncoder:
     def encode(self, events: tuple[Event, ...]) -> bytes:
         """Return the part of a WatchResponse that holds `events`."""
         last = self._events
-        if len(events) != len(last) or any(a is not b for a, b in zip(events, last, strict=True)):
+        if len(events) != len(last) or any(map(operator.is_not, events, last)):
             self._encoded = _encoded(events)
             self._events = events
         return self._encoded
 
 
 def in_pieces(events: tuple[Event, ...]) -> Iterator[bytes]:
-    """Return the same in parts of at most PIECE_BYTES_MAX, or of one event."""
+    """Encode events in pieces of at most PIECE_BYTES_MAX; a larger event is a piece of its own."""
     piece: list[bytes] = []
     size_bytes = 0
     for event in events:

@@ -20,15 +20,15 @@ from coord.protocol.requests import BackupStatus
 def backups_of(
     kvs: Sequence[KeyValue], members: Collection[str], started_unix_ms: int
 ) -> list[tuple[BackupStatus, BackupPosition | None]]:
-    """Return the backups that count, each with its position if it has saved anything.
+    """Return the active backups, each with its position if it has saved anything.
 
     Args:
-        kvs: the keys.
-        members: their names. The backup of a server counts as long as that is a member.
-        started_unix_ms: stands for the declaration of a backup whose follower does not tell it.
+        kvs: the keys of positions, checks and declarations.
+        members: the members' names. A server's backup is active while that server is a member.
+        started_unix_ms: the start time to assume for a backup that records none.
     """
 
-    def counts(site: Site) -> bool:
+    def is_active(site: Site) -> bool:
         return not site.member or site.member in members
 
     checks = values_of(BackupCheck, kvs)
@@ -38,7 +38,7 @@ def backups_of(
         since_ms = position.since_unix_ms
         status = BackupStatus(
             keys=(key,),
-            place=_place(key.rpartition(b"#")[0] if since_ms else key),
+            place=_location_in(key.rpartition(b"#")[0] if since_ms else key),
             host=position.site.name,
             since_unix_ms=since_ms or check.checked_unix_ms or started_unix_ms,
             saved_unix_ms=position.unix_ms,
@@ -46,23 +46,31 @@ def backups_of(
             faults=check.faults,
             pruned_unix_ms=position.pruned_unix_ms,
         )
-        if counts(position.site):
+        if is_active(position.site):
             backups.append((status, position))
-    for key, declared in values_of(BackupDeclaration, kvs).items():
-        if not counts(declared.site):
+    # Merge each declaration into the backup that it declares, or list it as having saved nothing.
+    for key, declaration in values_of(BackupDeclaration, kvs).items():
+        if not is_active(declaration.site):
             continue
-        place = _place(key.rpartition(b"#")[0])
-        for at, (status, saved) in enumerate(backups):
-            is_there = saved and ("://" in place or saved.site.is_same(declared.site))
-            if status.place == place and is_there:
-                failure = declared.failure or status.failure
-                backups[at] = replace(status, keys=(*status.keys, key), failure=failure), saved
+        place = _location_in(key.rpartition(b"#")[0])
+        for index, (status, saved_position) in enumerate(backups):
+            is_same_storage = saved_position and (
+                "://" in place or saved_position.site.is_same(declaration.site)
+            )
+            if status.place == place and is_same_storage:
+                failure = declaration.failure or status.failure
+                backups[index] = (
+                    replace(status, keys=(*status.keys, key), failure=failure),
+                    saved_position,
+                )
                 break
         else:
-            status = BackupStatus((key,), place, declared.site.name, declared.declared_unix_ms)
-            backups.append((replace(status, failure=declared.failure), None))
+            status = BackupStatus(
+                (key,), place, declaration.site.name, declaration.declared_unix_ms
+            )
+            backups.append((replace(status, failure=declaration.failure), None))
     return backups
 
 
-def _place(key: bytes) -> str:
+def _location_in(key: bytes) -> str:
     return key.removeprefix(PREFIX).decode(errors="replace")

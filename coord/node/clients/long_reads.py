@@ -1,7 +1,7 @@
 """Processes reads over very many keys in parts, so that other requests are not blocked."""
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 
 import attrs
 
@@ -98,7 +98,7 @@ class LongReads:
         return frame.read, frame.replies
 
     def _select_long_ops(
-        self, candidates: list[tuple[int, ReadOp]], store: Store
+        self, candidates: Sequence[tuple[int, ReadOp]], store: Store
     ) -> deque[tuple[int, ReadOp]]:
         """Return the valid reads that the store would split into parts."""
         work_limit = store.meter.work + _PROBE_WORK

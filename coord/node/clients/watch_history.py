@@ -11,9 +11,10 @@ from coord.store.mvcc import archive
 from coord.store.state_machine import Store
 from coord.store.watches import WatchSpec, strip_prev_kv
 
-_CHANGES_MAX = 2048  # changes processed per part, including filtered ones: a few milliseconds
-_LOOK_UP_CHANGES = 31  # take as long as to find a value that the archive has left out
-_READ_BYTES = 2048  # of a large value, read in the time of one change
+# The unit of work is the time to process one change, including one that the watch filters out.
+_WORK_MAX = 2048  # per part, which takes a few milliseconds
+_ARCHIVE_LOOKUP_WORK = 31  # to find a value that the archive does not store inline
+_BYTES_PER_WORK = 2048  # of reading a large value
 
 
 @attrs.frozen
@@ -33,9 +34,10 @@ class Part:
     revision: int
     """The watch is complete up to this revision; if `more`, the rest of this revision follows."""
     following: Position
+    """Where the next part starts."""
     more: bool
     looked_at: int
-    """Number of changes processed."""
+    """The work done, counted in changes."""
 
 
 def next_part(
@@ -47,8 +49,8 @@ def next_part(
         store: the store with the history.
         spec: the options of the watch.
         start: its position.
-        bytes_max: a part ends with the event that reaches so many bytes,
-        revisions_max: or before a revision, when there are events of so many.
+        bytes_max: a part ends with the event that reaches this size.
+        revisions_max: the maximum number of revisions in a part.
 
     Returns:
         The part; None if history is still being sorted, which each call continues.
@@ -67,25 +69,28 @@ def _gather(
     revisions_max: int,
 ) -> Part:
     events: list[Event] = []
-    size_bytes = looked_at = revisions = current = 0
-    for revision, place in changes:
-        is_full = size_bytes >= bytes_max or looked_at >= _CHANGES_MAX
-        if revision != current:
-            if is_full or revisions == revisions_max:
-                return Part(events, revision - 1, Position(revision), False, looked_at)
-            current = revision
-            revisions += 1
+    size_bytes = 0
+    work = 0
+    revision_count = 0
+    current_revision = 0
+    for revision, index in changes:
+        is_full = size_bytes >= bytes_max or work >= _WORK_MAX
+        if revision != current_revision:
+            if is_full or revision_count == revisions_max:
+                return Part(events, revision - 1, Position(revision), False, work)
+            current_revision = revision
+            revision_count += 1
         elif is_full:
-            return Part(events, revision, Position(revision, place), True, looked_at)
-        looked_at += 1
-        event = store.unloaded_event(revision, place)
+            return Part(events, revision, Position(revision, index), True, work)
+        work += 1
+        event = store.unloaded_event(revision, index)
         if revision <= store.archived_revision and len(event.kv.value) >= archive.LEAN_BYTES:
-            looked_at += _LOOK_UP_CHANGES
+            work += _ARCHIVE_LOOKUP_WORK
         is_unwanted = spec.no_put if event.kind is EventKind.PUT else spec.no_delete
         if is_unwanted or (spec.subfolder and not spec.passes(event.kv.key)):
             continue
         events.append(event if spec.prev_kv else strip_prev_kv(event))
         size_bytes += events_bytes(events[-1:])
-        looked_at += (large_bytes_of(event.kv) + large_bytes_of(events[-1].prev_kv)) // _READ_BYTES
+        work += (large_bytes_of(event.kv) + large_bytes_of(events[-1].prev_kv)) // _BYTES_PER_WORK
     newest = store.revision
-    return Part(events, newest, Position(newest + 1), False, looked_at)
+    return Part(events, newest, Position(newest + 1), False, work)

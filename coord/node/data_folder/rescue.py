@@ -2,7 +2,7 @@
 
 Memory may then have the only copy: the member is alone, or the same mistake has hit all members.
 The snapshot goes into the data folder, where `coord snapshot restore --salvage` finds it. It also
-keeps the member from starting there, as the folder may look like a new one or a whole older one.
+keeps the member from starting there, because the damaged folder may look new or merely old.
 """
 
 from contextlib import closing
@@ -22,7 +22,7 @@ _PREFIX = "rescued-"
 
 
 class Rescue:
-    """The place for the data of one running member."""
+    """Writes the emergency snapshot of one running member."""
 
     def __init__(self, folder: Path) -> None:
         """Remember where an existing data folder is."""
@@ -30,14 +30,14 @@ class Rescue:
         self._parent = self._folder.parent.stat()
 
     def save(self, origin: Origin, meta: SnapshotMeta, store: Store | None) -> str:
-        """Write the snapshot, after the member has closed its folder; return what came of it.
+        """Write the snapshot, after the member has closed its folder; return a message for users.
 
         Without a `store`, the file is empty, and only prevents a start.
         """
         name = rescue_name(origin)
         try:
             if self._folder.parent.stat().st_ino != self._parent.st_ino:
-                # Somebody is starting afresh at this path.
+                # The operator is setting up a new member at this path.
                 return "Its parent folder was replaced, so the data in memory was not saved."
             with closing(RealDisk(str(self._folder))) as disk:
                 disk.lock()
@@ -48,18 +48,20 @@ class Rescue:
 
 
 def check_not_rescued(disk: ReadableDisk, origin: Origin | None) -> None:
-    """Refuse a folder whose member has found it damaged.
+    """Refuse to start in a folder that its member has found damaged.
 
     Raises:
-        Corruption: there is a rescued snapshot, of this member or in a folder without one.
+        Corruption: it has this member's rescued snapshot, or any such snapshot if `origin` is None.
     """
-    start = _PREFIX if origin is None else rescue_name(origin)
+    prefix = _PREFIX if origin is None else rescue_name(origin)
     for name in disk.list():
-        if name.startswith(start):
+        if name.startswith(prefix):
             with closing(disk.open(name)) as file:
-                what = "saved from memory" if file.size_bytes else "left empty to prevent a start"
+                description = (
+                    "saved from memory" if file.size_bytes else "left empty to prevent a start"
+                )
             raise Corruption(
-                f"{name}: {what}, because files were lost while the member was running"
+                f"{name}: {description}, because files were lost while the member was running"
             )
 
 

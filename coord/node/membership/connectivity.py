@@ -1,8 +1,8 @@
-"""Which members hear each other, and so whether a rolling restart may go on.
+"""Tracks which members hear each other, to decide whether a rolling restart may continue.
 
-Raft needs links only to the leader. Two followers can therefore lack a link unnoticed, as when one
-has the other's old address in its DNS cache, until the leader stops and they are no quorum. So each
-member reports whom it hears. The loop writes here, and the threads of health checks read.
+Raft needs links only to the leader. So two followers can lack a link unnoticed, for example through
+a stale DNS cache, until the leader stops and they form no quorum. Each member therefore reports
+whom it hears. The loop writes here, and health checks read from other threads.
 """
 
 import math
@@ -18,7 +18,7 @@ from coord.raft.quorum import has_quorum
 # Members introduce themselves every 50 ticks.
 _SILENT_TICKS = 125
 _STOP_REQUEST_TICKS = 100  # a request to stop lapses unless it is repeated
-_NOTICE_TICKS = 25  # for members that are asked to stop at the same time to hear of each other
+_NOTICE_TICKS = 25  # lets members that must stop at the same time learn of each other
 _NO_QUORUM_TICKS = 500  # a shorter loss of the quorum may be a stall of this process
 
 
@@ -29,32 +29,34 @@ class _Report:
     wants_to_stop: bool
     keeps_up: bool
     own_commit: int
-    """Of this node, when the report came; the sender's next report must have reached it."""
+    """This node's commit index at arrival. The sender keeps up if its next report reaches it."""
     commit: int
     """The sender's commit index. Its disk may not have those entries yet."""
     previous_commit: int
-    """The same in its report before this one."""
+    """The sender's commit index in its previous report."""
 
 
 class Connectivity:
     """The latest report of each other member.
 
-    `connected` is always the members to which this node has a connection.
+    In all methods, `connected` is the set of members to which this node has a connection.
     """
 
     def __init__(self, own: int, tick_ms: float) -> None:
         self.commit = 0
         """The commit index of this node; set by the loop."""
-        self._own = own
+        self._own_node = own
         self._tick_ms = tick_ms
         self._reports: dict[int, _Report] = {}
-        self._stop_requested_ms = self._stopping_since_ms = self._quorum_ms = -math.inf
+        self._stop_requested_ms = -math.inf
+        self._stopping_since_ms = -math.inf
+        self._last_quorum_ms = -math.inf
 
     def record(self, frame: Introduce, now_ms: float) -> None:
         """Store what a member reports."""
-        before = self._living(now_ms).get(frame.sender)
-        awaited = before.own_commit if before else self.commit
-        keeps_up = frame.commit >= awaited
+        previous = self._recent_reports(now_ms).get(frame.sender)
+        required_commit = previous.own_commit if previous else self.commit
+        keeps_up = frame.commit >= required_commit
         self._reports[frame.sender] = _Report(
             heard_ms=now_ms,
             hears=frame.hears,
@@ -62,7 +64,7 @@ class Connectivity:
             keeps_up=keeps_up,
             own_commit=self.commit,
             commit=frame.commit,
-            previous_commit=before.commit if before else 0,
+            previous_commit=previous.commit if previous else 0,
         )
 
     def reached_index(self, node: int) -> int:
@@ -72,19 +74,21 @@ class Connectivity:
 
     def hears(self, now_ms: float) -> tuple[int, ...]:
         """Return the members that this one has heard lately."""
-        return tuple(sorted(self._living(now_ms)))
+        return tuple(sorted(self._recent_reports(now_ms)))
 
     def unlinked(
         self, members: Membership, leader: int, connected: Set[int], now_ms: float
     ) -> list[int]:
-        """Return the living voters that lack a link to this node or from it."""
+        """Return the live voters that lack a link to or from this node."""
         hearing = self._peers_heard_by_member(now_ms)
         live = {leader}.union(*hearing.values()).intersection(all_voters(members))
-        return sorted(live - (_linked_nodes(hearing, self._own) & connected) - {self._own})
+        return sorted(
+            live - (_linked_nodes(hearing, self._own_node) & connected) - {self._own_node}
+        )
 
     def successors(self, members: Membership, candidates: Set[int], now_ms: float) -> set[int]:
-        """Return the other voters among `candidates` that have links to a quorum of those."""
-        others = set(all_voters(members)) & candidates - {self._own}
+        """Return the other voters among `candidates` that are linked to a quorum of such voters."""
+        others = set(all_voters(members)) & candidates - {self._own_node}
         hearing = self._peers_heard_by_member(now_ms)
         return {
             node for node in others if has_quorum(members, _linked_nodes(hearing, node) & others)
@@ -93,7 +97,8 @@ class Connectivity:
     def request_stop(self, now_ms: float) -> None:
         """Begin or continue to tell the others that this member wants to stop."""
         if not self.wants_to_stop(now_ms):
-            self._stopping_since_ms = self._quorum_ms = now_ms
+            self._stopping_since_ms = now_ms
+            self._last_quorum_ms = now_ms
         self._stop_requested_ms = now_ms
 
     def wants_to_stop(self, now_ms: float) -> bool:
@@ -103,33 +108,37 @@ class Connectivity:
     def may_stop(self, members: Membership, connected: Set[int], now_ms: float) -> bool:
         """Whether the others keep a quorum without this member, or waiting would not help."""
         voters = set(all_voters(members))
-        if not has_quorum(members, voters - {self._own}) or self._own not in voters:
+        if not has_quorum(members, voters - {self._own_node}) or self._own_node not in voters:
             return True
         if now_ms - self._stopping_since_ms < _NOTICE_TICKS * self._tick_ms:
             return False
-        live = self._living(now_ms)
+        live = self._recent_reports(now_ms)
         others = {node: live[node] for node in live.keys() & voters & connected}
-        if not has_quorum(members, {self._own, *others}):
-            return now_ms - self._quorum_ms >= _NO_QUORUM_TICKS * self._tick_ms
-        self._quorum_ms = now_ms
+        if not has_quorum(members, {self._own_node, *others}):
+            return now_ms - self._last_quorum_ms >= _NO_QUORUM_TICKS * self._tick_ms
+        self._last_quorum_ms = now_ms
         if all(report.wants_to_stop for report in others.values()):
             return True  # the whole cluster is being stopped
         # Of several that want to stop, the lowest number goes first.
         staying = {
             node
             for node, report in others.items()
-            if report.keeps_up and not (report.wants_to_stop and node < self._own)
+            if report.keeps_up and not (report.wants_to_stop and node < self._own_node)
         }
         return bool(self.successors(members, staying, now_ms))
 
-    def _living(self, now_ms: float) -> dict[int, _Report]:
+    def _recent_reports(self, now_ms: float) -> dict[int, _Report]:
         since_ms = now_ms - _SILENT_TICKS * self._tick_ms
-        return {node: its for node, its in self._reports.copy().items() if its.heard_ms > since_ms}
+        return {
+            node: report
+            for node, report in self._reports.copy().items()
+            if report.heard_ms > since_ms
+        }
 
     def _peers_heard_by_member(self, now_ms: float) -> dict[int, set[int]]:
-        """Return whom each living member hears."""
-        hearing = {node: set(report.hears) for node, report in self._living(now_ms).items()}
-        return hearing | {self._own: set(hearing)}
+        """Return whom each live member hears."""
+        hearing = {node: set(report.hears) for node, report in self._recent_reports(now_ms).items()}
+        return hearing | {self._own_node: set(hearing)}
 
 
 def _linked_nodes(hearing: dict[int, set[int]], node: int) -> set[int]:

@@ -1,32 +1,33 @@
-"""Estimates how long a restart would need to apply the log, and when a snapshot is worth its cost.
+"""Estimates how long a restart would replay the log, and when a snapshot is worth its cost.
 
-The size of the log does not tell: a byte of jobs takes several times as long as a byte of puts.
+The log's size is no guide: per byte, jobs replay several times slower than puts.
 """
 
 from coord.store.footprint import Footprint
 
-BUSY_OPERATIONS_MS = 5  # reads, writes and events; not all of them take time to apply
+# A member is busy from this many reads, writes and events per millisecond, even if it applies few.
+BUSY_OPERATIONS_MS = 5
 _SAMPLE_MS = 1_000.0
-_QUIET_SHARE = 0.1  # of the time spent on applying entries, below which a member has time to spare
-_QUIET_SAMPLES = 5  # in a row: a snapshot in a short lull would slow down the next load
-_PAUSES = 5  # a snapshot follows the last one only after so many times its own duration
-_BUSY_GAIN = 25  # on a busy member, it must also save a restart so many times its CPU time
-_BUSY_KEYS_MS = 200  # a busy member waits a millisecond for so many keys that a snapshot must visit
+_QUIET_SHARE = 0.1  # a quiet member spends less than this share of its time on applying entries
+_QUIET_SAMPLES = 5  # in a row, because a snapshot in a short lull would slow down the next load
+_PAUSE_FACTOR = 5  # the minimum time between snapshots, as a multiple of a snapshot's duration
+_BUSY_GAIN = 25  # on a busy member, the replay must take this many times a snapshot's CPU time
+_BUSY_KEYS_PER_MS = 200  # a busy member allows 1 ms of replay for this many changed keys
 
 
 class ReplayTime:
     """The time spent on applying entries since the newest snapshot began."""
 
     def __init__(self, limit_ms: int) -> None:
-        """Want a snapshot from `limit_ms` on; 0: never."""
+        """A snapshot is wanted once the replay would take `limit_ms`; 0 for never."""
         self.spent_ms = 0.0
         self._limit_ms = limit_ms
         self.now_ms = 0.0
-        self._since_ms: float | None = None
+        self._since_ms: float | None = None  # the start of the newest snapshot, or the first tick
         self._last_sample = (0.0, 0.0)  # when, and `spent_ms` then
-        self._operations = 0  # at that look
+        self._sampled_operations = 0  # the count at that sample
         self._quiet_samples = 0
-        self._took_ms = 0.0  # the last snapshot, which a slow disk makes longer than estimated
+        self._snapshot_ms = 0.0  # measured, because a slow disk exceeds the estimate
 
     def tick(self, now_ms: float, operations: int = 0) -> None:
         """Note the time, and how many reads, writes and events the member has served so far."""
@@ -37,10 +38,10 @@ class ReplayTime:
         sampled_ms, spent_ms = self._last_sample
         if now_ms - sampled_ms >= _SAMPLE_MS:
             is_quiet = self.spent_ms - spent_ms < _QUIET_SHARE * _SAMPLE_MS
-            is_quiet &= operations - self._operations < BUSY_OPERATIONS_MS * _SAMPLE_MS
+            is_quiet &= operations - self._sampled_operations < BUSY_OPERATIONS_MS * _SAMPLE_MS
             self._quiet_samples = self._quiet_samples + 1 if is_quiet else 0
             self._last_sample = (now_ms, self.spent_ms)
-            self._operations = operations
+            self._sampled_operations = operations
 
     def restart(self) -> None:
         """Note that a snapshot begins."""
@@ -49,29 +50,33 @@ class ReplayTime:
         self.spent_ms = 0.0
 
     def ended(self, yielded_ms: float = 0.0) -> None:
-        """Note that the snapshot is over; for `yielded_ms`, it has waited for clients."""
+        """Note that the snapshot is over; `yielded_ms` of waiting for clients do not count."""
         self._since_ms = (self._since_ms or self.now_ms) + yielded_ms
-        self._took_ms = self.now_ms - self._since_ms
+        self._snapshot_ms = self.now_ms - self._since_ms
 
     @property
     def is_quiet(self) -> bool:
         """Whether the member has had time to spare for a while."""
         return self._quiet_samples >= _QUIET_SAMPLES
 
+    @property
+    def _is_over_limit(self) -> bool:
+        return 0 < self._limit_ms <= self.spent_ms
+
     def is_increment_due(self, unpacked_keys: int) -> bool:
         """Like `is_due`, for an incremental snapshot, whose cost follows the changes."""
-        if not 0 < self._limit_ms <= self.spent_ms or self._since_ms is None:
+        if not self._is_over_limit or self._since_ms is None:
             return False
-        busy_ms = unpacked_keys / _BUSY_KEYS_MS
+        busy_ms = unpacked_keys / _BUSY_KEYS_PER_MS
         # Keys are packed only between snapshots.
-        has_paused = self.now_ms - self._since_ms >= 2 * self._took_ms
+        has_paused = self.now_ms - self._since_ms >= 2 * self._snapshot_ms
         return has_paused and (self.is_quiet or self.spent_ms >= busy_ms)
 
     def is_due(self, footprint: Footprint, is_packed: bool) -> bool:
         """Whether the replay is too long, and a snapshot of this store can be afforded now."""
-        if not 0 < self._limit_ms <= self.spent_ms or self._since_ms is None:
+        if not self._is_over_limit or self._since_ms is None:
             return False
         cost_ms = footprint.snapshot_ms(is_packed)
         if not self.is_quiet and self.spent_ms < _BUSY_GAIN * cost_ms:
             return False
-        return self.now_ms - self._since_ms >= _PAUSES * max(cost_ms, self._took_ms)
+        return self.now_ms - self._since_ms >= _PAUSE_FACTOR * max(cost_ms, self._snapshot_ms)

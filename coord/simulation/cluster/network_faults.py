@@ -3,7 +3,7 @@
 from coord.simulation.cluster.faults import Swarm
 from coord.transport.memory import FaultRates
 
-STILL = FaultRates(delay_min_ms=0.2, delay_mean_ms=0.5)
+STILL = FaultRates(delay_min_ms=0.2, delay_mean_ms=0.5)  # a network without faults
 
 
 def weather_of(swarm: Swarm) -> FaultRates:

@@ -4,7 +4,7 @@ Two actions due at the same time run in the order in which they were scheduled, 
 only on its seed. Each purpose has its own random numbers, so an additional draw in the network does
 not change the behaviour of the clients.
 
-The trace is a running hash of all lines; with `keep`, it also stores the lines.
+The trace is a running hash of all lines; with `show`, it also prints them.
 """
 
 from collections.abc import Callable
@@ -14,7 +14,7 @@ from random import Random
 
 
 class Trace:
-    """A running hash of events, and optionally their lines."""
+    """A running hash of events. `show` is called with the line of each."""
 
     def __init__(self, show: Callable[[str], None] | None = None) -> None:
         self._hash = blake2b(digest_size=16)
@@ -66,7 +66,7 @@ class Schedule:
         self.now_ms = 0.0
         self.steps = 0
         self._heap: list[tuple[float, int, Alarm]] = []
-        self._made = 0
+        self._sequence = 0
 
     def stream(self, purpose: str) -> Random:
         """Return random numbers for one purpose; they depend only on the seed and the purpose."""
@@ -77,8 +77,8 @@ class Schedule:
         if due_ms < self.now_ms:
             due_ms = self.now_ms
         alarm = Alarm(due_ms, action)
-        self._made += 1
-        heappush(self._heap, (due_ms, self._made, alarm))
+        self._sequence += 1
+        heappush(self._heap, (due_ms, self._sequence, alarm))
         return alarm
 
     def after(self, delay_ms: float, action: Callable[[], None]) -> Alarm:

@@ -1,4 +1,4 @@
-"""Schedules with real workers: consoles edit them, let them fire, and remove them at the end."""
+"""Simulates schedules with real workers: operators edit them, and remove them at the end."""
 
 from collections import Counter
 
@@ -57,4 +57,4 @@ def check_schedules(told: Observations, play: Play) -> Counter[str]:
     counts.update(check_books(told.events, play.space))
     # These jobs enqueue no others and hardly ever use up their attempts, so these counters may be
     # 0.
-    return Counter({what: number for what, number in counts.items() if number})
+    return Counter({name: number for name, number in counts.items() if number})

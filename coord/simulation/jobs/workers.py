@@ -27,18 +27,18 @@ from coord.workers.worker.worker import Worker
 from coord.workers.worker_registry import WorkerEntry
 
 _URGENCIES = (Urgency.DRAIN, Urgency.STOP, Urgency.NOW)
-_PATIENCE_S = 60.0  # a worker must have ended so long after it was told to
+_STOP_TIMEOUT_S = 60.0  # a worker must end within this time after a shutdown request
 
 
-class _Ahead(RunTimes):
-    """A pace that does not depend on real run times."""
+class _FixedRunTimes(RunTimes):
+    """Claims a fixed number of jobs ahead, regardless of real run times."""
 
     def __init__(self, jobs: int) -> None:
         super().__init__()
         self._jobs = jobs
 
     def is_short(self, name: str) -> bool:
-        """Tell whether jobs count as short, as they do wherever they are claimed ahead."""
+        """Return whether jobs count as short, which claiming ahead requires."""
         return self._jobs > 0
 
     def ahead(self, slots: int) -> int:
@@ -47,14 +47,14 @@ class _Ahead(RunTimes):
 
 
 class FixedPaceWorker(Worker):
-    """A worker whose registry entry does not depend on the machine, and with a fixed pace."""
+    """A worker whose registry entry and claiming do not depend on the real machine."""
 
     def __init__(
         self, client: JobClient, settings: WorkerSettings, pool: ChildPool, rng: Random, ahead: int
     ) -> None:
         """Prepare a worker that claims `ahead` jobs beyond its slots."""
         super().__init__(client, settings, LoopTimer(), crew=pool, draw=rng.random)
-        self._pace = _Ahead(ahead)
+        self._pace = _FixedRunTimes(ahead)
 
     def entry(self) -> WorkerEntry:
         """Return the current registry entry of this worker."""
@@ -62,13 +62,13 @@ class FixedPaceWorker(Worker):
 
 
 class SimWorker(FixedPaceWorker):
-    """A worker of a play, with random settings."""
+    """A worker with random settings, for one scenario (`Play`)."""
 
     def __init__(
         self, actor: Actor, play: Play, name: str, functions: tuple[str, ...] = NAMES
     ) -> None:
         rng = actor.rng
-        crew = PoolSettings(
+        pool_settings = PoolSettings(
             "inline:app",
             slots=rng.choice((1, 3)),
             jobs_per_child_max=rng.choice((0, 0, 5)),
@@ -76,7 +76,7 @@ class SimWorker(FixedPaceWorker):
         )
         settings = WorkerSettings(
             name,
-            crew,
+            pool_settings,
             tuple(rng.sample(QUEUES, len(QUEUES))),
             fair=rng.random() < 0.5,
             ttl_ms=actor.ttl_ms,
@@ -84,9 +84,9 @@ class SimWorker(FixedPaceWorker):
             places=play.places,
             hand_back_s=0.5,
         )
-        usual = SimFunctions(actor, play, names=functions)
-        known = play.functions(actor) if play.functions else usual
-        pool = InlineChildPool(crew, LoopTimer(), known, None)
+        default_functions = SimFunctions(actor, play, names=functions)
+        job_functions = play.functions(actor) if play.functions else default_functions
+        pool = InlineChildPool(pool_settings, LoopTimer(), job_functions, None)
         super().__init__(actor.client, settings, pool, rng, rng.choice((0, 0, 3)))
 
 
@@ -94,48 +94,52 @@ def working(play: Play) -> Callable[[Actor], Awaitable[None]]:
     """Return a program that runs workers of a play."""
 
     async def work(actor: Actor) -> None:
-        over = asyncio.ensure_future(actor.until(lambda: play.is_over(actor)))
-        lives = 0
+        run_over = asyncio.ensure_future(actor.until(lambda: play.is_over(actor)))
+        worker_count = 0
         try:
-            while not over.done():
-                lives += 1
-                await _live(actor, play, lives, over)
+            while not run_over.done():
+                worker_count += 1
+                await _run_one_worker(actor, play, worker_count, run_over)
             with suppress(CoordError):  # its member may still be out of reach
                 await check_doctor(actor.client, play.places, LoopTimer(), frozenset())
                 actor.count("doctors that name none")
         finally:
-            over.cancel()
+            run_over.cancel()
 
     return work
 
 
-async def _live(actor: Actor, play: Play, number: int, over: asyncio.Future[None]) -> None:
+async def _run_one_worker(
+    actor: Actor, play: Play, number: int, run_over: asyncio.Future[None]
+) -> None:
     rng = actor.rng
-    is_known = rng.random() < 0.3  # reuse an earlier name, which may still be registered
+    reuses_name = rng.random() < 0.3  # reuse an earlier name, which may still be registered
     machine, _, rest = actor.name.partition(".")
-    name = f"{machine}.{rest.rpartition('.')[2]}" if is_known else f"{actor.name}.{number}"
-    patience_s = rng.choice((None, None, 2.0, 0.5))
+    name = f"{machine}.{rest.rpartition('.')[2]}" if reuses_name else f"{actor.name}.{number}"
+    lifetime_s = rng.choice((None, None, 2.0, 0.5))
     # A worker that stays until the end must know all functions, as no other one might.
-    is_partial = play.releases and patience_s is not None
+    is_partial = play.releases and lifetime_s is not None
     functions = (rng.choice(NAMES),) if is_partial else NAMES
     worker = SimWorker(actor, play, name, functions)
     running = asyncio.create_task(worker.run(), name=f"worker {name}")
     try:
-        await asyncio.wait((running, over), timeout=patience_s, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait(
+            (running, run_over), timeout=lifetime_s, return_when=asyncio.FIRST_COMPLETED
+        )
         worker.shutdown.request(rng.choice(_URGENCIES))
-        await asyncio.wait_for(running, _PATIENCE_S)
+        await asyncio.wait_for(running, _STOP_TIMEOUT_S)
         actor.count("workers ended as told")
     finally:
         running.cancel()
-        for what, number in _told(worker.tally).items():
-            actor.journal.counts[what] += number
+        for counter_name, number in _journal_counts(worker.tally).items():
+            actor.journal.counts[counter_name] += number
 
 
-def _told(tally: WorkerCounters) -> dict[str, int]:
+def _journal_counts(tally: WorkerCounters) -> dict[str, int]:
     counts = attrs.asdict(tally)
     counts["handed_back"] = len(tally.handed_back)
     return {
-        f"workers: {what.replace('_', ' ')}": number
-        for what, number in counts.items()
+        f"workers: {counter_name.replace('_', ' ')}": number
+        for counter_name, number in counts.items()
         if isinstance(number, int)
     }

@@ -1,4 +1,4 @@
-"""What a program of the campaign works with: a client, random numbers, a journal, and its end."""
+"""The environment of one simulated program: its client, random numbers and journal."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
@@ -16,8 +16,8 @@ from coord.simulation.cluster.violation import Violation
 from coord.simulation.recipes.journal import Guarded, Journal, Tenure
 
 EFFECTS = b"effect/"
-_TO_LIVE_WITH = (Unavailable, MaybeDone, SessionLost, NotHolder)
-_LOOK_S = 0.05
+_EXPECTED_ERRORS = (Unavailable, MaybeDone, SessionLost, NotHolder)
+_POLL_S = 0.05
 
 
 class Held(Protocol):
@@ -25,7 +25,7 @@ class Held(Protocol):
 
     @property
     def key(self) -> bytes:
-        """The key of its place."""
+        """Its key in the line of waiters."""
         ...
 
     @property
@@ -63,7 +63,7 @@ class Actor:
         name: unique in the run.
         client: the client of its process.
         process: the process in which it runs.
-        luck: its own random numbers.
+        luck: its own random number generator.
         journal: the journal of the run.
         think_ms: mean duration of its pauses, in milliseconds.
         ttl_ms: time to live of its sessions, in milliseconds.
@@ -114,27 +114,27 @@ class Actor:
 
     def failed(self, error: CoordError) -> None:
         """Count an error that a program must expect. Any other is a violation."""
-        if not isinstance(error, _TO_LIVE_WITH):
+        if not isinstance(error, _EXPECTED_ERRORS):
             raise Violation(f"{self.name} got {error!r}") from error
         self.count(f"told {type(error).__name__}")
 
     async def think(self, times: float = 1.0) -> None:
-        """Pause for a random time."""
+        """Pause for a random time, whose mean is `times` the usual one."""
         await asyncio.sleep(self.rng.expovariate(1.0 / (times * self._think_ms)) / 1_000.0)
 
     async def until(self, holds: Callable[[], bool]) -> None:
         """Wait for a condition that only the simulation can check."""
         while not holds():  # noqa: ASYNC110 - no client can watch this
-            await asyncio.sleep(_LOOK_S)
+            await asyncio.sleep(_POLL_S)
 
     def begins(self, what: str, held: Held) -> Tenure:
-        """Record that something is held from now on."""
+        """Record in the journal that the resource `what` is held from now on."""
         tenure = Tenure(what, held.key, held.token, self.now_ms)
         self.journal.tenures.append(tenure)
         return tenure
 
     def ends(self, tenure: Tenure) -> None:
-        """Record that it is no longer held, or is about to be released."""
+        """Record that a resource is no longer held, or is about to be released."""
         if tenure.until_ms is None:
             tenure.until_ms = self._process.believed_ms()
 

@@ -22,11 +22,11 @@ async def keep(actor: Actor) -> None:
     barrier = Barrier(actor.client, KEY)
     while not actor.is_over() or actor.journal.at_work[_WAITERS]:
         await actor.think()
-        way = actor.rng.random()
+        choice = actor.rng.random()
         try:
-            if actor.is_over() or way < 0.4:
+            if actor.is_over() or choice < 0.4:
                 await barrier.open()
-            elif way < 0.7:
+            elif choice < 0.7:
                 await barrier.shut()
                 await actor.think(4.0)
             else:
@@ -54,17 +54,20 @@ async def pass_by(actor: Actor) -> None:
 
 def check_barrier(told: Observations) -> dict[str, int]:
     """Check that everybody who passed found it open at some moment of the wait."""
+    # The barrier is closed while its key exists: (from, until, the key's lifetime).
     closed_periods = [
-        (told.seen_ms[life.token], told.seen_ms.get(life.end, float("inf")), life)
-        for life in key_lifetimes(told.events, KEY)
+        (told.seen_ms[lifetime.token], told.seen_ms.get(lifetime.end, float("inf")), lifetime)
+        for lifetime in key_lifetimes(told.events, KEY)
     ]
     waited = 0
     for crossing in told.journal.crossings:
-        before = [period for period in closed_periods if period[0] < crossing.began_ms < period[1]]
-        waited += bool(before)
-        for _, until_ms, life in before:
+        closed_at_start = [
+            period for period in closed_periods if period[0] < crossing.began_ms < period[1]
+        ]
+        waited += bool(closed_at_start)
+        for _, until_ms, lifetime in closed_at_start:
             if crossing.passed_ms < until_ms:
-                raise Violation(f"barrier: {crossing} while it was closed ({life})")
+                raise Violation(f"barrier: {crossing} while it was closed ({lifetime})")
     return {
         "barrier: shut": len(closed_periods),
         "barrier: passed": len(told.journal.crossings),

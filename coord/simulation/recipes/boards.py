@@ -32,12 +32,12 @@ async def write(actor: Actor) -> None:
     with actor.at_work(_WRITERS):
         while not actor.is_over():
             await actor.think(2.0)
-            way = actor.rng.random()
+            choice = actor.rng.random()
             subject = f"s{actor.rng.randrange(5)}"
             try:
-                if way < 0.6:
+                if choice < 0.6:
                     await board.write(subject, actor.name)
-                elif way < 0.8:
+                elif choice < 0.8:
                     await board.append(actor.name)
                 else:
                     await board.take_down(subject)
@@ -67,7 +67,7 @@ async def read(actor: Actor) -> None:
                 continue
             async with aclosing(board.follow(reading.bookmark)) as following:
                 async for batch in following:
-                    _take(reading, batch)
+                    _record_batch(reading, batch)
                     if reading.ended or actor.rng.random() < 0.1:
                         break
         except CoordError as error:
@@ -75,7 +75,7 @@ async def read(actor: Actor) -> None:
         await actor.think()
 
 
-def _take(reading: Reading, batch: Sequence[Notice]) -> None:
+def _record_batch(reading: Reading, batch: Sequence[Notice]) -> None:
     reading.batches.append(
         tuple((notice.subject, notice.body, notice.revision, notice.caught_up) for notice in batch)
     )
@@ -84,26 +84,29 @@ def _take(reading: Reading, batch: Sequence[Notice]) -> None:
 
 
 async def add(actor: Actor) -> None:
-    """Add one repeatedly, with a counter or with a transaction that reads and writes."""
+    """Increment a number repeatedly, with a counter or with a transaction that reads and writes."""
     counter = Counter(actor.client, SUM)
 
-    async def one_more(transaction: Transaction) -> int:
+    async def increment(transaction: Transaction) -> int:
         number = int(await transaction.get(SUM) or 0) + 1
         transaction.put(SUM, str(number))
         return number
 
     while not actor.is_over():
         await actor.think()
-        way = counter.add if actor.rng.random() < 0.7 else partial(transact, actor.client, one_more)
+        add_once = (
+            counter.add if actor.rng.random() < 0.7 else partial(transact, actor.client, increment)
+        )
         try:
-            actor.journal.sums.append(await request_with_cancellations(actor, way))
+            actor.journal.sums.append(await request_with_cancellations(actor, add_once))
         except CoordError as error:
             actor.failed(error)
 
 
 def check_board(told: Observations) -> dict[str, int]:
     """Check that every reader got every change after its start once and in order."""
-    happened = [
+    # Each change is (subject, body or None, revision). A received one also has `caught_up`.
+    changes = [
         (event.kv.key.removeprefix(BOARD).decode(),
          event.kv.value if event.kind is EventKind.PUT else None, event.kv.mod_revision)
         for event in in_order(told.events)
@@ -111,41 +114,51 @@ def check_board(told: Observations) -> dict[str, int]:
     ]  # fmt: skip
     caught_up = 0
     for reading in told.journal.readings:
-        at = reading.began
+        position = reading.began
         may_skip = False
         for batch in reading.batches:
-            last = batch[-1][2]
-            if any(notice[3] for notice in batch):
+            last_revision = batch[-1][2]
+            if any(is_caught_up for *_, is_caught_up in batch):  # reread after a compaction
                 caught_up += 1
-                at = max(at, last)
+                position = max(position, last_revision)
                 may_skip = True
                 # A removal that is found by a read has the revision of that read.
-                bodies = {subject: body for subject, body, revision in happened if revision <= last}
-                removed = {
-                    (subject, None, last) for subject, body in bodies.items() if body is None
+                bodies = {
+                    subject: body
+                    for subject, body, revision in changes
+                    if revision <= last_revision
                 }
-                if not {notice[:3] for notice in batch} <= {*happened, *removed}:
+                removed = {
+                    (subject, None, last_revision)
+                    for subject, body in bodies.items()
+                    if body is None
+                }
+                if not {notice[:3] for notice in batch} <= {*changes, *removed}:
                     raise Violation(f"board: {batch} was never written")
                 continue
-            due = [notice for notice in happened if at < notice[2] <= last]
+            expected = [
+                (subject, body, revision)
+                for subject, body, revision in changes
+                if position < revision <= last_revision
+            ]
             received = [notice[:3] for notice in batch]
-            if may_skip or _were_taken_down(due[: -len(received)]):
-                due = due[-len(received) :]
-            if received != due:
-                raise Violation(f"board: after {at}, got {received}, expected {due}")
-            at = last
+            if may_skip or _were_deleted(expected[: -len(received)]):
+                expected = expected[-len(received) :]
+            if received != expected:
+                raise Violation(f"board: after {position}, got {received}, expected {expected}")
+            position = last_revision
             may_skip = False
     return {
-        "changes of the board": len(happened),
+        "changes of the board": len(changes),
         "batches read": sum(len(reading.batches) for reading in told.journal.readings),
         "readers overtaken by compaction": caught_up,
     }
 
 
-def _were_taken_down(passed_over: Sequence[tuple[str, bytes | None, int]]) -> bool:
-    """Tell whether all these notices were deleted. After compaction, a reader may miss them."""
-    last_words = {subject: body for subject, body, _revision in passed_over}
-    return all(body is None for body in last_words.values())
+def _were_deleted(skipped: Sequence[tuple[str, bytes | None, int]]) -> bool:
+    """Return whether all these notices were deleted. After compaction, a reader may miss them."""
+    last_bodies = {subject: body for subject, body, _revision in skipped}
+    return all(body is None for body in last_bodies.values())
 
 
 def check_sum(told: Observations) -> dict[str, int]:

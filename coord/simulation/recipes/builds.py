@@ -38,7 +38,7 @@ async def take_part(actor: Actor) -> None:
         async def compute(leadership: Leadership, number: int = number) -> str:
             return await _compute(actor, number, leadership)
 
-        async def take_part(
+        async def join(
             session: KeptLease, build: Build = build, compute: Compute = compute
         ) -> Built:
             return await build.take_part(session, compute, actor.name)
@@ -46,11 +46,8 @@ async def take_part(actor: Actor) -> None:
         while not actor.is_over():
             try:
                 async with actor.client.session(actor.ttl_ms) as session:
-                    _received(
-                        actor,
-                        build,
-                        await request_with_cancellations(actor, partial(take_part, session)),
-                    )
+                    built = await request_with_cancellations(actor, partial(join, session))
+                    _record_result(actor, build, built)
                     break
             except CoordError as error:
                 actor.failed(error)
@@ -80,11 +77,11 @@ async def look_on(actor: Actor) -> None:
         while not actor.is_over() or _is_published(actor, build):
             try:
                 if actor.is_over():
-                    _received(actor, build, await build.wait())
+                    _record_result(actor, build, await build.wait())
                     break
                 built = await build.result()
                 if built is not None:
-                    _received(actor, build, built)
+                    _record_result(actor, build, built)
                     break
             except CoordError as error:
                 actor.failed(error)
@@ -96,13 +93,13 @@ def _is_published(actor: Actor, build: Build) -> bool:
     return actor.oracle.keys(build.key) != actor.oracle.keys(build.key + b"/")
 
 
-def _received(actor: Actor, build: Build, built: Built) -> None:
+def _record_result(actor: Actor, build: Build, built: Built) -> None:
     receipt = Receipt(build.key, built.value, built.revision, actor.now_ms)
     actor.journal.receipts.append(receipt)
 
 
 def check_builds(told: Observations) -> dict[str, int]:
-    """Check all builds."""
+    """Check that each build was published once, and that all programs received that result."""
     results: dict[bytes, tuple[bytes, int]] = {}
     for event in in_order(told.events):
         kv = event.kv
@@ -116,9 +113,8 @@ def check_builds(told: Observations) -> dict[str, int]:
         if receipt.at_ms < told.seen_ms[receipt.revision]:
             raise Violation(f"build: {receipt} came too early")
     counts = {"builds published": len(results), "results received": len(told.journal.receipts)}
+    lost_count = 0
     for number in range(1, BUILDS + 1):
         line = Line(f"build {number}", f"build/{number}/line/".encode())
-        counts["builders held and lost"] = counts.get("builders held and lost", 0) + check_holders(
-            told, line
-        ).get(f"{line.name}: held and lost", 0)
-    return counts
+        lost_count += check_holders(told, line).get(f"{line.name}: held and lost", 0)
+    return counts | {"builders held and lost": lost_count}

@@ -1,7 +1,7 @@
-"""Programs for a gate with two conditions, both of which are met only for moments.
+"""Programs for a gate with two conditions, each of which is met only briefly.
 
-Whoever watches the gate records which parts were met. Some programs do so while nobody waits. The
-gate must not open before both parts were met, and it must open at the end.
+Any watcher of the gate records which conditions were met, even while no program waits. The gate
+must not open before both were met, and must open eventually.
 """
 
 import asyncio
@@ -64,7 +64,7 @@ async def signal(actor: Actor) -> None:
 
 
 async def keep(actor: Actor) -> None:
-    """Declare the gate and watch it, in case nobody waits."""
+    """Declare the gate and watch it, so that it opens even without a waiter."""
     declared = False
     while not declared:
         try:
@@ -88,9 +88,9 @@ async def pass_gate(actor: Actor) -> None:
     while not passed:
         await actor.think(2.0)
         try:
-            patience_s = None if actor.is_over() else actor.rng.uniform(0.01, 1.0)
+            timeout_s = None if actor.is_over() else actor.rng.uniform(0.01, 1.0)
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(patience_s):
+                async with asyncio.timeout(timeout_s):
                     opening = await request_with_cancellations(actor, _gate(actor).wait)
                 passed = True
         except CoordError as error:
@@ -100,25 +100,26 @@ async def pass_gate(actor: Actor) -> None:
 
 
 def check_gate(told: Observations) -> dict[str, int]:
-    """Check that it opened once, after both parts were met, and that all were told the same."""
+    """Check that it opened once, after both parts were met, with one result for all."""
     latches = key_lifetimes(told.events, LATCH)
     if len(latches) != 1 or latches[0].end != FOREVER:
         raise Violation(f"both: opened more than once: {latches}")
     (latch,) = latches
     opening = msgspec.json.decode(latch.value, type=Opening)
-    count = 0
-    size_at = FOREVER
-    signal_at = FOREVER
+    item_count = 0
+    size_revision = FOREVER
+    signal_revision = FOREVER
     for event in in_order(told.events):
         kv = event.kv
         if kv.key.startswith(ITEMS):
-            count += -1 if event.kind is EventKind.DELETE else event.is_create
-            size_at = min(size_at, kv.mod_revision if count >= TARGET else FOREVER)
+            item_count += -1 if event.kind is EventKind.DELETE else event.is_create
+            size_revision = min(size_revision, kv.mod_revision if item_count >= TARGET else FOREVER)
         elif kv.key == SIGNAL and event.kind is EventKind.PUT:
-            signal_at = min(signal_at, kv.mod_revision)
-    if not max(size_at, signal_at) <= opening.revision <= latch.token:
+            signal_revision = min(signal_revision, kv.mod_revision)
+    if not max(size_revision, signal_revision) <= opening.revision <= latch.token:
         raise Violation(
-            f"both: {opening}, but its parts were met at {size_at} and {signal_at} ({latch})"
+            f"both: {opening}, but its parts were met at {size_revision} and {signal_revision} "
+            f"({latch})"
         )
     for passage in told.journal.passages:
         if passage.gate == NAME and passage.value != latch.value:
@@ -127,6 +128,6 @@ def check_gate(told: Observations) -> dict[str, int]:
             raise Violation(f"both: {passage} came too early")
     return {
         "both: opened": 1,
-        "both: opened at the first moment": opening.revision == max(size_at, signal_at),
-        "both: parts met apart": size_at != signal_at,
+        "both: opened at the first moment": opening.revision == max(size_revision, signal_revision),
+        "both: parts met apart": size_revision != signal_revision,
     }

@@ -1,7 +1,7 @@
 """Programs that write valid and invalid settings, and others that follow them.
 
-A program must have the newest valid value that it was told, and get every change in order. One that
-had to read everything again may have missed some changes, but never returns to an older value.
+A follower must have the newest valid value that it received, and get every change in order. After a
+full reread it may have missed changes, but never returns to an older value.
 """
 
 from functools import partial
@@ -32,12 +32,12 @@ async def write(actor: Actor) -> None:
     with actor.at_work(_WRITERS):
         while not actor.is_over():
             await actor.think(3.0)
-            way = actor.rng.random()
+            choice = actor.rng.random()
             value = actor.rng.randrange(1_000)
             try:
-                if way < 0.6:
+                if choice < 0.6:
                     await request_with_cancellations(actor, partial(config.set, _LIMIT, value))
-                elif way < 0.8:
+                elif choice < 0.8:
                     await config.set(_LIMIT, "many")
                 else:
                     await actor.client.delete(PREFIX + _LIMIT.encode())
@@ -73,16 +73,16 @@ async def _follow(actor: Actor) -> bool:
         followed = Followed(config.revision)
         actor.journal.followed.append(followed)
 
-        def look() -> None:
+        def record_value() -> None:
             shown = Shown(config.revision, limit.value, limit.revision, not limit.problem)
             followed.shown.append(shown)
 
-        def hear(change: Change) -> None:
+        def on_change(change: Change) -> None:
             followed.changes.append(change)
-            look()
+            record_value()
 
-        look()
-        config.on_change("", hear, prefix=True)
+        record_value()
+        config.on_change("", on_change, prefix=True)
         try:
             if actor.rng.random() < 0.3 and not actor.is_over():
                 await actor.think(40.0)
@@ -95,9 +95,9 @@ async def _follow(actor: Actor) -> bool:
 
 
 def check_settings(told: Observations) -> dict[str, int]:
-    """Check what the followers were told."""
-    truth = states(told.events, PREFIX)
-    happened = [
+    """Check the values and changes that the followers received against the log."""
+    true_states = states(told.events, PREFIX)
+    all_changes = [
         Change(
             event.kv.key.removeprefix(PREFIX).decode(),
             event.kv.value if event.kind is EventKind.PUT else None,
@@ -106,49 +106,51 @@ def check_settings(told: Observations) -> dict[str, int]:
         for event in in_order(told.events)
         if event.kv.key.startswith(PREFIX)
     ]
-    bad = 0
+    invalid_count = 0
     for followed in told.journal.followed:
-        known = 0
+        newest_revision = 0
         for shown in followed.shown:
-            bad += not shown.is_newest
-            if shown.written_at < known:
-                raise Violation(f"settings: {shown} after revision {known}")
-            known = shown.written_at
+            invalid_count += not shown.is_newest
+            if shown.written_at < newest_revision:
+                raise Violation(f"settings: {shown} after revision {newest_revision}")
+            newest_revision = shown.written_at
         if followed.overtaken:
             continue
-        due = [change for change in happened if change.revision > followed.began]
-        if followed.changes != due[: len(followed.changes)]:
-            raise Violation(f"settings: got {followed.changes}, expected {due}")
-        first = state_at(truth, followed.began).get(PREFIX + _LIMIT.encode())
+        expected_changes = [change for change in all_changes if change.revision > followed.began]
+        if followed.changes != expected_changes[: len(followed.changes)]:
+            raise Violation(f"settings: got {followed.changes}, expected {expected_changes}")
+        first = state_at(true_states, followed.began).get(PREFIX + _LIMIT.encode())
         for shown in followed.shown:
-            expected = _expected(first, due, shown.revision)
+            expected = _expected_value(first, expected_changes, shown.revision)
             if shown != expected:
                 raise Violation(f"settings: {shown}, expected {expected}")
     return {
-        "changes of settings": len(happened),
+        "changes of settings": len(all_changes),
         "settings followed": len(told.journal.followed),
         "changes of settings heard": sum(
             len(follower.changes) for follower in told.journal.followed
         ),
-        "bad settings passed over": bad,
+        "bad settings passed over": invalid_count,
     }
 
 
-def _expected(first: KeyValue | None, due: list[Change], revision: int) -> Shown:
+def _expected_value(first: KeyValue | None, expected_changes: list[Change], revision: int) -> Shown:
     """Return what a program that started with `first` should have at `revision`."""
     value = _DEFAULT
     written_at = 0
     is_newest = True
     start = [] if first is None else [Change(_LIMIT, first.value, first.mod_revision)]
-    for change in (*start, *due):
+    for change in (*start, *expected_changes):
         if change.name != _LIMIT or change.revision > revision:
             continue
         try:
-            read = _DEFAULT if change.value is None else msgspec.json.decode(change.value, type=int)
+            decoded = (
+                _DEFAULT if change.value is None else msgspec.json.decode(change.value, type=int)
+            )
         except msgspec.DecodeError:
             is_newest = False
         else:
-            value = read
+            value = decoded
             written_at = change.revision
             is_newest = True
     return Shown(revision, value, written_at, is_newest)

@@ -28,15 +28,15 @@ _WANTED = PREFIX + b"result/wanted"
 _ATTEMPT = PREFIX + b"result/attempt"
 _RUNNING = PREFIX + b"result/running"
 _CRASHES_MAX = 3
-_LOOK_S = 0.4
+_POLL_S = 0.4
 _PAUSE_S = 0.1
-_FIRST_PAUSE_MS = 800 * _PAUSE_S  # by a clock that may be fast
+_FIRST_PAUSE_MS = 800 * _PAUSE_S  # 80 % of it, because a simulated clock may run fast
 _FAILURE = "its source is away"
 
 
 @contextmanager
 def shorten_pauses() -> Iterator[None]:
-    """Scale the pauses to a run of ten seconds, and do not log each failure that it is made of."""
+    """Scale the pauses to a run of ten seconds, and silence the log of the intended failures."""
     with (
         mock.patch.object(status, "PAUSE_S", _PAUSE_S),
         mock.patch.object(logging.getLogger("coord"), "disabled", new=True),
@@ -65,26 +65,26 @@ async def follow(actor: Actor) -> None:
 
     async def compute(leadership: Leadership) -> str:
         await actor.think(2.0)
-        way = actor.rng.random()
-        if way < 0.5:
-            await actor.client.revoke(leadership._session.lease)  # as after its death
+        choice = actor.rng.random()
+        if choice < 0.5:
+            await actor.client.revoke(leadership._session.lease)  # simulates the builder's death
             await asyncio.Event().wait()
-        if way < 0.7:
+        if choice < 0.7:
             raise Unavailable(_FAILURE)
         return actor.name
 
     while not actor.is_over():
         async with Build(actor.client, PREFIX).follow(compute, actor.name) as view:
             while not actor.is_over() and actor.rng.random() > 0.02:
-                await asyncio.sleep(actor.rng.uniform(0, _LOOK_S))
+                await asyncio.sleep(actor.rng.uniform(0, _POLL_S))
                 if view.error is None:
                     actor.journal.builds_called_well.append(view.revision)
 
 
 async def wish(actor: Actor) -> None:
-    """Ask for a version now and then; seldom while one is asked for, which lifts the bound."""
+    """Request rebuilds. Do so rarely while one is pending, as that resets the crash count."""
     while not actor.is_over():
-        await asyncio.sleep(actor.rng.uniform(0, _LOOK_S))
+        await asyncio.sleep(actor.rng.uniform(0, _POLL_S))
         if not actor.oracle.keys(_WANTED) or actor.rng.random() < 0.02:
             try:
                 await Build(actor.client, PREFIX).rebuild()
@@ -96,32 +96,34 @@ def check_followed(observations: Observations) -> dict[str, int]:
     """Check the attempts by the history of their keys, without the counts that they store."""
     crashes = Counter[int]()
     failures = Counter[int]()
-    rests_until_ms: dict[int, float] = {}
-    failing: list[tuple[int, bool]] = [(0, False)]
-    before: dict[bytes, KeyValue] = {}
+    paused_until_ms: dict[int, float] = {}
+    transitions: list[tuple[int, bool]] = [(0, False)]  # revision, and whether it is failing
+    previous_keys: dict[bytes, KeyValue] = {}
     request_revision = 0  # of the running attempt
-    for revision, now in states(observations.events, _RESULT)[1:]:
-        was = before.get(_RUNNING)
-        runs = now.get(_RUNNING)
-        if now.get(_RESULT) != before.get(_RESULT):
-            failing.append((revision, False))
-        elif runs and (not was or was.value != runs.value):
-            request_revision = json.loads(now[_ATTEMPT].value).get("wish", 0)
+    for revision, keys in states(observations.events, _RESULT)[1:]:
+        running_before = previous_keys.get(_RUNNING)
+        running_now = keys.get(_RUNNING)
+        if keys.get(_RESULT) != previous_keys.get(_RESULT):
+            transitions.append((revision, False))
+        elif running_now and (not running_before or running_before.value != running_now.value):
+            request_revision = json.loads(keys[_ATTEMPT].value).get("wish", 0)
             if crashes[request_revision] >= _CRASHES_MAX:
                 raise Violation(f"followed build: began at {revision}, after too many crashes")
-            if observations.seen_ms[revision] < rests_until_ms.get(request_revision, 0):
+            if observations.seen_ms[revision] < paused_until_ms.get(request_revision, 0):
                 raise Violation(f"followed build: began at {revision}, in its pause")
-        elif was and not runs:
-            has_crashed = now[_ATTEMPT] == before[_ATTEMPT]
-            if has_crashed or _FAILURE.encode() in now[_ATTEMPT].value:
+        elif running_before and not running_now:
+            has_crashed = keys[_ATTEMPT] == previous_keys[_ATTEMPT]
+            if has_crashed or _FAILURE.encode() in keys[_ATTEMPT].value:
                 crashes[request_revision] += has_crashed
                 pause_ms = _FIRST_PAUSE_MS * min(2 ** failures[request_revision], 60)
-                rests_until_ms[request_revision] = observations.seen_ms[revision] + pause_ms
+                paused_until_ms[request_revision] = observations.seen_ms[revision] + pause_ms
                 failures[request_revision] += 1
-                failing.append((revision, True))
-        before = now
+                transitions.append((revision, True))
+        previous_keys = keys
     for revision in observations.journal.builds_called_well:
-        since, is_failing = max(transition for transition in failing if transition[0] <= revision)
+        since, is_failing = max(
+            transition for transition in transitions if transition[0] <= revision
+        )
         if is_failing:
             raise Violation(f"followed build: no error at {revision}, after a failure at {since}")
     return {"attempts of views failed": failures.total(), "builders crashed": crashes.total()}

@@ -1,7 +1,7 @@
 """Programs for gates: some add items or send the signal, others wait to pass.
 
-The log must confirm what those who passed were told: nobody passes before the condition was met,
-and all get the same true answer.
+The log must confirm that no program passes before the condition was met, and that all get the same
+correct answer.
 """
 
 import msgspec
@@ -24,7 +24,8 @@ TARGET = 15
 PASSAGES = 3
 SIZE = b"gate/size"
 SIGNAL = b"gate/signal"
-LATCH = SIZE + b"/open"
+LATCH = SIZE + b"/open"  # the key that records the opening of the size gate
+_NEVER = 1 << 62  # a revision after all others
 
 
 async def fill(actor: Actor) -> None:
@@ -83,8 +84,8 @@ async def pass_signal(actor: Actor) -> None:
         await actor.think(2.0)
         try:
             opened = await request_with_cancellations(actor, gate.wait)
-            seen = Passage(SIGNAL, opened.mod_revision, opened.value, actor.now_ms)
-            actor.journal.passages.append(seen)
+            passage = Passage(SIGNAL, opened.mod_revision, opened.value, actor.now_ms)
+            actor.journal.passages.append(passage)
             reply = await actor.client.txn([gate.guard()], [ops.put("gate/passed", actor.name)])
             actor.count("signals acted on" if reply.succeeded else "signals gone again")
         except CoordError as error:
@@ -99,30 +100,34 @@ def check_size(told: Observations) -> dict[str, int]:
 def check_opening(told: Observations, name: bytes, items: bytes, target: int) -> dict[str, int]:
     """Check that the gate opened once, not too early, and gave everybody the true answer."""
     latches = key_lifetimes(told.events, name + b"/open")
-    if len(latches) > 1 or any(latch.end < 1 << 62 for latch in latches):
+    if len(latches) > 1 or any(latch.end < _NEVER for latch in latches):
         raise Violation(f"gate: opened more than once: {latches}")
-    count = 0
+    item_count = 0
     counts = dict[int, int]()
     for event in in_order(told.events):
         if event.kv.key.startswith(items):
-            count += -1 if event.kind is EventKind.DELETE else event.is_create
-            counts[event.kv.mod_revision] = count
-    first = min((at for at, number in counts.items() if number >= target), default=1 << 62)
+            item_count += -1 if event.kind is EventKind.DELETE else event.is_create
+            counts[event.kv.mod_revision] = item_count
+    first_met_revision = min(
+        (revision for revision, count in counts.items() if count >= target), default=_NEVER
+    )
     passages = [passage for passage in told.journal.passages if passage.gate == name]
     for latch in latches:
         opening = msgspec.json.decode(latch.value, type=Opening)
-        if not first <= opening.revision <= latch.token:
-            raise Violation(f"gate: {opening}, but its condition was met at {first} ({latch})")
-        at = max(revision for revision in counts if revision <= opening.revision)
-        if counts[at] != opening.value or opening.value < target:
-            raise Violation(f"gate: {opening}, but there were {counts[at]}")
+        if not first_met_revision <= opening.revision <= latch.token:
+            raise Violation(
+                f"gate: {opening}, but its condition was met at {first_met_revision} ({latch})"
+            )
+        counted_revision = max(revision for revision in counts if revision <= opening.revision)
+        if counts[counted_revision] != opening.value or opening.value < target:
+            raise Violation(f"gate: {opening}, but there were {counts[counted_revision]}")
         if any(passage.value != latch.value for passage in passages):
             raise Violation(f"gate: {passages} differ from {latch}")
         if any(passage.at_ms < told.seen_ms[latch.token] for passage in passages):
             raise Violation(f"gate: {passages} came before {latch}")
         return {
             "size gates opened": 1,
-            "size gates opened at the very revision": opening.revision == first,
+            "size gates opened at the very revision": opening.revision == first_met_revision,
             "size gates passed": len(passages),
         }
     if passages:
@@ -138,23 +143,23 @@ def check_batches(told: Observations, latch: bytes, log: QueueLog) -> int:
     """
     openings = [event.kv.mod_revision for event in in_order(told.events) if event.kv.key == latch]
     for item, token in log.claims:
-        came_at = log.came_at[item]
-        if not any(came_at < opening < token for opening in openings):
-            raise Violation(f"batch: {item} came at {came_at}, taken at {token}: {openings}")
+        put_revision = log.came_at[item]
+        if not any(put_revision < opening < token for opening in openings):
+            raise Violation(f"batch: {item} came at {put_revision}, taken at {token}: {openings}")
     return len(openings)
 
 
 def check_signal(told: Observations) -> dict[str, int]:
     """Check that everybody passed because of a signal that was sent."""
-    given = {
+    signals = {
         event.kv.mod_revision: event.kv.value
         for event in in_order(told.events)
         if event.kv.key == SIGNAL and event.kind is EventKind.PUT
     }
     passages = [passage for passage in told.journal.passages if passage.gate == SIGNAL]
     for passage in passages:
-        if given.get(passage.revision) != passage.value:
-            raise Violation(f"signal: {passage}, but the signals were {given}")
+        if signals.get(passage.revision) != passage.value:
+            raise Violation(f"signal: {passage}, but the signals were {signals}")
         if passage.at_ms < told.seen_ms[passage.revision]:
             raise Violation(f"signal: {passage} came too early")
-    return {"signals given": len(given), "signals heard": len(passages)}
+    return {"signals given": len(signals), "signals heard": len(passages)}

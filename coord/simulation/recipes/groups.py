@@ -26,13 +26,13 @@ async def join(actor: Actor) -> None:
     with actor.at_work(_JOINERS):
         while not actor.is_over():
             try:
-                await request_with_cancellations(actor, lambda: _belong(actor, group))
+                await request_with_cancellations(actor, lambda: _join_once(actor, group))
             except CoordError as error:
                 actor.failed(error)
             await actor.think()
 
 
-async def _belong(actor: Actor, group: Group) -> None:
+async def _join_once(actor: Actor, group: Group) -> None:
     name = actor.rng.choice(NAMES)
     async with group.join(name, actor.name, ttl_ms=actor.ttl_ms) as presence:
         await actor.think(10.0)
@@ -54,20 +54,20 @@ async def follow(actor: Actor) -> None:
 
 
 async def _follow(actor: Actor, group: Group) -> None:
-    over = asyncio.ensure_future(actor.until(lambda: _is_over(actor)))
+    run_over = asyncio.ensure_future(actor.until(lambda: _is_over(actor)))
     try:
-        while not (over.done() and not group.members):
+        while not (run_over.done() and not group.members):
             members = tuple((member.name, member.joined) for member in group.members)
             actor.journal.listings.append(Listing(group.revision, members))
             change = asyncio.ensure_future(group.change())
             await asyncio.wait(
-                (change, over) if not over.done() else (change,),
+                (change, run_over) if not run_over.done() else (change,),
                 return_when=asyncio.FIRST_COMPLETED,
             )
             change.cancel()
             await asyncio.gather(change, return_exceptions=True)
     finally:
-        over.cancel()
+        run_over.cancel()
 
 
 def _is_over(actor: Actor) -> bool:
@@ -78,12 +78,12 @@ def check_group(told: Observations) -> dict[str, int]:
     """Check the lists that the followers saw."""
     members = key_lifetimes(told.events, PREFIX)
     for listing in told.journal.listings:
-        at = listing.revision
-        there = tuple(
-            (life.key.removeprefix(PREFIX).decode(), life.token)
-            for life in members
-            if life.token <= at < life.end
+        revision = listing.revision
+        expected = tuple(
+            (lifetime.key.removeprefix(PREFIX).decode(), lifetime.token)
+            for lifetime in members
+            if lifetime.token <= revision < lifetime.end
         )
-        if listing.members != there:
-            raise Violation(f"group: {listing}, but the log has {there}")
+        if listing.members != expected:
+            raise Violation(f"group: {listing}, but the log has {expected}")
     return {"members joined": len(members), "lists seen": len(told.journal.listings)}

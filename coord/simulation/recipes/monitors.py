@@ -24,17 +24,17 @@ _MACHINES = "machines"
 
 
 async def be_there(actor: Actor) -> None:
-    """Be present for a while, under a name that others use too."""
+    """Repeatedly register a leased key for a while, under a name that others use too."""
     with actor.at_work(_MACHINES):
         while not actor.is_over():
             try:
-                await request_with_cancellations(actor, lambda: _be_there(actor))
+                await request_with_cancellations(actor, lambda: _register_once(actor))
             except CoordError as error:
                 actor.failed(error)
             await actor.think()
 
 
-async def _be_there(actor: Actor) -> None:
+async def _register_once(actor: Actor) -> None:
     key = PREFIX + actor.rng.choice(_NAMES).encode()
     async with Presence(actor.client, key, actor.name, ttl_ms=actor.ttl_ms) as presence:
         await actor.think(10.0)
@@ -48,13 +48,13 @@ async def notice(actor: Actor) -> None:
     ended = False
     while not ended:
         try:
-            ended = await request_with_cancellations(actor, lambda: _notice(actor))
+            ended = await request_with_cancellations(actor, lambda: _run_monitor(actor))
         except CoordError as error:
             actor.failed(error)
             await actor.think()
 
 
-async def _notice(actor: Actor) -> bool:
+async def _run_monitor(actor: Actor) -> bool:
     client = CountingReads(actor.client)
     async with Monitor(client, PREFIX) as monitor:
         watched = Watched(monitor.revision, monitor.present)
@@ -74,60 +74,64 @@ async def _notice(actor: Actor) -> bool:
 
 
 def check_sightings(told: Observations) -> dict[str, int]:
-    """Check what the monitors reported."""
-    truth = states(told.events, PREFIX)
-    happened = _happened(told)
+    """Check the changes that the monitors reported against the log."""
+    true_states = states(told.events, PREFIX)
+    logged_changes = _logged_changes(told)
     for watched in told.journal.watched:
-        there = {_name(key) for key in state_at(truth, watched.began)}
-        if there != set(watched.present):
-            raise Violation(f"monitor: {watched.present} at {watched.began}, not {there}")
+        existing_names = {_name(key) for key in state_at(true_states, watched.began)}
+        if existing_names != set(watched.present):
+            raise Violation(f"monitor: {watched.present} at {watched.began}, not {existing_names}")
         if watched.overtaken:
-            _check_overtaken(watched)
+            _check_after_reread(watched)
             continue
-        due = [change for change in happened if change.revision > watched.began]
+        expected = [change for change in logged_changes if change.revision > watched.began]
         if not watched.ended:
-            due = due[: len(watched.sightings)]
-        if watched.sightings != due:
-            raise Violation(f"monitor: got {watched.sightings}, expected {due}")
-    noticed = [sighting for watched in told.journal.watched for sighting in watched.sightings]
+            expected = expected[: len(watched.sightings)]
+        if watched.sightings != expected:
+            raise Violation(f"monitor: got {watched.sightings}, expected {expected}")
+    reported = [
+        reported_change for watched in told.journal.watched for reported_change in watched.sightings
+    ]
     return {
         **{
-            f"monitor: {what.value}": sum(sighting.what is what for sighting in noticed)
-            for what in ChangeKind
+            f"monitor: {kind.value}": sum(
+                reported_change.what is kind for reported_change in reported
+            )
+            for kind in ChangeKind
         },
         "monitors that read anew": sum(monitor.overtaken for monitor in told.journal.watched),
     }
 
 
-def _happened(observations: Observations) -> list[KeyChange]:
+def _logged_changes(observations: Observations) -> list[KeyChange]:
     values: dict[bytes, bytes] = {}
     events = [event for event in in_order(observations.events) if event.kv.key.startswith(PREFIX)]
-    return [_sighting(event, values) for event in events]
+    return [_change_of(event, values) for event in events]
 
 
-def _sighting(event: Event, values: dict[bytes, bytes]) -> KeyChange:
+def _change_of(event: Event, values: dict[bytes, bytes]) -> KeyChange:
     kv = event.kv
     if event.kind is EventKind.DELETE:
-        what = ChangeKind.VANISHED if event.cause is Cause.EXPIRED else ChangeKind.LEFT
-        return KeyChange(_name(kv.key), what, values.pop(kv.key), kv.mod_revision)
-    what = ChangeKind.CHANGED if kv.key in values else ChangeKind.CAME
+        kind = ChangeKind.VANISHED if event.cause is Cause.EXPIRED else ChangeKind.LEFT
+        return KeyChange(_name(kv.key), kind, values.pop(kv.key), kv.mod_revision)
+    kind = ChangeKind.CHANGED if kv.key in values else ChangeKind.CAME
     values[kv.key] = kv.value
-    return KeyChange(_name(kv.key), what, kv.value, kv.mod_revision)
+    return KeyChange(_name(kv.key), kind, kv.value, kv.mod_revision)
 
 
 def _name(key: bytes) -> str:
     return key.removeprefix(PREFIX).decode()
 
 
-def _check_overtaken(watched: Watched) -> None:
-    """Check that nobody appears twice or leaves twice, and that all are gone at the end."""
+def _check_after_reread(watched: Watched) -> None:
+    """Check that no key appears twice or leaves twice, and that all are gone at the end."""
     present = set(watched.present)
-    for sighting in watched.sightings:
-        if (sighting.what is ChangeKind.CAME) is (sighting.name in present):
-            raise Violation(f"monitor: {sighting}, but there were {present}")
-        if sighting.what is ChangeKind.CAME:
-            present.add(sighting.name)
-        elif sighting.what is not ChangeKind.CHANGED:
-            present.remove(sighting.name)
+    for reported_change in watched.sightings:
+        if (reported_change.what is ChangeKind.CAME) is (reported_change.name in present):
+            raise Violation(f"monitor: {reported_change}, but there were {present}")
+        if reported_change.what is ChangeKind.CAME:
+            present.add(reported_change.name)
+        elif reported_change.what is not ChangeKind.CHANGED:
+            present.remove(reported_change.name)
     if watched.ended and present:
         raise Violation(f"monitor: {present} were never reported as gone")

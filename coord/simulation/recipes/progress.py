@@ -1,4 +1,4 @@
-"""Programs that report the progress of their tasks, and others that look at all tasks.
+"""Programs that report the progress of their tasks, and others that observe all tasks.
 
 The last report of a task must arrive, even if earlier ones were skipped. An observer must see what
 the log has at the observer's revision.
@@ -24,7 +24,7 @@ _REPORTERS = "reporters"
 
 
 async def report(actor: Actor) -> None:
-    """Work on a task of its own, repeatedly."""
+    """Repeatedly start a task and report its progress."""
     with actor.at_work(_REPORTERS):
         while not actor.is_over():
             try:
@@ -58,26 +58,26 @@ def _has_arrived(board: Board, task: str) -> bool:
 
 
 async def look(actor: Actor) -> None:
-    """Look at all tasks until the last reporter has ended."""
+    """Record samples of all tasks' progress until the last reporter has ended."""
     ended = False
     while not ended:
         try:
-            ended = await request_with_cancellations(actor, lambda: _look(actor))
+            ended = await request_with_cancellations(actor, lambda: _observe_board(actor))
         except CoordError as error:
             actor.failed(error)
             await actor.think()
 
 
-async def _look(actor: Actor) -> bool:
-    over = asyncio.ensure_future(actor.until(lambda: _is_over(actor)))
+async def _observe_board(actor: Actor) -> bool:
+    run_over = asyncio.ensure_future(actor.until(lambda: _is_over(actor)))
     try:
         async with Board(actor.client, PREFIX) as board:
-            while not (over.done() and not board.tasks):
+            while not (run_over.done() and not board.tasks):
                 actor.journal.glances.append(ProgressSample(board.revision, board.tasks))
                 change = asyncio.ensure_future(board.change())
                 try:
                     await asyncio.wait(
-                        (change,) if over.done() else (change, over),
+                        (change,) if run_over.done() else (change, run_over),
                         return_when=asyncio.FIRST_COMPLETED,
                     )
                     if change.done():
@@ -87,7 +87,7 @@ async def _look(actor: Actor) -> bool:
                     await asyncio.gather(change, return_exceptions=True)
         return True
     finally:
-        over.cancel()
+        run_over.cancel()
 
 
 def _is_over(actor: Actor) -> bool:
@@ -96,15 +96,15 @@ def _is_over(actor: Actor) -> bool:
 
 def check_reports(told: Observations) -> dict[str, int]:
     """Check what the observers saw."""
-    truth = states(told.events, PREFIX)
-    for glance in told.journal.glances:
-        there = {
+    true_states = states(told.events, PREFIX)
+    for sample in told.journal.glances:
+        expected = {
             key.removeprefix(PREFIX).decode(): msgspec.json.decode(kv.value, type=Progress)
-            for key, kv in state_at(truth, glance.revision).items()
+            for key, kv in state_at(true_states, sample.revision).items()
         }
-        if glance.tasks != there:
-            raise Violation(f"tasks: {glance}, but the log has {there}")
+        if sample.tasks != expected:
+            raise Violation(f"tasks: {sample}, but the log has {expected}")
     return {
-        "reports of tasks": len(truth) - 1,
+        "reports of tasks": len(true_states) - 1,
         "tasks looked at": len(told.journal.glances),
     }

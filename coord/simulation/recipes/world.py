@@ -1,6 +1,6 @@
 """A simulated cluster whose applications are programs that use recipes.
 
-The nodes, the network, the faults and the checks of the log are those of coord.testing. This module
+The nodes, the network, the faults and the checks of the log come from `World`. This module
 adds the processes, their faults, and the checks of the recipes' guarantees after the end of the
 run.
 """
@@ -32,8 +32,8 @@ class RecipeWorld(World):
 
     Args:
         seed: the seed of all random numbers.
-        swarm: the properties of the cluster and its faults. `clients` more clients send random
-            requests.
+        swarm: the properties of the cluster and its faults. Its `clients` is the number of extra
+            clients that send random requests.
         manners: how the processes behave.
         parts: the recipes that they run.
         trace: receives what happens.
@@ -76,14 +76,16 @@ class RecipeWorld(World):
     def verify(self) -> None:
         """Check the cluster, then the recipes."""
         super().verify()
-        sessions = {s.lease: s for player in self.players for s in player.sessions}
+        sessions = {
+            session.lease: session for player in self.players for session in player.sessions
+        }
         observations = Observations(
             self.replay.events, self.store_checks.seen_ms, sessions, self.journal
         )
         for part in self.parts:
             self.journal.counts.update(Counter(part.check(observations)))
 
-    # --- as programs' oracle ----------------------------------------------------------------
+    # --- the programs' Oracle ---------------------------------------------------------------
 
     @property
     def revision(self) -> int:
@@ -109,12 +111,19 @@ class RecipeWorld(World):
         nodes = [host.process for host in self.hosts]
         return [node.store for node in nodes if node is not None]
 
-    # --- what lives in it -------------------------------------------------------------------
+    # --- applications -----------------------------------------------------------------------
 
     def _applications(self, addresses: list[str]) -> Sequence[Application]:
         clients: list[Application] = [
-            SimClient(f"c{n}", self.schedule, self.network, addresses, self.swarm, self.history)
-            for n in range(1, self.swarm.clients + 1)
+            SimClient(
+                f"c{client_number}",
+                self.schedule,
+                self.network,
+                addresses,
+                self.swarm,
+                self.history,
+            )
+            for client_number in range(1, self.swarm.clients + 1)
         ]
         rng = self.schedule.stream("cast")
         for number in range(1, self._behaviour.players + 1):

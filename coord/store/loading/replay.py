@@ -1,7 +1,7 @@
 """Rebuilds history from a snapshot by undoing the current state, change by change.
 
-Large deletes become runs again, and their old values are packed as they arrive. Otherwise, a member
-could not load what it has held.
+A large deletion becomes a compact `Run` again, with packed old values. Otherwise, loading could
+need more memory than the member had.
 """
 
 from msgspec.structs import replace
@@ -27,7 +27,7 @@ from coord.store.snapshots.blocks import UNDO_CAUSE_SHIFT, UNDO_DELETE, UNDO_MOR
 
 _CAUSES = {int(cause): cause for cause in Cause}  # several times faster than Cause(number)
 _MOVES = (Cause.CLAIMED, Cause.GIVEN_BACK)
-_RUN_BYTES = 256 * 1024  # of old values, from which even few deletes are a run
+_RUN_BYTES = 256 * 1024  # with old values of this size, even a few deletes form a run
 
 
 class _Deletes:
@@ -36,38 +36,38 @@ class _Deletes:
     def __init__(self, cause: Cause, packs_below: int) -> None:
         self.cause = cause
         self.removed: list[KeyValue | bytes] = []
-        """As in a run."""
+        """The old version of each key, or only its name; see `Run`."""
         self.tombstones: list[KeyValue | None] = []
         """While it is no run: the tombstone of each key, if a later change links to it."""
         self.blocks: list[PackedBlock] = []
         self._packs_below = packs_below
-        self._idle: list[tuple[int, KeyValue]] = []  # still to be packed, with their positions
-        self._idle_bytes = 0
+        self._unpacked: list[tuple[int, KeyValue]] = []  # still to be packed, with their positions
+        self._unpacked_bytes = 0
 
     def is_run(self) -> bool:
-        """Whether they are many or large."""
-        is_large = bool(self.blocks) or self._idle_bytes >= _RUN_BYTES
+        """Whether the deletes are so many or so large that they are stored as a `Run`."""
+        is_large = bool(self.blocks) or self._unpacked_bytes >= _RUN_BYTES
         return is_large or len(self.removed) >= keyspace.RUN_KEYS
 
-    def add(self, before: KeyValue | bytes, linked: KeyValue | None) -> None:
+    def add(self, before: KeyValue | bytes, linked_tombstone: KeyValue | None) -> None:
         """Add the next delete."""
         if (
             isinstance(before, KeyValue)
             and before.mod_revision < self._packs_below
             and type(before.value) is bytes
         ):
-            self._idle.append((len(self.removed), before))
-            self._idle_bytes += len(before.key) + len(before.value)
+            self._unpacked.append((len(self.removed), before))
+            self._unpacked_bytes += len(before.key) + len(before.value)
         self.removed.append(before)
         if not self.is_run():
-            self.tombstones.append(linked)
-        elif self._idle_bytes >= _RUN_BYTES or len(self._idle) >= keyspace.RUN_KEYS:
-            rows = [kv for _, kv in reversed(self._idle)]
+            self.tombstones.append(linked_tombstone)
+        elif self._unpacked_bytes >= _RUN_BYTES or len(self._unpacked) >= keyspace.RUN_KEYS:
+            rows = [kv for _, kv in reversed(self._unpacked)]
             self.blocks += reversed([*map(pack_block, divided(rows, KEYS_MAX))])
-            for at, kv in self._idle:
-                self.removed[at] = kv.key
-            self._idle = []
-            self._idle_bytes = 0
+            for position, kv in self._unpacked:
+                self.removed[position] = kv.key
+            self._unpacked = []
+            self._unpacked_bytes = 0
 
 
 class Replay:
@@ -77,7 +77,7 @@ class Replay:
         latest: every live key at `revision`; only read.
         revision: the current one.
         compact_revision: the oldest revision with a record, unless it is below 2.
-        cache: that of the store's packed keys, if it has any.
+        cache: the cache of the store's packed keys, if it has any.
     """
 
     def __init__(
@@ -91,13 +91,15 @@ class Replay:
         self._latest = latest
         self._revision = revision
         self._compact_revision = compact_revision
-        self._at = revision  # the next revision to undo
-        # Keys that differ from `latest` after revision `_at`.
+        self._undo_revision = revision  # the next revision to undo
+        # Keys that differ from `latest` after revision `_undo_revision`.
         self._older: dict[bytes, KeyValue] = {}
-        self._open: list[Changed] = []  # changes of the revision being undone, newest first
-        self._open_runs: list[Run] = []  # with positions in that order
-        self._deletes: _Deletes | None = None  # not in `_open` yet
-        self._is_open = False
+        self._pending_changes: list[
+            Changed
+        ] = []  # changes of the revision being undone, newest first
+        self._pending_runs: list[Run] = []  # with positions in that order
+        self._deletes: _Deletes | None = None  # not in `_pending_changes` yet
+        self._is_within_revision = False
         self._bulky_revision = 0
         self._entries: list[Entry] = []
         self._prev_kvs: list[KeyValue | None] = []
@@ -120,28 +122,34 @@ class Replay:
                 assert type(row) is Undo
                 self._undo_one(row)
                 continue
+            # A bare key is the common case: the revision only created that key.
             kv = (older.pop(row, None) if older else None) or latest.get(row)
-            if kv is None or kv.mod_revision != self._at or not kv.version or self._is_open:
-                raise self._unfit(row)
+            if (
+                kv is None
+                or kv.mod_revision != self._undo_revision
+                or not kv.version
+                or self._is_within_revision
+            ):
+                raise self._mismatch_error(row)
             entries.append(kv)
             prev_kvs.append(None)
-            self._at -= 1
+            self._undo_revision -= 1
 
     def _undo_one(self, row: Undo) -> None:
         before = row.before
-        what = row.what
+        flags = row.what
         older = self._older
         key = before if isinstance(before, bytes) else before.key
-        is_delete = what & UNDO_DELETE
+        is_delete = flags & UNDO_DELETE
         kv = older.pop(key, None) or self._latest.get(key)
-        cause = _CAUSES.get(what >> UNDO_CAUSE_SHIFT)
+        cause = _CAUSES.get(flags >> UNDO_CAUSE_SHIFT)
         fits = (
             is_delete
             if kv is None
-            else kv.mod_revision == self._at and (not kv.version) == is_delete
+            else kv.mod_revision == self._undo_revision and (not kv.version) == is_delete
         )
         if cause is None or not fits:
-            raise self._unfit(key)
+            raise self._mismatch_error(key)
         if isinstance(before, KeyValue) and before.mod_revision >= self._compact_revision:
             older[key] = before  # no step undoes an older version
         if is_delete:
@@ -149,28 +157,30 @@ class Replay:
         else:
             assert kv is not None
             self._close_deletes()
-            self._open.append(Change(kv, before_of(before), cause))
-        self._is_open = bool(what & UNDO_MORE)
-        if not self._is_open:
+            self._pending_changes.append(Change(kv, before_of(before), cause))
+        self._is_within_revision = bool(flags & UNDO_MORE)
+        if not self._is_within_revision:
             self._close_revision()
 
     def _undo_delete(
-        self, key: bytes, before: KeyValue | bytes, linked: KeyValue | None, cause: Cause
+        self, key: bytes, before: KeyValue | bytes, linked_tombstone: KeyValue | None, cause: Cause
     ) -> None:
         deletes = self._deletes
         if deletes and (deletes.cause is not cause or key >= key_of(deletes.removed[-1])):
             self._close_deletes()
         if cause in _MOVES:  # all runs of a record must have one cause
-            self._add_delete(before, linked, cause)
+            self._add_delete(before, linked_tombstone, cause)
             return
         self._deletes = self._deletes or _Deletes(cause, self._compact_revision)
-        self._deletes.add(before, linked)
+        self._deletes.add(before, linked_tombstone)
 
-    def _add_delete(self, before: KeyValue | bytes, linked: KeyValue | None, cause: Cause) -> None:
-        if linked is None:
+    def _add_delete(
+        self, before: KeyValue | bytes, linked_tombstone: KeyValue | None, cause: Cause
+    ) -> None:
+        if linked_tombstone is None:
             key = key_of(before)
-            linked = self.tombstones[key] = tombstone(key, self._at)
-        self._open.append(Change(linked, before_of(before), cause))
+            linked_tombstone = self.tombstones[key] = tombstone(key, self._undo_revision)
+        self._pending_changes.append(Change(linked_tombstone, before_of(before), cause))
 
     def _close_deletes(self) -> None:
         deletes = self._deletes
@@ -179,23 +189,31 @@ class Replay:
             return
         removed = deletes.removed
         blocks = deletes.blocks
-        start = len(self._open)
+        start = len(self._pending_changes)
         if not deletes.is_run():
-            for before, linked in zip(removed, deletes.tombstones, strict=True):
-                self._add_delete(before, linked, deletes.cause)
+            for before, linked_tombstone in zip(removed, deletes.tombstones, strict=True):
+                self._add_delete(before, linked_tombstone, deletes.cause)
             return
         packed = PackedKeys.restored(blocks[::-1], {}, self._cache) if blocks else None
-        self._open += removed
+        self._pending_changes += removed
         least = key_of(removed[-1])
         greatest = key_of(removed[0])
-        self._open_runs.append(
-            Run(self._at, start, len(self._open), least, greatest, deletes.cause, packed)
+        self._pending_runs.append(
+            Run(
+                self._undo_revision,
+                start,
+                len(self._pending_changes),
+                least,
+                greatest,
+                deletes.cause,
+                packed,
+            )
         )
 
     def _close_revision(self) -> None:
         self._close_deletes()
-        changes = self._open
-        self._open = []
+        changes = self._pending_changes
+        self._pending_changes = []
         changes.reverse()
         first = changes[0]
         count = len(changes)
@@ -204,21 +222,22 @@ class Replay:
             self._prev_kvs.append(first.before)
         else:
             record = Record(changes)
-            if self._open_runs:
+            if self._pending_runs:
                 self.runs[:0] = record.runs = tuple(
                     replace(run, start=count - run.stop, stop=count - run.start)
-                    for run in reversed(self._open_runs)
+                    for run in reversed(self._pending_runs)
                 )
-                self._open_runs = []
+                self._pending_runs = []
             if not self._bulky_revision and record.is_bulky:
-                self._bulky_revision = self._at
+                self._bulky_revision = self._undo_revision
             self._entries.append(record)
             self._prev_kvs.append(None)
-        self._at -= 1
+        self._undo_revision -= 1
 
-    def _unfit(self, key: bytes) -> ProtocolError:
+    def _mismatch_error(self, key: bytes) -> ProtocolError:
         return ProtocolError(
-            f"damaged snapshot: revision {self._at} does not fit key {key!r}", ErrorCode.MALFORMED
+            f"damaged snapshot: revision {self._undo_revision} does not fit key {key!r}",
+            ErrorCode.MALFORMED,
         )
 
     def history(self) -> History:
@@ -227,9 +246,9 @@ class Replay:
         Raises:
             ProtocolError: revisions are missing or too many.
         """
-        if self._is_open or self._at != max(self._compact_revision, 2) - 1:
+        if self._is_within_revision or self._undo_revision != max(self._compact_revision, 2) - 1:
             raise ProtocolError(
-                f"damaged snapshot: history goes back to {self._at + 1}, "
+                f"damaged snapshot: history goes back to {self._undo_revision + 1}, "
                 f"not to {self._compact_revision}",
                 ErrorCode.MALFORMED,
             )

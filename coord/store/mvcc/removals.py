@@ -1,9 +1,9 @@
-"""Completes the removal of many keys after its revision, so that nobody has to wait for it.
+"""Completes a large deletion lazily, so that no request waits for it.
 
-Looking up a million keys takes seconds. A large removal therefore only takes its keys out of the
-sort order, and lists their names as its changes. Their last versions stay in the table of current
-keys, and move to the changes when they are first needed. At the latest, that is when footprint.py
-counts them, in portions between other work. No answer depends on how far that has come.
+Looking up a million keys takes seconds. So a large deletion only removes its keys from the sort
+order, and records their names as its changes. Their last versions stay in `latest`, the table of
+current keys. Each replaces its name in the changes when first needed, or when footprint.py counts
+it in the background. No reply depends on that progress.
 """
 
 from bisect import bisect_left
@@ -22,18 +22,18 @@ class _Removal:
 
     keys: list[bytes]
     listed: list[bytes]
-    """The keys, and between them those that were packed."""
+    """All keys of the deletion: `keys`, merged with those that were in packed storage."""
     changes: list[Changed]
     start: int
     done: int = 0
-    """The versions of the first so many keys have moved, and perhaps others."""
+    """The number of leading keys whose versions have moved. Later ones may have moved too."""
 
-    def keys_before(self, place: int) -> int:
+    def keys_before(self, position: int) -> int:
         """Return the number of keys before a position in `changes`."""
-        at = max(place - self.start, 0)
-        if len(self.keys) == len(self.listed) or at >= len(self.listed):
-            return min(at, len(self.keys))
-        return bisect_left(self.keys, self.listed[at])
+        index = max(position - self.start, 0)
+        if len(self.keys) == len(self.listed) or index >= len(self.listed):
+            return min(index, len(self.keys))
+        return bisect_left(self.keys, self.listed[index])
 
     def places(self, first: int, stop: int) -> Iterable[int]:
         """Return the positions in `changes` of the keys [first, stop)."""
@@ -67,9 +67,9 @@ class Removals:
         """Return the current version of a key. After None, it is not in `latest` either."""
         if self.left and key in self._latest:
             for removal in self._unfinished:
-                at = bisect_left(removal.keys, key, removal.done)
-                if at < len(removal.keys) and removal.keys[at] == key:
-                    self._move(removal, at, at + 1)
+                index = bisect_left(removal.keys, key, removal.done)
+                if index < len(removal.keys) and removal.keys[index] == key:
+                    self._move(removal, index, index + 1)
         return self._latest.get(key)
 
     def fill(self, changes: list[Changed], start: int, stop: int) -> None:
@@ -87,10 +87,10 @@ class Removals:
         first = max(first, removal.done)
         stop = min(stop, len(removal.keys))
         changes = removal.changes
-        for place in removal.places(first, stop):
-            key = changes[place]
-            if type(key) is bytes:
-                kv = changes[place] = self._latest.pop(key)
+        for position in removal.places(first, stop):
+            key = changes[position]
+            if type(key) is bytes:  # still only a name, so its version has not moved
+                kv = changes[position] = self._latest.pop(key)
                 self.left -= 1
                 if kv.lease:
                     self._leases.detach_removed(kv.lease, key)
@@ -98,5 +98,5 @@ class Removals:
             removal.done = stop
         if not self.left or removal.done == len(removal.keys):
             # A new list, because callers may be iterating over the old one.
-            others = self._unfinished if self.left else []
-            self._unfinished = [other for other in others if other is not removal]
+            remaining = self._unfinished if self.left else []
+            self._unfinished = [other for other in remaining if other is not removal]

@@ -26,10 +26,10 @@ from coord.store.rejection import Rejection
 from coord.store.scan import next_bytes
 from coord.store.spans import high_of, prefix_end
 
-_KEY_BYTES_MAX = limits.KEY_BYTES_MAX + limits.VALUE_BYTES_MAX  # with its value
-_PAUSE_KEYS = 4096  # claimed keys of an ending lease returned between two pauses
+_KV_BYTES_MAX = limits.KEY_BYTES_MAX + limits.VALUE_BYTES_MAX  # a key with its value
+_PAUSE_KEYS = 4096  # how many claims of an ending lease are returned between two pauses
 _CLAIMED = Cause.CLAIMED  # the members of an enum are slow to look up
-_BISECTED_SHARE = 4  # with fewer claims than this share of a lease's keys, look from the claims
+_BISECTED_SHARE = 4  # search by bisection if a lease has this many times more keys than claims
 _BLOCK_KEYS = 256  # number of keys to check at a time, if the first ones were not all free
 
 
@@ -48,10 +48,12 @@ def claim(space: Keyspace, op: Claim) -> ClaimReply:
     if not free:
         return ClaimReply(space.shown_revision, ())
     sources = [kv.key for kv in free]
-    cut = len(op.source)
-    taken = space.move(sources, [op.target + key[cut:] for key in sources], op.lease, _CLAIMED)
-    space.account.charge_answer(taken)
-    return ClaimReply(space.shown_revision, tuple(taken))
+    prefix_length = len(op.source)
+    claimed = space.move(
+        sources, [op.target + key[prefix_length:] for key in sources], op.lease, _CLAIMED
+    )
+    space.account.charge_answer(claimed)
+    return ClaimReply(space.shown_revision, tuple(claimed))
 
 
 def _free_keys(space: Keyspace, op: Claim) -> list[KeyValue]:
@@ -62,39 +64,39 @@ def _free_keys(space: Keyspace, op: Claim) -> list[KeyValue]:
     free: list[KeyValue] = []
     low = op.source
     high = high_of(prefix_end(op.source))
-    want = op.limit
+    block_size = op.limit
     current = space.current
     origins = space.origins
-    making = space.making
+    pending_revision = space.making
     target = op.target
-    cut = len(op.source)
-    key_bytes_max = limits.KEY_BYTES_MAX - len(target) + cut
+    prefix_length = len(op.source)
+    key_bytes_max = limits.KEY_BYTES_MAX - len(target) + prefix_length
     while True:
-        kvs = space.first(low, high, want)
-        is_any_taken = space.has_any([target + kv.key[cut:] for kv in kvs])
+        kvs = space.first(low, high, block_size)
+        is_any_taken = space.has_any([target + kv.key[prefix_length:] for kv in kvs])
         free += [
             kv
             for kv in kvs
-            if not (is_any_taken and current(target + kv.key[cut:]))
+            if not (is_any_taken and current(target + kv.key[prefix_length:]))
             and kv.key not in origins
-            and kv.mod_revision != making
+            and kv.mod_revision != pending_revision
             and len(kv.key) <= key_bytes_max
         ]
-        if len(kvs) < want or len(free) >= op.limit:
-            return _fitting(free[: op.limit], space.account.reply_bytes)
+        if len(kvs) < block_size or len(free) >= op.limit:
+            return _trim_to_reply(free[: op.limit], space.account.reply_bytes)
         space.account.charge_keys(len(kvs))
         space.meter.spend(len(kvs))
         low = next_bytes(kvs[-1].key)
-        want = max(op.limit, _BLOCK_KEYS)
+        block_size = max(op.limit, _BLOCK_KEYS)
 
 
-def _fitting(kvs: list[KeyValue], left_bytes: int) -> list[KeyValue]:
-    if len(kvs) * _KEY_BYTES_MAX <= left_bytes:
+def _trim_to_reply(kvs: list[KeyValue], left_bytes: int) -> list[KeyValue]:
+    if len(kvs) * _KV_BYTES_MAX <= left_bytes:
         return kvs
-    for at, kv in enumerate(kvs):
+    for index, kv in enumerate(kvs):
         left_bytes -= limits.KEY_BYTES_MAX + len(kv.value)
         if left_bytes < 0:
-            return kvs[:at]
+            return kvs[:index]
     return kvs
 
 
@@ -132,43 +134,47 @@ def _end_with_claims(space: Keyspace, lease_id: int, cause: Cause) -> None:
     if lease_id in space.packed.lease_counts:
         _end_with_packed(space, lease_id, keys, cause)
         return
-    begin = 0
-    for start, stop in _stretches(_claimed_among(space, lease_id, keys)):
-        space.remove_leased(lease_id, keys[begin:start], b"", None, cause)
+    next_index = 0
+    for start, stop in _consecutive_ranges(_claimed_among(space, lease_id, keys)):
+        space.remove_leased(lease_id, keys[next_index:start], b"", None, cause)
         _return_all(space, keys[start:stop])
         space.meter.spend(stop - start)
-        begin = stop
-    space.remove_leased(lease_id, keys[begin:], b"", None, cause)
+        next_index = stop
+    space.remove_leased(lease_id, keys[next_index:], b"", None, cause)
 
 
 def _end_with_packed(space: Keyspace, lease_id: int, keys: list[bytes], cause: Cause) -> None:
     """Return the claims among `keys` one by one, because packed keys may lie between any two."""
-    begin = 0
+    next_index = 0
     low = b""
-    for at in _claimed_among(space, lease_id, keys):
-        space.remove_leased(lease_id, keys[begin:at], low, keys[at], cause)
-        _return(space, keys[at])
-        begin = at + 1
-        low = keys[at]
-    space.remove_leased(lease_id, keys[begin:], low, None, cause)
+    for index in _claimed_among(space, lease_id, keys):
+        space.remove_leased(lease_id, keys[next_index:index], low, keys[index], cause)
+        _return(space, keys[index])
+        next_index = index + 1
+        low = keys[index]
+    space.remove_leased(lease_id, keys[next_index:], low, None, cause)
 
 
 def _claimed_among(space: Keyspace, lease_id: int, keys: list[bytes]) -> list[int]:
     """Return the positions of the claimed ones among the sorted keys of a lease."""
     origins = space.origins
     if len(keys) <= _BISECTED_SHARE * len(origins):
-        return [at for at, key in enumerate(keys) if key in origins]
+        return [index for index, key in enumerate(keys) if key in origins]
     claimed = [key for key in origins if space.latest[key].lease == lease_id]
     return sorted([bisect_left(keys, key) for key in claimed])
 
 
-def _stretches(places: list[int]) -> Iterator[tuple[int, int]]:
+def _consecutive_ranges(positions: list[int]) -> Iterator[tuple[int, int]]:
     """Yield consecutive positions as [start, stop), at most _PAUSE_KEYS together."""
     start = 0
-    for at in range(1, len(places) + 1):
-        if at == len(places) or places[at] != places[at - 1] + 1 or at - start == _PAUSE_KEYS:
-            yield places[start], places[at - 1] + 1
-            start = at
+    for index in range(1, len(positions) + 1):
+        if (
+            index == len(positions)
+            or positions[index] != positions[index - 1] + 1
+            or index - start == _PAUSE_KEYS
+        ):
+            yield positions[start], positions[index - 1] + 1
+            start = index
 
 
 def _return_all(space: Keyspace, keys: list[bytes]) -> None:
@@ -187,8 +193,8 @@ def _return(space: Keyspace, key: bytes) -> None:
     if space.current(origin) is not None:
         origin = _next_free_name(space, origin, before.create_revision)
     revision = space.making
-    back = KeyValue(origin, before.value, revision, revision, 1, 0, before.claims)
-    space.write(back, Cause.GIVEN_BACK)
+    returned = KeyValue(origin, before.value, revision, revision, 1, 0, before.claims)
+    space.write(returned, Cause.GIVEN_BACK)
 
 
 def _next_free_name(space: Keyspace, origin: bytes, token: int) -> bytes:

@@ -37,9 +37,8 @@ TRUSTED_MS = 1_000  # a level falls when an older worker starts, so an answer is
 
 def announcing(places: Places, worker: str, lease: int, level: int = NEWEST_LEVEL) -> list[Put]:
     """Return the operations with which a worker announces the levels up to `level`."""
-    names = map(
-        _feature_name, range(OLDEST_LEVEL, level + 1)
-    )  # the previous release counts the oldest
+    # The oldest level is included, because the previous release counts its keys.
+    names = map(_feature_name, range(OLDEST_LEVEL, level + 1))
     return [ops.put(places.feature(name) + worker.encode(), lease=lease) for name in names]
 
 
@@ -50,10 +49,10 @@ class FormatLevel:
         self._client = client
         self._places = places
         self._timer = timer
-        self._trusted_ms: dict[int, range] = {}
+        self._trusted_ms: dict[int, range] = {}  # by level: the Unix times of a cached answer
 
     async def is_reached(self, level: int) -> bool:
-        """Tell whether every live worker knows a level; True if there is no worker."""
+        """Return whether every live worker knows a level; True if there is no worker."""
         if level <= OLDEST_LEVEL:
             return True
         now_unix_ms = self._timer.now_unix_ms() if self._timer else 0
@@ -82,7 +81,8 @@ class FormatLevel:
         for prefix, announcements in zip(prefixes, reply.replies, strict=True):
             assert isinstance(announcements, RangeReply)
             names.append({kv.key.removeprefix(prefix).decode() for kv in announcements.kvs})
-        return tuple(sorted(names[0] - names[1]))
+        all_workers, upgraded_workers = names
+        return tuple(sorted(all_workers - upgraded_workers))
 
     async def require(self, level: int, what: str) -> None:
         """Check that every live worker knows a level.

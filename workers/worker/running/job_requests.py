@@ -69,14 +69,14 @@ class CancelRequests(Requests):
         ]
 
 
-# Passes on the logs of running jobs while somebody follows them.
-#
-# A follower writes a request under its own lease. The worker asks the child process for new output,
-# puts it under the follower's lease where the follower watches, and only then asks again. Output
-# thus never accumulates, everything is deleted with the follower, and a log that nobody follows
-# costs nothing.
 class LogFeeds(Requests):
-    """The followed logs of one worker."""
+    """Forwards the logs of one worker's running jobs to the programs that follow them.
+
+    A follower writes a request under its own lease. The worker asks the child process for new
+    output, puts it under the follower's lease where the follower watches, and only then asks again.
+    Output thus never accumulates, everything is deleted with the follower, and a log without a
+    follower costs nothing.
+    """
 
     def __init__(
         self, client: JobClient, places: Places, worker: str, ask: Callable[[str, int], None]
@@ -108,7 +108,7 @@ class LogFeeds(Requests):
                     self._sent.pop(event.kv.key, None)
 
     def started(self, held: HeldJob) -> None:
-        """Request the log of a job that was just given to a child, if somebody follows it."""
+        """Request the log of a job that was just given to a child, if it has a follower."""
         if self._requests_for(str(held.id)):
             self._request_output(str(held.id), FROM_START)
 

@@ -1,4 +1,4 @@
-"""Options for a job and its arguments."""
+"""Parses a job's arguments and options."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -44,13 +44,13 @@ def typed_call(
 
 
 def typed_args(
-    name: str, pairs: Sequence[str], given: str | None, catalog: Catalog
+    name: str, pairs: Sequence[str], json_text: str | None, catalog: Catalog
 ) -> dict[str, Any]:
     """Return the arguments on a command line, in plain form; see `typed_call`."""
     texts = split_pairs(pairs)
-    if given is not None and texts:
+    if json_text is not None and texts:
         raise click.UsageError("--json and NAME=VALUE are mutually exclusive")
-    return catalog.read(name, texts) if given is None else json_object(given, catalog)
+    return catalog.read(name, texts) if json_text is None else json_object(json_text, catalog)
 
 
 def split_pairs(pairs: Sequence[str]) -> dict[str, str]:
@@ -61,8 +61,8 @@ def split_pairs(pairs: Sequence[str]) -> dict[str, str]:
     """
     texts: dict[str, str] = {}
     for pair in pairs:
-        name, is_there, value = pair.partition("=")
-        if not name or not is_there:
+        name, separator, value = pair.partition("=")
+        if not name or not separator:
             raise click.UsageError(f"{pair!r} is not NAME=VALUE")
         if name in texts:
             raise click.UsageError(f"{name} is given twice")
@@ -74,7 +74,7 @@ def json_object(given: str, catalog: Catalog | None = None) -> dict[str, Any]:
     """Return the arguments that `--json` gives: an object, or @ and the name of a file with one.
 
     Raises:
-        Misuse: invalid JSON, or an unreadable file; the message names the place.
+        Misuse: invalid JSON, or an unreadable file; the message gives the position.
         UsageError: not an object.
     """
     file = DataFile.read(given[1:]) if given.startswith("@") else None
@@ -87,15 +87,19 @@ def json_object(given: str, catalog: Catalog | None = None) -> dict[str, Any]:
 
 
 def option_changes(said: Mapping[str, Any]) -> OptionChanges:
-    """Return the given options; for the others, those of the job apply."""
+    """Convert click's options to job options. Omitted ones keep the job's defaults."""
     changes = {name: value for name, value in said.items() if value not in (None, ())}
     per_queue = changes.pop("unique_per_queue", False)
     if key := changes.pop("unique_key", None):
         window_ms = changes.pop("unique_for_ms", 0)
         policy = changes.pop("unique_policy", "reject")
-        most_ms = changes.pop("unique_wait_max_ms", 0)
+        wait_max_ms = changes.pop("unique_wait_max_ms", 0)
         changes["unique"] = Unique(
-            key=key, window_ms=window_ms, policy=policy, wait_max_ms=most_ms, per_queue=per_queue
+            key=key,
+            window_ms=window_ms,
+            policy=policy,
+            wait_max_ms=wait_max_ms,
+            per_queue=per_queue,
         )
     elif per_queue:
         raise click.UsageError("--unique-per-queue needs --unique")

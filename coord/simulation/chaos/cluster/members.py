@@ -17,7 +17,7 @@ from coord.simulation.chaos.cluster.campaign import Campaign, Plan
 from coord.simulation.chaos.node_fleet import NodeFleet
 
 _SIZES = (3, 5, 3)
-_LOOK_S = 0.2
+_POLL_S = 0.2
 _SETTLE_S = 60.0
 
 
@@ -45,10 +45,10 @@ class MemberChanges:
         self.done: list[str] = []
         """The changes made, in order."""
         self._fleet = fleet
-        self._say = say
+        self._report = say
         self._members = deque(["n1"])
-        self._held = ""
-        """A member that was stopped on purpose."""
+        self._kept_down = ""
+        """The member that was stopped on purpose, and must not be restarted yet."""
         self._names = (f"n{number}" for number in range(2, 10_000))
 
     async def run(self, seconds: float) -> None:
@@ -60,71 +60,71 @@ class MemberChanges:
             TimeoutError: a change took longer than a minute.
         """
         until_s = time.monotonic() + seconds
-        reviving = asyncio.create_task(self._revive())
+        restarter = asyncio.create_task(self._keep_restarting())
         try:
             for size in _SIZES:
                 while len(self._members) < size:
                     await self._join()
                 while len(self._members) > size:
                     await self._remove()
-            while time.monotonic() < until_s or "n3" in self._members:
+            while time.monotonic() < until_s or "n3" in self._members:  # the last original
                 await self._join()
                 await self._remove()
                 await self._move()
                 await self._lose_disk()
         finally:
-            reviving.cancel()
+            restarter.cancel()
             with contextlib.suppress(asyncio.CancelledError):
-                await reviving
+                await restarter
 
     async def settle(self) -> None:
         """Wait until all members serve, including those just killed."""
-        await asyncio.to_thread(self._start_the_dead)
+        await asyncio.to_thread(self._restart_killed)
         await self._settle()
 
-    async def _revive(self) -> None:
+    async def _keep_restarting(self) -> None:
         while True:
-            await asyncio.sleep(_LOOK_S)
-            await asyncio.to_thread(self._start_the_dead)
+            await asyncio.sleep(_POLL_S)
+            await asyncio.to_thread(self._restart_killed)
 
-    def _start_the_dead(self) -> None:
+    def _restart_killed(self) -> None:
         for name in list(self._members):
-            if name != self._held and not self._fleet.machines[name].is_up:
+            if name != self._kept_down and not self._fleet.machines[name].is_up:
                 self._fleet.start_again(name)
 
     async def _join(self) -> None:
         name = next(self._names)
-        at = next(member for member in self._members if self._fleet.machines[member].is_up)
-        await asyncio.to_thread(self._fleet.join, name, at)
+        contact = next(member for member in self._members if self._fleet.machines[member].is_up)
+        await asyncio.to_thread(self._fleet.join, name, contact)
         self._members.append(name)
-        await self._note(f"{name} joined")
+        await self._record(f"{name} joined")
 
     async def _remove(self) -> None:
         name = self._members[0]
-        await self._ask(lambda client: client.remove_member(name))
+        await self._retry_change(lambda client: client.remove_member(name))
         self._members.popleft()
-        await self._note(f"{name} removed")
+        await self._record(f"{name} removed")
         await asyncio.to_thread(self._fleet.forget, name)
 
     async def _move(self) -> None:
-        name = self._held = self._members[-1]
+        name = self._kept_down = self._members[-1]
         await asyncio.to_thread(self._fleet.stop, name)
         address = self._fleet.move(name)
-        await self._ask(lambda client: client.move_member(name, address))
-        self._held = ""
-        await self._note(f"{name} moved")
+        await self._retry_change(lambda client: client.move_member(name, address))
+        self._kept_down = ""
+        await self._record(f"{name} moved")
 
     async def _lose_disk(self) -> None:
-        name = self._held = self._members[0]
+        name = self._kept_down = self._members[0]
         if self._fleet.machines[name].is_up:
             await asyncio.to_thread(self._fleet.kill, name)
         await asyncio.to_thread(self._fleet.empty, name)
-        await self._ask(lambda client: client.replace_member(name))
+        await self._retry_change(lambda client: client.replace_member(name))
         self._fleet.machines[name].options = ("--join", self._fleet.endpoints())
-        self._held = ""
-        await self._note(f"{name} replaced")
+        self._kept_down = ""
+        await self._record(f"{name} replaced")
 
-    async def _ask(self, change: Callable[[aio.Client], Awaitable[object]]) -> None:
+    async def _retry_change(self, change: Callable[[aio.Client], Awaitable[object]]) -> None:
         """Repeat a change until it succeeds; too few members may be running at first."""
         async with aio.connect(self._fleet.endpoints()) as client:
             while True:
@@ -132,16 +132,16 @@ class MemberChanges:
                     await change(client)
                     return
                 except (NotDone, MaybeDone):
-                    await asyncio.sleep(_LOOK_S)
+                    await asyncio.sleep(_POLL_S)
 
     async def _settle(self) -> None:
         members = tuple(self._members)
         await asyncio.to_thread(self._fleet.await_voters, *members, timeout_s=_SETTLE_S)
 
-    async def _note(self, what: str) -> None:
+    async def _record(self, change: str) -> None:
         await self._settle()
-        self.done.append(what)
-        self._say(f"{what}; members now {', '.join(self._members)}")
+        self.done.append(change)
+        self._report(f"{change}; members now {', '.join(self._members)}")
 
 
 class MembersCampaign(Campaign):

@@ -48,8 +48,8 @@ def read_effects(path: Path) -> Effects:
     ended: dict[str, list[int]] = defaultdict(list)
     lines = path.read_text().splitlines() if path.exists() else []
     for line in lines:
-        what, _, job_id, attempt, at_unix_ms = line.split()
-        if what == "begin":
+        event, _, job_id, attempt, at_unix_ms = line.split()
+        if event == "begin":
             begun[job_id].append((int(attempt), int(at_unix_ms)))
         else:
             ended[job_id].append(int(attempt))
@@ -65,32 +65,36 @@ def verify(
         Counters, and the errors found.
     """
     counts: Counter[str] = Counter()
-    wrong: list[str] = []
+    violations: list[str] = []
     for job in enqueued:
         entry = jobs.get(job.job_id)
         if entry is None:
-            wrong.append(f"job {job.job_id} ({job.kind.value}) is lost")
+            violations.append(f"job {job.job_id} ({job.kind.value}) is lost")
             continue
-        wrong += _of_one(job, entry, effects, counts)
+        violations += _check_job(job, entry, effects, counts)
     known = {job.job_id for job in enqueued}
     counts["enqueued without our knowing"] = len(
-        [job_id for job_id, entry in jobs.items() if job_id not in known and _was_ours(entry)]
+        [
+            job_id
+            for job_id, entry in jobs.items()
+            if job_id not in known and _is_from_producer(entry)
+        ]
     )
-    return counts, wrong
+    return counts, violations
 
 
-def _of_one(job: Enqueued, entry: Entry, effects: Effects, counts: Counter[str]) -> list[str]:
+def _check_job(job: Enqueued, entry: Entry, effects: Effects, counts: Counter[str]) -> list[str]:
     name = str(job.job_id)
-    wrong: list[str] = []
+    violations: list[str] = []
     expected = State.DEAD if job.kind is Kind.HOPELESS else State.DONE
     counts[entry.state.value] += 1
     if job.kind is Kind.ONCE and entry.state is State.DEAD:
-        return wrong  # in doubt or killed with its process; see `LossRules`
+        return violations  # in doubt or killed with its process; see `LossRules`
     if entry.state is not expected or len(entry.endings) != 1:
-        wrong.append(f"job {name} ({job.kind.value}) is {entry.state.value}: {entry.endings}")
-        return wrong
+        violations.append(f"job {name} ({job.kind.value}) is {entry.state.value}: {entry.endings}")
+        return violations
     if job.kind is Kind.DURABLE:
-        return wrong  # see `check_flows`
+        return violations  # see `check_flows`
     (outcome,) = entry.endings
     begun = effects.begun.get(name, [])
     ended = effects.ended.get(name, [])
@@ -101,26 +105,30 @@ def _of_one(job: Enqueued, entry: Entry, effects: Effects, counts: Counter[str])
         attempt != outcome.attempt for attempt in ended
     )
     causes = Counter(attempt.cause for attempt in outcome.history)
-    cut_off = causes[NOT_COUNTED.format(IN_DOUBT)]
-    others = causes[LOST] + causes[LOST_IN_COMPANY] + causes[INTERRUPTED] + cut_off
-    failed = len(outcome.history) - others
-    counts["attempts interrupted by an outage"] += cut_off
+    interrupted_by_outage = causes[NOT_COUNTED.format(IN_DOUBT)]
+    not_failures = (
+        causes[LOST] + causes[LOST_IN_COMPANY] + causes[INTERRUPTED] + interrupted_by_outage
+    )
+    failed = len(outcome.history) - not_failures
+    counts["attempts interrupted by an outage"] += interrupted_by_outage
     counts["claims lost with a worker"] += max(0, outcome.attempt - 1 - failed)
     counts["attempts interrupted by a deploy"] += causes[INTERRUPTED]
     if expected is State.DONE and outcome.attempt not in ended:
-        wrong.append(f"job {name}: attempt {outcome.attempt} is on record; it ended: {ended}")
-    if begun and min(at for _, at in begun) < job.due_unix_ms:
-        wrong.append(f"job {name} began before it was due")
-    return wrong
+        violations.append(f"job {name}: attempt {outcome.attempt} is on record; it ended: {ended}")
+    if begun and min(began_unix_ms for _, began_unix_ms in begun) < job.due_unix_ms:
+        violations.append(f"job {name} began before it was due")
+    return violations
 
 
 def check_flows(
     jobs: Mapping[JobId, Entry], rules: FlowRules, effects: Effects
 ) -> tuple[Counter[str], list[str]]:
     """Check that durable functions have returned what was recorded, and had each child once."""
-    counts: Counter[str] = Counter({f"durable: {what}": n for what, n in rules.counts.items()})
+    counts: Counter[str] = Counter(
+        {f"durable: {name}": count for name, count in rules.counts.items()}
+    )
     parts = Counter(entry.job.args["parent"] for entry in jobs.values() if entry.job.name == "part")
-    wrong: list[str] = []
+    violations: list[str] = []
     for job_id, entry in jobs.items():
         if not entry.job.name.startswith("durable") or entry.state is not State.DONE:
             continue
@@ -129,11 +137,13 @@ def check_flows(
             str(step_result) for step_result in rules.results[job_id] if step_result is not None
         )
         if (number, sorted(results), parts[job_id]) != (entry.job.args["number"], recorded, PARTS):
-            wrong.append(f"job {job_id}: {number}, {results}, {parts[job_id]} parts; {recorded}")
+            violations.append(
+                f"job {job_id}: {number}, {results}, {parts[job_id]} parts; {recorded}"
+            )
         counts["durable: functions that returned"] += 1
         counts["durable: steps repeated for want of a record"] += len(effects.begun[job_id]) - STEPS
-    return counts, wrong
+    return counts, violations
 
 
-def _was_ours(entry: Entry) -> bool:
+def _is_from_producer(entry: Entry) -> bool:
     return entry.job.args.get("number", NO_NUMBER) != NO_NUMBER

@@ -26,11 +26,11 @@ from coord.workers.limits.store import LimitStore
 from coord.workers.worker.held_job import LOST
 
 NODE = "n1"
-LOOK_S = 0.05
+LOOK_S = 0.05  # the polling interval
 STALLED_S = 120.0
 
 
-def _draw(number: int, rng: Random) -> NewJob:
+def _random_job(number: int, rng: Random) -> NewJob:
     """Return a job with 1, 2 or 5 attempts; some are longer, and some are under a limit."""
     limits = (jobs.LIMIT,) if rng.random() < 0.03 else ()
     function = jobs.work.options(max_attempts=rng.choice((1, 2, 5, 5)), limits=limits)
@@ -39,14 +39,14 @@ def _draw(number: int, rng: Random) -> NewJob:
 
 
 def is_due_to_losses(attempts_max: int, starts: int, lost_claims: int, *, is_dead: bool) -> bool:
-    """Tell whether lost claims explain all starts of a job that never fails, and its death."""
+    """Return whether lost claims explain each repeat, and the death, of a job that never fails."""
     if is_dead:
         return max(attempts_max, starts) <= lost_claims
     return starts <= lost_claims + 1
 
 
 class Drill:
-    """Enqueues a backlog in as many parts as there are faults; each fault strikes amid its part."""
+    """Enqueues one batch of jobs per fault, and injects the fault when half of it has run."""
 
     def __init__(self, plan: Plan, nodes: NodeFleet, fleet: Fleet, outage_s: float) -> None:
         self.witness = Observer(Places(), PACED_LIMIT)
@@ -60,22 +60,24 @@ class Drill:
         """Run `count` jobs to their end, with the faults "kill", "outage" and "poison"."""
         self._rng.shuffle(faults)
         async with aio.connect(self._nodes.client(NODE), timeout=2 * STALLED_S) as client:
-            following = asyncio.create_task(self.witness.follow(client, {}))
+            observer_task = asyncio.create_task(self.witness.follow(client, {}))
             store = JobStore(client)
             await LimitStore(client).set(jobs.LIMIT, FEW)
             for _ in range(self._plan.workers):
                 self._fleet.start()
-            for at, fault in enumerate(faults):
-                first = count * at // len(faults)
-                end = count * (at + 1) // len(faults)
-                await store.enqueue_many([_draw(number, self._rng) for number in range(first, end)])
-                await self._until_ended((first + end) // 2)
-                click.echo(f"{fault} after {(first + end) // 2} jobs", err=True)
-                await self._strike(fault, store)
+            for index, fault in enumerate(faults):
+                first_job = count * index // len(faults)
+                end_job = count * (index + 1) // len(faults)
+                await store.enqueue_many(
+                    [_random_job(number, self._rng) for number in range(first_job, end_job)]
+                )
+                await self._until_ended((first_job + end_job) // 2)
+                click.echo(f"{fault} after {(first_job + end_job) // 2} jobs", err=True)
+                await self._inject(fault, store)
             await self._until_ended(count + faults.count("poison"))
-            following.cancel()
+            observer_task.cancel()
 
-    async def _strike(self, fault: str, store: JobStore) -> None:
+    async def _inject(self, fault: str, store: JobStore) -> None:
         if fault == "poison":
             await store.enqueue_many([jobs.poison.call(0).new_job(WallTimer().now_unix_ms())])
         elif fault == "kill":
@@ -97,11 +99,11 @@ class Drill:
             await asyncio.sleep(LOOK_S * (1 + len(entries) / 5000))
 
     def report(self) -> tuple[Counter[str], list[str]]:
-        """Return the dead and the repeated jobs by cause, and the breaches of rules."""
+        """Return the dead and the repeated jobs by cause, and the violated rules."""
         entries = self.witness.rules.jobs
         losses = self.witness.losses
         starts = read_effects(self._fleet.effects).starts
-        wrong = [*self.witness.violations, *losses.verify(entries, starts)]
+        violations = [*self.witness.violations, *losses.verify(entries, starts)]
         counts = Counter({"jobs": len(entries), "claims lost": losses.lost.total()})
         for job_id, entry in entries.items():
             outcome = entry.endings[-1]
@@ -115,8 +117,10 @@ class Drill:
             elif started > 1:
                 counts[f"repeated: {kind}: {LOST if lost else 'no cause'}"] += 1
             if not is_due_to_losses(entry.job.attempts_max, started, lost, is_dead=is_dead):
-                wrong.append(f"{job_id} had {started} starts and {lost} lost claims: {outcome}")
-        return counts, wrong
+                violations.append(
+                    f"{job_id} had {started} starts and {lost} lost claims: {outcome}"
+                )
+        return counts, violations
 
 
 @click.command()
@@ -127,10 +131,11 @@ class Drill:
 @click.option("--ttl", type=click.FloatRange(0.5, 60), default=5.0, show_default=True)
 @click.option("--seed", type=int, default=1, show_default=True)
 def main(count: int, kills: int, outages: int, outage: float, ttl: float, seed: int) -> None:
-    """Run jobs on three workers of four slots, amid kills, outages and one poisonous job.
+    """Run jobs on three workers of four slots, with kills, outages and one poison job.
 
     An outage kills the only member for --outage seconds. The exit code is 1 if a job is repeated
-    without a lost claim, or is dead with fewer of them than attempts or beside another suspect.
+    without a lost claim, or is dead with fewer lost claims than attempts, or was blamed for a crash
+    that another job may have caused.
     """
     plan = Plan(seed, workers=3, ttl_s=ttl, preload=True)
     with (
@@ -143,16 +148,16 @@ def main(count: int, kills: int, outages: int, outage: float, ttl: float, seed: 
             asyncio.run(drill.run(count, ["kill"] * kills + ["outage"] * outages + ["poison"]))
         finally:
             fleet.end()
-        counts, wrong = drill.report()
+        counts, violations = drill.report()
         log = fleet.log.read_text(errors="replace")
         counts["leases confirmed after an outage"] = log.count("lease confirmed")
         counts["sessions lost by live workers"] = log.count("session lost")
         counts["tracebacks of workers"] = log.count("Traceback")
-    for what, number in sorted(counts.items()):
-        click.echo(f"{number:7} {what}")
-    for line in wrong[:20]:
+    for label, number in sorted(counts.items()):
+        click.echo(f"{number:7} {label}")
+    for line in violations[:20]:
         click.echo(f"VIOLATION: {line}", err=True)
-    sys.exit(1 if wrong else 0)
+    sys.exit(1 if violations else 0)
 
 
 if __name__ == "__main__":

@@ -30,7 +30,7 @@ class Observer:
         self.returns_s: list[float] = []
         """For each job of a killed or stopped worker, the time until it was back in the queue."""
         self.hand_overs_s: list[float] = []
-        """The same until the job was claimed again, which also depends on the jobs before it."""
+        """For each such job, the time until it was claimed again, including its wait in line."""
         self.paced: list[tuple[int, int]] = []
         """How many jobs the limit with a rate admitted, and when, by the steward's clock."""
         self.serving: set[str] = set()
@@ -39,8 +39,9 @@ class Observer:
         self._ledger = places.ledger(paced_limit)
         self._admitted = places.admitted(paced_limit)
         self._lost_s: dict[JobId, float] = {}
-        self._explained: dict[str, tuple[float, int]] = {}
-        self._told_s = time.monotonic()
+        self._return_revisions: dict[str, tuple[float, int]] = {}
+        """By worker: the time of its last kill, and the revision that returned its jobs."""
+        self._last_change_s = time.monotonic()
 
     async def follow(self, client: aio.Client, killed_s: Mapping[str, float]) -> None:
         """Check every revision until cancelled.
@@ -51,15 +52,15 @@ class Observer:
         """
         async with client.watch(self._places.space, prefix=True, start_revision=1) as watch:
             async for batch in watch:
-                self._told_s = time.monotonic()
+                self._last_change_s = time.monotonic()
                 for _, events in groupby(batch.events, key=lambda event: event.kv.mod_revision):
-                    self._take(list(events), killed_s)
+                    self._check_revision(list(events), killed_s)
 
     def is_stalled(self, after_s: float) -> bool:
-        """Whether there was no change for so long."""
-        return time.monotonic() - self._told_s > after_s
+        """Whether nothing has changed for `after_s` seconds."""
+        return time.monotonic() - self._last_change_s > after_s
 
-    def _take(self, events: list[Event], killed_s: Mapping[str, float]) -> None:
+    def _check_revision(self, events: list[Event], killed_s: Mapping[str, float]) -> None:
         self.losses.feed(events)
         try:
             self.rules.feed(events)
@@ -72,7 +73,7 @@ class Observer:
             self.stops.take(event, job_key, time.time_ns() // 1_000_000)
             if job_key is not None:
                 self._time_hand_over(event, job_key, killed_s)
-        self._note_pace(events)
+        self._record_admissions(events)
 
     def _note_worker(self, event: Event) -> None:
         if event.kv.key.startswith(self._places.workers):
@@ -85,27 +86,29 @@ class Observer:
     def _time_hand_over(self, event: Event, job_key: JobKey, killed_s: Mapping[str, float]) -> None:
         if job_key.kind is not Kind.HELD:
             return
-        if event.cause is Cause.GIVEN_BACK and self._is_by_hit(event, job_key, killed_s):
+        if event.cause is Cause.GIVEN_BACK and self._is_caused_by_kill(event, job_key, killed_s):
             self._lost_s[job_key.job] = killed_s[job_key.of]
             self.returns_s.append(time.monotonic() - killed_s[job_key.of])
         elif event.kind is EventKind.PUT and job_key.job in self._lost_s:
             self.hand_overs_s.append(time.monotonic() - self._lost_s.pop(job_key.job))
 
-    def _is_by_hit(self, event: Event, job_key: JobKey, killed_s: Mapping[str, float]) -> bool:
+    def _is_caused_by_kill(
+        self, event: Event, job_key: JobKey, killed_s: Mapping[str, float]
+    ) -> bool:
         """Whether a job was returned because its worker was killed or stopped.
 
         All jobs of the worker are then returned in one revision.
         """
-        hit_s = killed_s.get(job_key.of)
-        if hit_s is None:
+        kill_s = killed_s.get(job_key.of)
+        if kill_s is None:
             return False
-        known_s, revision = self._explained.get(job_key.of, (0.0, 0))
-        if known_s != hit_s:
-            self._explained[job_key.of] = (hit_s, event.kv.mod_revision)
+        recorded_kill_s, revision = self._return_revisions.get(job_key.of, (0.0, 0))
+        if recorded_kill_s != kill_s:
+            self._return_revisions[job_key.of] = (kill_s, event.kv.mod_revision)
             return True
         return revision == event.kv.mod_revision
 
-    def _note_pace(self, events: list[Event]) -> None:
+    def _record_admissions(self, events: list[Event]) -> None:
         puts = [event.kv for event in events if event.kind is EventKind.PUT]
         bucket = next((bucket_in(kv.value) for kv in puts if kv.key == self._ledger), None)
         # A worker writes the entry again when it reports the start.
@@ -120,15 +123,17 @@ class Observer:
 
 
 def check_pace(rule: Rule, paced: list[tuple[int, int]]) -> list[str]:
-    """Return where more jobs were admitted than the rate allows, by an independent count."""
-    level = float(rule.burst_max)
-    before = paced[0][0] if paced else 0
-    broken = []
-    for at, count in paced:
-        level = min(rule.burst_max, level + max(0, at - before) * rule.rate / rule.period_ms)
-        level -= count
-        before = at
-        if level < -1e-6:
-            broken.append(f"{-level:.2f} too many passed at {at}")
-            level = 0.0
-    return broken
+    """Replay admissions against an independent token bucket, and describe each excess."""
+    tokens = float(rule.burst_max)
+    previous_unix_ms = paced[0][0] if paced else 0
+    violations = []
+    for unix_ms, count in paced:
+        tokens = min(
+            rule.burst_max, tokens + max(0, unix_ms - previous_unix_ms) * rule.rate / rule.period_ms
+        )
+        tokens -= count
+        previous_unix_ms = unix_ms
+        if tokens < -1e-6:
+            violations.append(f"{-tokens:.2f} too many passed at {unix_ms}")
+            tokens = 0.0
+    return violations

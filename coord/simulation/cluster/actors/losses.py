@@ -6,7 +6,7 @@ changes may still be committed, and a leader notices a loss only after an electi
 """
 
 from collections.abc import Iterator, Sequence
-from itertools import chain, combinations
+from itertools import chain, combinations, product
 
 from msgspec.structs import replace as replace_fields
 
@@ -29,7 +29,8 @@ class Losses:
         self, schedule: Schedule, hosts: Sequence[MemberHost], checks: RaftChecks, founders: int
     ) -> None:
         """Start without losses; the first `founders` hosts create the cluster."""
-        self.wipes = self.damages = 0
+        self.wipes = 0
+        self.damages = 0
         self.last_founders = 0
         """How often no initial member had a disk left."""
         self.leaving: set[int] = set()
@@ -44,30 +45,30 @@ class Losses:
     @property
     def is_whole(self) -> bool:
         """Whether every voter still has its disk."""
-        held = {host.holds for host in self._hosts}
-        lists = self._checks.lists_that_may_rule(held)
-        return all(self._sound.issuperset(members.voters) for members in lists)
+        nodes_with_disks = {host.holds for host in self._hosts}
+        memberships = self._checks.lists_that_may_rule(nodes_with_disks)
+        return all(self._intact_nodes.issuperset(members.voters) for members in memberships)
 
     @property
-    def _sound(self) -> set[int]:
-        """The nodes whose files are whole."""
+    def _intact_nodes(self) -> set[int]:
+        """The nodes whose files are undamaged."""
         return {host.holds for host in self._hosts if not host.is_damaged}
 
     def strike(self, blow: Wipe, host: MemberHost) -> None:
-        """Replace a machine's disk, and possibly others at the same time."""
-        place = self._hosts.index(host)
-        in_turn = [*self._hosts[place:], *self._hosts[:place]]
-        wanted = 1 + blow.more
-        for other_host in in_turn:
+        """Wipe a machine's disk and `blow.more` others, as far as the cluster can survive it."""
+        index = self._hosts.index(host)
+        candidates = [*self._hosts[index:], *self._hosts[:index]]
+        remaining = 1 + blow.more
+        for other_host in candidates:
             if (
-                wanted
+                remaining
                 and other_host.options is not None
                 and other_host.holds
-                and self._bears(other_host)
+                and self._may_lose_disk(other_host)
             ):
-                wanted -= 1
+                remaining -= 1
                 self._wipe(other_host, blow.down_ms)
-        if blow.power and wanted <= blow.more:
+        if blow.power and remaining <= blow.more:  # at least one disk was wiped
             for other_host in self._hosts:
                 other_host.crash()
                 self._schedule.after(blow.down_ms, other_host.start)
@@ -80,7 +81,12 @@ class Losses:
 
         def strike() -> None:
             is_same = process is not None and host.process is process
-            if is_same and self._checks.committed and not host.is_damaged and self._bears(host):
+            if (
+                is_same
+                and self._checks.committed
+                and not host.is_damaged
+                and self._may_lose_disk(host)
+            ):
                 self._damage(action, host, copy)
 
         self._schedule.after(_COPY_AGE_MS, strike)
@@ -116,25 +122,25 @@ class Losses:
         )
         self._schedule.after(down_ms, host.start)
 
-    def _bears(self, host: MemberHost) -> bool:
+    def _may_lose_disk(self, host: MemberHost) -> bool:
         """Whether the others can form a quorum without this disk, in every possible list."""
         if not self._checks.committed:  # any of the first nodes may be in the initial list
             lost = self._lost_early | {host.id}
             return 2 * len(lost) < self._founders
-        held = {other_host.holds for other_host in self._hosts}
-        left = self._sound - {host.holds}
-        lists = self._checks.lists_that_may_rule(held)
+        nodes_with_disks = {other_host.holds for other_host in self._hosts}
+        survivors = self._intact_nodes - {host.holds}
+        memberships = self._checks.lists_that_may_rule(nodes_with_disks)
         return all(
-            has_quorum(later, left)
-            for membership in lists
-            for later in self._that_follow(membership)
+            has_quorum(later, survivors)
+            for membership in memberships
+            for later in self._possible_successors(membership)
         )
 
-    def _that_follow(self, members: Membership) -> Iterator[Membership]:
-        """The list itself, and possible later ones before its leader notices the loss."""
+    def _possible_successors(self, members: Membership) -> Iterator[Membership]:
+        """Yield a member list, and each that may follow before its leader notices the loss."""
         leaving = sorted(self.leaving.intersection(members.voters))
-        for gone, come in ((g, c) for g in _subsets(leaving) for c in _subsets(members.learners)):
-            voters = sorted({*members.voters, *come}.difference(gone))
+        for removed, promoted in product(_subsets(leaving), _subsets(members.learners)):
+            voters = sorted({*members.voters, *promoted}.difference(removed))
             if voters:
                 yield replace_fields(members, voters=tuple(voters))
 

@@ -48,7 +48,7 @@ class _Watch:
 
 
 class InstantNode:
-    """Create one store for any number of channels.
+    """One store that serves any number of channels.
 
     Args:
         time_ms: cluster time; leases expire as it advances.
@@ -62,7 +62,7 @@ class InstantNode:
         self.frames_taken = 0
 
     def take(self, channel: "InstantChannel", frame: ClientFrame) -> None:
-        """Process one frame at once."""
+        """Process one frame from a client immediately."""
         self.frames_taken += 1
         match frame:
             case WriteFrame():
@@ -80,11 +80,11 @@ class InstantNode:
                 start = frame.start_revision or self.store.revision + 1
                 channel.watches[frame.watch] = _Watch(frame.watch, spec, start)
                 channel.say(WatchCreated(frame.watch, self.store.revision))
-                self._tell(channel)
+                self._send_watch_events(channel)
             case WatchCancel():
                 channel.watches.pop(frame.watch, None)
             case _:
-                pass  # credit: nothing is held back here
+                pass  # flow control, which this node does not need
 
     def apply(self, frame: WriteFrame) -> tuple[Reply, ...]:
         """Apply writes as one entry, and notify every watch."""
@@ -92,13 +92,13 @@ class InstantNode:
         batch = Batch(int(self._time_ms()), (frame,))
         (replies,) = self.store.apply(LogIndex(self._index), batch).replies
         for channel in self.channels:
-            self._tell(channel)
+            self._send_watch_events(channel)
         return replies
 
     def _write(self, channel: "InstantChannel", frame: WriteFrame) -> None:
         channel.say(WriteReply(frame.writer, frame.first_seq, NODE, self.apply(frame)))
 
-    def _tell(self, channel: "InstantChannel") -> None:
+    def _send_watch_events(self, channel: "InstantChannel") -> None:
         for watch in list(channel.watches.values()):
             first = watch.next_revision
             last = self.store.revision
@@ -113,9 +113,11 @@ class InstantNode:
                 )
                 continue
             watch.next_revision = last + 1
-            chosen = [e for events in revisions for e in select(watch.spec, events)]
-            if chosen:
-                channel.say(WatchEvents((watch.number,), last, False, tuple(chosen)))
+            matching_events = [
+                event for events in revisions for event in select(watch.spec, events)
+            ]
+            if matching_events:
+                channel.say(WatchEvents((watch.number,), last, False, tuple(matching_events)))
 
 
 class InstantChannel:
@@ -132,10 +134,10 @@ class InstantChannel:
 
     def __init__(self, node: InstantNode | None) -> None:
         self._node = node
-        self._said: deque[bytes] = deque()
+        self._inbox: deque[bytes] = deque()
         self._events = [LinkEvent.UP] if node is not None else []
-        self._signal = Waker()
-        self._signal.ring()
+        self._waker = Waker()
+        self._waker.ring()
         self.watches: dict[int, _Watch] = {}
         if node is not None:
             node.channels.append(self)
@@ -145,10 +147,10 @@ class InstantChannel:
 
     def filenos(self) -> tuple[int, ...]:
         """Return the descriptor that is readable while messages or events wait."""
-        return (self._signal.descriptor,)
+        return (self._waker.descriptor,)
 
     def send(self, payload: bytes) -> bool:
-        """Have one frame processed at once; False if there is no node here."""
+        """Let the node process one frame; False if there is no node here."""
         if self._node is None:
             return False
         self._node.take(self, client_frames.decode(payload))
@@ -156,15 +158,15 @@ class InstantChannel:
 
     def say(self, frame: NodeFrame) -> None:
         """Queue a frame for the client."""
-        self._said.append(node_frames.encode(frame))
-        self._signal.ring()
+        self._inbox.append(node_frames.encode(frame))
+        self._waker.ring()
 
     def receive(self, max_messages: int) -> list[bytes]:
         """Return the waiting messages."""
-        taken = [self._said.popleft() for _ in range(min(max_messages, len(self._said)))]
-        if not self._said:
-            self._signal.hush()
-        return taken
+        messages = [self._inbox.popleft() for _ in range(min(max_messages, len(self._inbox)))]
+        if not self._inbox:
+            self._waker.hush()
+        return messages
 
     def pending(self) -> bool:
         """Whether messages wait; the descriptor also shows that."""
@@ -178,21 +180,21 @@ class InstantChannel:
 
     def cut(self) -> None:
         """Break the connection and reconnect; waiting messages are lost."""
-        self._said.clear()
+        self._inbox.clear()
         self.watches.clear()
         self._events = [LinkEvent.DOWN, LinkEvent.UP]
-        self._signal.ring()
+        self._waker.ring()
 
     def close(self) -> None:
-        """Leave."""
-        self._signal.close()
+        """Disconnect from the node."""
+        self._waker.close()
         if self._node is not None and self in self._node.channels:
             self._node.channels.remove(self)
 
 
 @attrs.define
 class InstantDialer:
-    """Connects to instant nodes by address; nobody answers at an unknown address."""
+    """Connects to instant nodes by address; an unknown address never answers."""
 
     nodes: dict[str, InstantNode]
 
@@ -201,4 +203,4 @@ class InstantDialer:
         return InstantChannel(self.nodes.get(address))
 
     def close(self) -> None:
-        """Nothing is shared."""
+        """Do nothing, because channels share no resources."""

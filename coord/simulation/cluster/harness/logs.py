@@ -50,7 +50,7 @@ def reopen(disk: SimulatedDisk, settings: LogSettings = TINY_FILES) -> Recovered
 
 
 def tear(disk: SimulatedDisk, name: str, data: bytes) -> None:
-    """Leave only `data` of a segment, as if the rest had never been durable."""
+    """Simulate a torn write: keep only `data` of a segment, and reset the durability mark."""
     disk.poke(name, data)
     mark = decode_watermark(disk.peek(WATERMARK_NAME))
     disk.poke(WATERMARK_NAME, encode_watermark(mark._replace(sequence=0)))
@@ -69,15 +69,21 @@ class DumbLog:
         if write.hard_state is not None:
             self.hard_state = write.hard_state
         for entry in write.entries:
-            self.entries = {i: e for i, e in self.entries.items() if i < entry.index}
+            self.entries = {
+                index: kept_entry
+                for index, kept_entry in self.entries.items()
+                if index < entry.index
+            }
             self.entries[entry.index] = entry
 
     def mark(self, meta: SnapshotMeta, keep_suffix: bool) -> None:
         """Apply a snapshot."""
         self.snapshot = meta
-        reaches = max(self.entries, default=0) >= meta.index
-        kept = {i: e for i, e in self.entries.items() if i > meta.index}
-        self.entries = kept if keep_suffix and reaches else {}
+        contains_snapshot_index = max(self.entries, default=0) >= meta.index
+        kept = {
+            index: kept_entry for index, kept_entry in self.entries.items() if index > meta.index
+        }
+        self.entries = kept if keep_suffix and contains_snapshot_index else {}
 
     def state(self) -> tuple[tuple[int, int], SnapshotMeta | None, tuple[Entry, ...]]:
         """Everything except the commit hint, for comparison."""
@@ -85,7 +91,7 @@ class DumbLog:
         return (self.hard_state.term, self.hard_state.vote), self.snapshot, entries
 
     def copy(self) -> "DumbLog":
-        """The same, apart."""
+        """Return an independent copy."""
         return DumbLog(dict(self.entries), self.hard_state, self.snapshot)
 
 

@@ -24,11 +24,11 @@ def damage(disk: SimulatedDisk, harm: FileDamage, rng: Random, copy: Mapping[str
     """Harm one file durably, most often the end of the log or a part file; return its name.
 
     Args:
-        disk: has a log.
+        disk: a disk that contains a log.
         harm: what to do.
-        luck: selects the file and the place.
-        copy: for OLDER and FOREIGN: where the other file comes from. If that has none of the same
-            name, the file is removed.
+        rng: selects the file and the offset.
+        copy: the replacement files for OLDER and FOREIGN. If it lacks the name, the file is
+            removed.
     """
     newest = segment_name(segment_numbers(disk)[-1])
     name = newest if rng.random() < 0.5 else rng.choice(sorted(copy_of(disk)))
@@ -52,15 +52,15 @@ def _damage_file(
     disk: SimulatedDisk, name: str, harm: FileDamage, rng: Random, copy: Mapping[str, bytes]
 ) -> None:
     data = disk.peek(name)
-    at = rng.randrange(len(data.rstrip(b"\0")))
+    offset = rng.randrange(len(data.rstrip(b"\0")))
     if harm is FileDamage.CUT:
-        disk.poke(name, data[:at])
+        disk.poke(name, data[:offset])
     elif harm is FileDamage.ZEROED:
-        disk.poke(name, data[: at - at % SECTOR_BYTES].ljust(len(data), b"\0"))
+        disk.poke(name, data[: offset - offset % SECTOR_BYTES].ljust(len(data), b"\0"))
     elif harm is FileDamage.FLIPPED:
-        disk.flip(name, 8 * at + rng.randrange(8))
+        disk.flip(name, 8 * offset + rng.randrange(8))
     else:
-        disk.erase(name)  # a process that has it open goes on writing to it
+        disk.erase(name)  # a process that has it open continues to write to it
         if harm is not FileDamage.REMOVED and name in copy:
             disk.poke(name, copy[name])
 

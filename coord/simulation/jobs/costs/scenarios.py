@@ -27,19 +27,21 @@ class FaultAction(Enum):
 
 @frozen
 class Scenario:
-    """So many jobs of `job_s` on some workers; `faults` count from the first start of a job.
+    """A workload with faults, and the most that they may cost; see `Cost`.
 
     Attributes:
-        idle_s_max: the idle seconds that it may cost, which include the usual round trips.
-        discarded_s_max: likewise the discarded ones; a kill or a stop ends what was running.
-        has_sick_worker: whether every job fails at once on the worker SICK.
-        has_poison: whether a job with the usual attempts comes first, and kills its worker after
-            POISON_S; another worker then starts.
-        retry_after_s: the wait that a failing function chooses; 0 for that of the backoff.
-        failing_jobs: so many further jobs come first and fail everywhere, while another function
-            keeps the oldest worker busy. The usual jobs come after LATE_S.
+        workers, jobs, job_s: the number of workers and jobs, and the seconds that each job runs.
+        faults: each with its time in seconds, from the start of the first job.
+        idle_s_max: the limit for idle seconds, including the usual round trips.
+        discarded_s_max: the limit for discarded seconds; a kill or a stop discards running jobs.
+        has_sick_worker: whether every job fails immediately on the worker SICK.
+        has_poison: whether a job comes first that kills its worker after POISON_S. It has the
+            default number of attempts, and another worker starts after each kill.
+        retry_after_s: the retry delay that a failing function chooses; 0 for the normal backoff.
+        failing_jobs: the number of extra jobs that come first and fail on every worker, while
+            another function keeps the oldest worker busy. The normal jobs come after LATE_S.
         failure_rate: the share of the attempts that fail on any worker.
-        dead_max: the jobs that may end dead, including that one.
+        dead_max: the limit for dead jobs, including the poison job.
     """
 
     name: str
@@ -59,11 +61,11 @@ class Scenario:
 
     @property
     def can_be_drilled(self) -> bool:
-        """Whether the drill with real processes has its faults, and costs that do not vary."""
+        """Whether it can also run with real processes, and then has repeatable costs."""
         return not (self.has_poison or self.retry_after_s or self.failing_jobs or self.failure_rate)
 
     def breaches(self, cost: Cost, slack_s: float) -> list[str]:
-        """Return what has cost too much, beyond some seconds for a slow machine."""
+        """Return a message for each exceeded limit; `slack_s` allows for a slow machine."""
         checks = {
             f"{cost.idle_s:.1f} idle seconds": cost.idle_s > self.idle_s_max + slack_s,
             f"{cost.discarded_s:.1f} discarded seconds": (
@@ -71,7 +73,11 @@ class Scenario:
             ),
             f"{cost.dead} dead jobs": cost.dead > self.dead_max,
         }
-        return [f"{self.name}: {what}" for what, is_breached in checks.items() if is_breached]
+        return [
+            f"{self.name}: {description}"
+            for description, is_breached in checks.items()
+            if is_breached
+        ]
 
 
 SCENARIOS = (
@@ -84,7 +90,7 @@ SCENARIOS = (
     Scenario("sick, own waits", 3, 120, 2, (), 8, 0, has_sick_worker=True, retry_after_s=3),
     Scenario("sick, one attempt", 3, 120, 2, (), 8, 0, 1, has_sick_worker=True, dead_max=12),
     Scenario("failing customer", 2, 20, 1, (), 2, 0, failing_jobs=12, dead_max=12),
-    # Such jobs give no evidence, so this is the price of sparing those of a sick worker.
+    # With one attempt, failing jobs look like a sick worker, so workers pause needlessly.
     Scenario("failing, one attempt", 2, 20, 1, (), 26, 0, 1, failing_jobs=12, dead_max=12),
     Scenario("half fail", 3, 120, 1, (), 3, 0, attempts_max=20, failure_rate=0.5),
     Scenario("deployment", 2, 16, 12, ((3, FaultAction.DEPLOY), (13, FaultAction.DEPLOY)), 4, 58),

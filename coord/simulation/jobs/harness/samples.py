@@ -27,13 +27,13 @@ async def on_the_roll(client: LocalClient, worker: WorkerEntry) -> None:
 
 
 async def in_office(client: LocalClient, name: str = "w") -> None:
-    """Create a steward."""
+    """Make a worker the elected steward."""
     lease = (await client.grant(ttl=3600)).lease
     await client.put(Places().steward + lease_name(lease), name, lease=lease)
 
 
 async def ready(store: JobStore, name: str = "f", queue: str = "q", waited_ms: int = 0) -> None:
-    """Enqueue a job that appears to have waited for so long."""
+    """Enqueue a job that appears to have waited for `waited_ms`."""
     created_unix_ms = store.job_space.timer.now_unix_ms() - waited_ms
     await store.enqueue(queue, Job(name, {"secret": "s3cret"}, created_unix_ms=created_unix_ms))
 
