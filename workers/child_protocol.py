@@ -319,6 +319,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
         reported_by: see `Context.reported_by`.
         got_term: whether its process got TERM meanwhile, as its programs then probably did.
         is_requested: whether the job has raised `Retry`.
+        uses_index: whether the process has called `process_index` by now.
     """
 
     run: int
@@ -337,6 +338,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
     reported_by: frozenset[str] = frozenset()
     got_term: bool = False
     is_requested: bool = False
+    uses_index: bool = False
 
 
 class Snoozed(msgspec.Struct, frozen=True, array_like=True, tag=15):
@@ -350,6 +352,8 @@ class Snoozed(msgspec.Struct, frozen=True, array_like=True, tag=15):
     progress: tuple[int, int, str] | None = None
     pause: str = ""
     """The limit that admits no job meanwhile."""
+    uses_index: bool = False
+    """As in `Failed`; a durable function snoozes until the retry of a failed step."""
 
 
 class Stopped(msgspec.Struct, frozen=True, array_like=True, tag=19):

@@ -43,6 +43,7 @@ from coord.workers.child_protocol import (
 from coord.workers.codecs.chain import OUTPUT, Codecs
 from coord.workers.errors import BadArguments, SoftLimitExceeded, WorkerStopping
 from coord.workers.functions.context import Misfit, NoRetry, Retry, Skip, Snooze
+from coord.workers.functions.hooks import process_index_was_read
 from coord.workers.functions.runnable import is_coroutine as is_coroutine
 from coord.workers.jobs.calls.checks import TIME_MS_MAX
 from coord.workers.jobs.job import (
@@ -250,6 +251,7 @@ class Execution:
             is_misfit,
             is_lost,
             reported_by=frozenset(self.context.reported_by),
+            uses_index=process_index_was_read.is_set(),
         )
 
     def put_off(self, after_ms: int) -> Snoozed:
@@ -257,7 +259,15 @@ class Execution:
         self.tail.finish(SNOOZE_LOG_CHARS_MAX)
         log = self._finish_log()
         progress = self.context.last_report
-        return Snoozed(self.run.run, self._took_us(), after_ms, log, self._rss_bytes(), progress)
+        return Snoozed(
+            self.run.run,
+            self._took_us(),
+            after_ms,
+            log,
+            self._rss_bytes(),
+            progress,
+            uses_index=process_index_was_read.is_set(),
+        )
 
     def enable_log_paging(self, send: Send, head_bytes: int) -> None:
         """Enable paging, which sends the beginning and end of a log too long for the outcome."""

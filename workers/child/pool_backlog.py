@@ -13,6 +13,11 @@ def note_pool(future: Any, pool: object) -> None:
     future._coord_pool = ref(pool)
 
 
+def is_queued(work: object) -> bool:
+    """Return whether `work` is a call that is still waiting for its pool."""
+    return isinstance(work, Future) and not (work.running() or work.done())
+
+
 def is_delaying_calls(work: object) -> bool:
     """Return whether `work` is a running call in a pool in which other calls are waiting."""
     reference = getattr(work, "_coord_pool", None)

@@ -42,7 +42,7 @@ from weakref import ref
 from attrs import frozen
 
 from coord.workers.child.given_up_work import has_timed_out, is_kept_for_polling, was_cancelled
-from coord.workers.child.pool_backlog import is_delaying_calls
+from coord.workers.child.pool_backlog import is_delaying_calls, is_queued
 from coord.workers.child.started_programs import StartedPrograms
 from coord.workers.child_protocol import (
     TERM_CHECK_S,
@@ -249,14 +249,16 @@ class StartedWork:
                     and is_running(work)
                     and (kind := self._kind_of(work, activity))
                 ):
+                    is_kept = kind is Leftover.POLLED and is_kept_for_polling(work)
                     running.append(
                         _RunningWork(
                             kind,
                             _name_of(work),
-                            is_delaying_calls(work),
+                            # The call in front of a kept one may have been released, and hang.
+                            is_delaying_calls(work) or (is_kept and is_queued(work)),
                             was_cancelled(work),
                             has_timed_out(work),
-                            kind is Leftover.POLLED and is_kept_for_polling(work),
+                            is_kept,
                         )
                     )
         return running

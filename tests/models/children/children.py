@@ -4,6 +4,7 @@ import asyncio
 
 from coord.process.echo import Echo
 from coord.workers.child_protocol import Failed, Finished, Loaded, Recall, Recalled, RunJob, Started
+from coord.workers.errors import AppNotLoaded
 from coord.workers.jobs.fleet.functions import Batching, Parameters
 from coord.workers.worker.children.child_process import ChildProcess
 from coord.workers.worker.held_call import jobs_of
@@ -14,6 +15,7 @@ MODEL_S = 12.0
 JOB_S = 0.05
 BACKGROUND_S = 20.0  # for which the program of a successful `other` job continues
 DATABASE_DOWN = "psycopg.OperationalError: connection failed: Connection refused"
+MISSING_MODULE = "ModuleNotFoundError: No module named 'missing'"
 ERRORS = {
     "input": "ValueError: not a number",
     "chance": "TimeoutError: the provider was slow",
@@ -39,6 +41,11 @@ class Machine:
         self.children.append(child)
         self.world.on_launch(sum(other.pid is not None for other in self.children))
         return child
+
+    async def check_import(self):
+        await asyncio.sleep(IMPORT_S)
+        if self.world.is_release_broken:
+            raise AppNotLoaded(MISSING_MODULE)
 
     def try_lock(self, child):
         if self.holder is None or self.holder.pid is None:
@@ -72,7 +79,7 @@ class ModelChild(ChildProcess):
             return
         if self.world.is_release_broken:
             self.has_import_error = True
-            self._refuse("ModuleNotFoundError: No module named 'missing'")
+            self._refuse(MISSING_MODULE)
         elif error := self._find_hook_error():
             self._refuse(f"its hook around_process failed: {error}")
         else:

@@ -1,11 +1,11 @@
 """The rules for failing jobs and broken children, checked in the model on a virtual clock.
 
-Each run must keep the rules, and cost no more than the same run on 0.10.0. `model/0.10.0.txt` has
-those costs, as `python -m tests.models.children` printed them there.
+Each run must keep the rules, and cost no more than the same run on 0.10.0, except as `EXTRA_COSTS`
+lists. `0.10.0.txt` has those costs, as `python -m tests.models.children` printed them there.
 """
 
 import logging
-from collections import Counter
+from collections import ChainMap
 from pathlib import Path
 
 import pytest
@@ -21,7 +21,6 @@ from tests.models.children.world import Measures, World
 
 pytestmark = pytest.mark.quick
 
-OUTAGES = ("outage", "restart", "poison")
 SAMPLE = (
     "plain model bad-job 0",
     "siblings gpu release+expired 0",
@@ -29,6 +28,8 @@ SAMPLE = (
     "batch none bad-job 0",
     "async model release+bad-job 0",
     "busy-async lock bad-job 0",
+    "plain gpu release+bad-job 0",
+    "plain none poison 1",
 )
 
 
@@ -36,33 +37,42 @@ def needs_room(scenario):
     return scenario.hook in (*EXCLUSIVE_HOOKS, "gpu")
 
 
-# Where the rules conflict: the runs, and by how much they may exceed their cost on 0.10.0.
-CONFLICTS = {
-    "the old child serves while a trial child runs": (lambda _: True, {"processes": 1}),
-    "a child makes room to save a last attempt": (needs_room, {"killed": 2, "delay_s": 2}),
-    "a child with a device makes room for one that cannot import the release": (
-        lambda scenario: scenario.hook == "gpu" and "release" in scenario.fault,
-        {"delay_s": 65},
-    ),
-    "a temporary error ends during the trial, which looks like a cure": (
-        lambda scenario: scenario.fault in (*OUTAGES, "flaky"),
-        {"killed": 2, "delay_s": 13},
-    ),
-    "up to three broken children end at other moments, with other background programs": (
-        lambda scenario: "expired" in scenario.fault,
-        {"killed": 3},
-    ),
-    "jobs that have waited less use up their attempts before the outage ends": (
-        lambda scenario: scenario.fault in OUTAGES,
-        {"dead": 2},
-    ),
-    "jobs that used to die wait for a busy shared child that is in the way": (
-        lambda scenario: scenario.kind == "busy-async" and needs_room(scenario),
-        {"waiting": 2},
-    ),
+# Every run that costs more than on 0.10.0, with the reason and the exact difference.
+EXTRA_COSTS = {
+    "a child ends, or jobs wait for a busy one, to save a job that used to die": {
+        "plain gpu release+expired 0": {"killed": 2},
+        "siblings gpu poison 0": {"killed": 1},
+        "siblings model release+expired 1": {"killed": 2},
+        "async lock restart 0": {"killed": 2},
+        "busy-async lock poison 0": {"killed": 1},
+        "busy-async licence expired 1": {"killed": 1},
+        "busy-async lock expired 0": {"waiting": 1},
+        "busy-async lock expired 1": {"waiting": 1},
+        "busy-async licence poison 0": {"waiting": 1},
+    },
+    "a child makes room for a last attempt, although it turns out not to be the cause": {
+        "plain lock flaky 0": {"killed": 1},
+        "plain lock flaky 1": {"killed": 1},
+        "plain lazy-lock restart 0": {"killed": 1},
+    },
+    "an outage ends during the trial, which looks like a cure, so a slow hook runs again": {
+        "plain model outage 0": {"delay_s": 7},
+        "batch model outage 0": {"delay_s": 9},
+    },
+    "both releases end children, but now at a moment with one more background program": {
+        "plain lazy-lock bad-job 1": {"killed": 1},
+        "busy-async lazy-lock release+bad-job 0": {"killed": 1},
+        "siblings model expired 1": {"killed": 1},
+        "siblings gpu expired 1": {"killed": 1},
+        "async scratch poison 1": {"killed": 1},
+    },
+    "a restart pauses jobs four seconds later, so two more spend all attempts in the outage": {
+        "plain model restart 0": {"dead": 2},
+    },
 }
 # A postponed job returns after a second, and the model looks once a second.
 RESOLUTION = {"delay_s": 2, "silent_s": 2}
+TRIAL_CHILD = {"processes": 1}
 
 
 @pytest.fixture(autouse=True)
@@ -104,13 +114,13 @@ def find_broken_rules(scenario, measures):
     return [rule for rule, is_broken in rules.items() if is_broken]
 
 
-def find_regressions(scenario, measures):
-    """Return the measures in which a run is worse than on 0.10.0, beyond the listed conflicts."""
-    allowed = Counter(asdict(BASELINE[scenario.name])) + Counter(RESOLUTION)
-    for applies, costs in CONFLICTS.values():
-        allowed.update(costs if applies(scenario) else {})
+def find_extra_costs(scenario, measures):
+    """Return by how much each measure of a run exceeds that on 0.10.0."""
+    before = asdict(BASELINE[scenario.name])
     costs = asdict(measures, filter=lambda field, _: field.name != "starts")
-    return [name for name, cost in costs.items() if cost > allowed[name]]
+    differences = {name: cost - before[name] for name, cost in costs.items()}
+    tolerances = RESOLUTION | TRIAL_CHILD
+    return {name: extra for name, extra in differences.items() if extra > tolerances.get(name, 0)}
 
 
 @pytest.mark.parametrize(
@@ -120,7 +130,8 @@ def find_regressions(scenario, measures):
 def test_a_run_keeps_the_rules_and_is_no_worse_than_before(name):
     scenario = draw(name)
     measures = World(scenario).run()
-    assert find_broken_rules(scenario, measures) + find_regressions(scenario, measures) == []
+    assert find_broken_rules(scenario, measures) == []
+    assert find_extra_costs(scenario, measures) == ChainMap(*EXTRA_COSTS.values()).get(name, {})
 
 
 @pytest.mark.parametrize("kind", ["siblings", "async"])
@@ -141,7 +152,7 @@ def never(*_, **__):
 PLANTED_BUGS = {
     "one job condemns a child": (Streak, "has_several_jobs", True, "bad-job"),
     "no job is at risk": (trial_rules, "_is_at_risk", never, "expired"),
-    "every child counts as new": (trial_rules, "_is_new", always, "expired"),
+    "every child counts as working": (trial_rules, "_has_worked", always, "expired"),
     "no refund": (settlement, "_build_refund_ops", lambda *_: [], "bad-job"),
     "no warning": (effort.Effort, "describe_wait", never, "release+bad-job"),
     "the old child never stays": (Replacements, "_must_make_room", always, "release+bad-job"),

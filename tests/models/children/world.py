@@ -175,7 +175,9 @@ class World:
             "model:app", self.scenario.slots, leftover_wait=LEFTOVER_WAIT_S, **self._pool_options
         )
         pool = ChildPool(settings, LoopTimer(), RunTimes())
-        pool._launcher.start = Machine(self, pool).start_child
+        machine = Machine(self, pool)
+        pool._launcher.start = machine.start_child
+        pool._launcher.check_import = machine.check_import
         return Worker(
             self._cluster.client(),
             WorkerSettings(f"w{number}", settings),

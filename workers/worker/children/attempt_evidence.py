@@ -2,7 +2,7 @@
 
 import re
 
-from coord.workers.child_protocol import Failed, Finished, Outcome
+from coord.workers.child_protocol import Failed, Finished, Outcome, Snoozed
 from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.worker.children.child_process import ChildProcess
 from coord.workers.worker.children.failure_streaks import Failure
@@ -56,6 +56,7 @@ def find_failure(
         can_wait=held.job.attempts_max - attempt > 1 and child.is_busy_shared,
         company=tuple(member.id for member in jobs_of(held)[1:]),
         error=error,
+        uses_index=isinstance(outcome, Failed | Snoozed) and outcome.uses_index,
     )
 
 

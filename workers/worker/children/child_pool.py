@@ -139,7 +139,8 @@ class ChildPool:
         self._load_error = ""
         self._memory_warning = ""
         self._suspicions = {
-            group: Suspicions(self, group, self._launcher, settings) for group in self._groups
+            group: Suspicions(self, group, self._launcher, settings, self._now_unix_ms)
+            for group in self._groups
         }
         self._loop_time: Callable[[], float] = lambda: 0.0  # other threads have no loop to ask
         self.stopper = AttemptStopper(

@@ -47,6 +47,8 @@ class Effort:
 
     Attributes:
         trial: the new child, while it takes the jobs that are at risk.
+        trial_jobs: the jobs that have worked there. One that has snoozed returns, because it may
+            be polling work in that process.
         refusal: why the last new child has failed; None if it has started.
         is_starting: False during the pause after a refusal.
         postponed_s: when a job last had to wait.
@@ -60,6 +62,7 @@ class Effort:
 
     suspect: Suspect
     trial: ChildProcess | None = None
+    trial_jobs: set[str] = Factory(set)
     refusal: Refusal | None = None
     is_starting: bool = True
     postponed_s: float = -math.inf

@@ -40,6 +40,7 @@ class Failure:
         can_wait: whether other jobs are running in the child, and this job has attempts to spare.
         company: the other jobs of its batch call.
         error: the last line of its traceback.
+        uses_index: whether the child has called `process_index` by now.
     """
 
     function: str
@@ -51,6 +52,7 @@ class Failure:
     can_wait: bool = False
     company: tuple[str, ...] = ()
     error: str = ""
+    uses_index: bool = False
 
 
 @define(eq=False)
@@ -64,6 +66,7 @@ class Streak:
         counted_s: the time of the last failure that counts.
         separate_jobs: how many jobs have failed, if each batch call counts as one.
         call_size_min: the fewest jobs that have failed in one call.
+        is_long: whether so many count that the child is replaced if a new one does better.
         is_suspect: whether the failures would condemn the child if more jobs had caused them.
         first_attempts: how many were first attempts. Retries are more likely to have bad input.
         jobs: how often each job has failed, for up to TRACKED_MAX jobs.
@@ -76,6 +79,7 @@ class Streak:
     counted_s: float = -math.inf
     separate_jobs: int = 0
     call_size_min: float = math.inf
+    is_long: bool = False
     is_suspect: bool = False
     first_attempts: int = 0
     jobs: Counter[str] = Factory(Counter)
@@ -98,6 +102,8 @@ class ChildRecord:
     started_s: float = 0.0
     blocks_successor: bool = False
     """Whether the worker has given up starting a successor while this child is running."""
+    uses_index: bool = False
+    """Whether `process_index` had been called when a job failed there."""
 
     def add(self, function: str, *, has_failed: bool) -> bool:
         """Count an attempt; return whether the function has now failed too often."""
@@ -199,7 +205,7 @@ class ReplacementPolicy:
         """Count a failure, and return whether the child may be broken."""
         streak = _extend_streak(child, failure)
         duration_s = failure.ended_s - streak.since_s
-        if child.failures_left[failure.function] > 0:
+        if not streak.is_long:
             return False
         if failure.can_wait and duration_s < BUSY_STREAK_S:
             return False
@@ -238,5 +244,5 @@ def _extend_streak(child: ChildRecord, failure: Failure) -> Streak:
     if failure.started_s >= streak.counted_s:  # one event can fail all concurrent attempts
         streak.counted_s = failure.ended_s
         streak.failures += 1
-        child.add(function, has_failed=True)
+        streak.is_long = child.add(function, has_failed=True)
     return streak

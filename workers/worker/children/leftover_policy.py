@@ -14,7 +14,8 @@ are two exceptions:
 
 - Work is never released if it delays other calls in its pool, or if its job is `exclusive`,
   ordered, debounced or under a concurrency limit. The child is killed after its other jobs instead.
-  For these jobs, the limited wait can end after `--cancel-grace`.
+  For these jobs, the limited wait can end after `--cancel-grace`. After each kill of a polled call,
+  the next one gets twice as long.
 - A program with an open input pipe is a server if a library has started it, as Playwright does, or
   if the module that started it keeps it for later jobs. A server is not expected to end, so the
   attempt only waits for `--cancel-grace`.
@@ -56,6 +57,7 @@ class WaitingAttempt:
         is_abandoned: whether the work includes a cancelled call or a program that nobody polls.
         has_timed_out: whether the job has stopped waiting for the work after a timeout.
         is_kept: whether a global variable keeps that work, so that the next run can poll it.
+        earlier_kills: how often this worker has killed such work of the same function.
     """
 
     kind: Leftover
@@ -68,6 +70,7 @@ class WaitingAttempt:
     is_abandoned: bool = False
     has_timed_out: bool = False
     is_kept: bool = False
+    earlier_kills: int = 0
 
 
 def decide(situation: WaitingAttempt, settings: PoolSettings) -> Action:
@@ -77,8 +80,7 @@ def decide(situation: WaitingAttempt, settings: PoolSettings) -> Action:
     if situation.kind is Leftover.POLLED and not is_polling_over:
         return Action.WAIT
     if situation.kind is Leftover.POLLED and situation.is_kept and not situation.is_past_limit:
-        # A kill would only make the job start its call again, but the call may also be hanging.
-        return Action.WAIT if situation.is_exclusive else Action.RELEASE
+        return _decide_for_kept_call(situation, settings)
     if situation.kind is Leftover.SURVIVOR or situation.waited_ms < _grace_ms(situation, settings):
         return Action.WAIT
     must_end = situation.is_exclusive or situation.blocks_pool or settings.kill_leftovers
@@ -87,6 +89,15 @@ def decide(situation: WaitingAttempt, settings: PoolSettings) -> Action:
     if is_overdue or situation.kind is Leftover.SERVER:
         return Action.RELEASE
     return Action.REPLACE if situation.is_abandoned else Action.WAIT
+
+
+def _decide_for_kept_call(situation: WaitingAttempt, settings: PoolSettings) -> Action:
+    """Decide about an overdue call that its job polls. It may be long, or it may be hanging."""
+    if not (situation.blocks_pool or settings.kill_leftovers):
+        return Action.WAIT if situation.is_exclusive else Action.RELEASE
+    # After a kill, the job starts its call again. The doubling lets a long one finish eventually.
+    wait_ms = settings.leftover_wait_ms * 2**situation.earlier_kills
+    return Action.KILL if situation.waited_ms >= wait_ms else Action.WAIT
 
 
 def _grace_ms(situation: WaitingAttempt, settings: PoolSettings) -> int:

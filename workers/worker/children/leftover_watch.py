@@ -1,6 +1,7 @@
 """Applies `leftover_policy` to the attempts that wait for their work, and shows users the wait."""
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable, Sequence
 
 import structlog
@@ -67,6 +68,7 @@ class LeftoverWatch:
         self._show = show
         self._prepare_kill = prepare_kill
         self._waits: dict[HeldJob, _Wait] = {}
+        self._kept_call_kills: Counter[str] = Counter()
         self._timer: asyncio.TimerHandle | None = None
 
     def update(self, child: ChildProcess, held: HeldJob, report: Lingering) -> None:
@@ -147,6 +149,7 @@ class LeftoverWatch:
             is_abandoned=wait.report.is_abandoned,
             has_timed_out=wait.report.has_timed_out,
             is_kept=wait.report.is_kept,
+            earlier_kills=self._kept_call_kills[held.job.name],
         )
 
     def _may_kill(self, held: HeldJob, child: ChildProcess) -> bool:
@@ -167,6 +170,7 @@ class LeftoverWatch:
             self._prepare_kill(wait.child)
         if action is Action.KILL and self._may_kill(held, wait.child):
             log.warning("an attempt has left work running, so its child is killed", **log_fields)
+            self._kept_call_kills[held.job.name] += situation.is_kept
             self._kill(held, "work started by the job did not end")
         elif action is Action.RELEASE:
             hint = "start shared work in around_process, or declare the job with exclusive=True"

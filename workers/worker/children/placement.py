@@ -42,7 +42,8 @@ def place(
 def _placement_key(held: HeldJob) -> object:
     """Return a value that is equal for jobs that may go to the same children."""
     job = held.job
-    if held.attempt > 1 or job.failed_step is not None or type(held) is not HeldJob:
+    has_run = held.attempt > 1 or job.snoozes or job.failed_step is not None
+    if has_run or type(held) is not HeldJob:
         return held  # it may need a new child, or be a batch call with such a job
     return job.name, job.expires_unix_ms, job.attempts_max
 

@@ -11,6 +11,7 @@ from contextlib import nullcontext, suppress
 import structlog
 from attrs import evolve
 
+from coord.workers.errors import AppNotLoaded
 from coord.workers.worker.children.candidate import Candidate, CandidatePool
 from coord.workers.worker.children.child_group import ChildGroup
 from coord.workers.worker.children.child_process import ChildProcess
@@ -67,8 +68,10 @@ class Replacements:
         began_s = loop_time_s()
         delay_s = RETRY_S_MIN
         while effort.is_needed(loop_time_s()):
-            if self.exits_first(effort.suspect.child) or self._follows_successor(effort.suspect):
+            if self._follows_successor(effort.suspect):
                 effort.refusal = _NO_OVERLAP
+            elif self.exits_first(effort.suspect.child):
+                effort.refusal = await self._check_release(effort)
             else:
                 await self._try_new_child(effort)
             if effort.refusal is None:
@@ -80,6 +83,20 @@ class Replacements:
         effort.refusal = None
         if effort.suspect.child.retiring:
             await self._wait_for_successor(effort)
+
+    async def _check_release(self, effort: Effort) -> Refusal:
+        """Return why no child can start alongside: the old one, or else the code on disk."""
+        child = effort.suspect.child
+        if self._settings.no_trial_child or self._settings.preload or effort.refusal is _NO_OVERLAP:
+            return _NO_OVERLAP
+        try:
+            async with asyncio.timeout(_start_timeout_s(child)):
+                await self._launcher.check_import()
+        except AppNotLoaded as error:
+            return Refusal(read_obstacle(str(error), is_import_error=True), str(error))
+        except OSError as error:  # including the timeout
+            log.warning("the code on disk could not be checked", cause=repr(error))
+        return _NO_OVERLAP
 
     async def _wait_for_successor(self, effort: Effort) -> None:
         """Keep the jobs that are at risk out of the siblings until the successor is ready."""
@@ -204,9 +221,10 @@ class Replacements:
         """Let a new child take the jobs that are at risk, until it is not needed for that."""
         suspect = effort.suspect
         function = suspect.function
-        if function and not suspect.is_condemned and not can_run(child, suspect.child, function):
-            effort.suspect = evolve(suspect, is_condemned=True)  # the code on disk may have a fix
+        if function and not _can_work_alongside(child, suspect.child, function):
+            effort.suspect = evolve(suspect, is_condemned=True)
         effort.trial = child
+        effort.trial_jobs.clear()
         effort.is_outdated = False
         while child.is_ready and effort.trial is child and not effort.suspect.is_condemned:
             exposed_child = self._find_exposed_child(child)
@@ -280,6 +298,13 @@ class Replacements:
         """Return whether the child's process hook must end before that of its successor begins."""
         may_overlap = self._settings.overlap_hooks or child.is_busy_shared
         return child.application.has_process_hook and not may_overlap
+
+
+def _can_work_alongside(trial: ChildProcess, old_child: ChildProcess, function: str) -> bool:
+    """Return whether both children can run jobs. If not, the new one replaces the old one."""
+    # The number may select a device. Another declaration of the function may be a fix.
+    shares_device = old_child.record.uses_index and trial.index == old_child.index
+    return can_run(trial, old_child, function) and not shares_device
 
 
 def _start_timeout_s(old_child: ChildProcess) -> float:

@@ -8,7 +8,7 @@ has leftover work. `replacements` then replaces it.
 import asyncio
 import math
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import structlog
 
@@ -19,7 +19,6 @@ from coord.workers.worker.children.child_group import ChildGroup
 from coord.workers.worker.children.child_process import ChildProcess
 from coord.workers.worker.children.effort import Effort, Refusal, Suspect, loop_time_s
 from coord.workers.worker.children.failure_streaks import (
-    FAILURES_AFTER_SUCCESS,
     Failure,
     ReplacementPolicy,
 )
@@ -38,8 +37,14 @@ class Suspicions:
     """Watches the children of one group, and deals with one suspect at a time."""
 
     def __init__(
-        self, pool: CandidatePool, group: ChildGroup, launcher: Launcher, settings: PoolSettings
+        self,
+        pool: CandidatePool,
+        group: ChildGroup,
+        launcher: Launcher,
+        settings: PoolSettings,
+        now_unix_ms: Callable[[], int],
     ) -> None:
+        self._now_unix_ms = now_unix_ms
         self._pool = pool
         self._group = group
         self._leftover_wait_s = settings.leftover_wait_ms / 1000
@@ -61,18 +66,20 @@ class Suspicions:
         if function in self._suspected_for:
             # What has broken one child, such as an expired token, has probably broken older ones.
             ready.sort(key=lambda child: -child.record.ready_s)
-        if doubts := find_doubts(held, ready, effort):
+        if doubts := find_doubts(held, ready, effort, self._now_unix_ms()):
             failing_since_s = self._failing_since_s.get(function, math.inf)
-            return choose_safe(function, doubts, ready, effort, failing_since_s)
+            return choose_safe(held, doubts, ready, effort, failing_since_s)
         if effort and effort.condemns_for(function) and effort.is_starting:
             return [child for child in ready if child is not effort.suspect.child]
+        if effort and (trial := effort.trial) and trial.is_ready and held.id in effort.trial_jobs:
+            return [trial, *ready]
         return ready
 
     def postpone(self, held: HeldJob, *, has_free_slot: bool) -> bool:
         """Return whether a job that has found no room must wait for a new child; if so, get one."""
         function = held.job.name
         ready = self._group.ready
-        doubts = find_doubts(held, ready, self._effort)
+        doubts = find_doubts(held, ready, self._effort, self._now_unix_ms())
         if not (doubts or (self._effort and self._effort.condemns_for(function))):
             return False
         children = self.choose_children(held)
@@ -115,6 +122,7 @@ class Suspicions:
                 if child.is_trial:
                     self._on_trial_success(child, held)
             elif (failure := find_failure(child, held, outcome, now_s)) is not None:
+                child.record.uses_index |= failure.uses_index
                 if earlier_jobs := succeeded.pop(failure.function, None):
                     self._add_success(child, failure.function, earlier_jobs)
                 if self._add_failure(child, held, failure) and type(outcome) is Failed:
@@ -160,12 +168,13 @@ class Suspicions:
         effort = self._effort
         if effort is None or effort.trial is not trial or effort.suspect.is_condemned:
             return
+        effort.trial_jobs.add(held.id)
         effort.kept_until_s = loop_time_s() + self._leftover_wait_s
         for child in (effort.suspect.child, *self._group.ready):
             streak = child.record.streaks.get(held.job.name)
             # A smaller call of a batch function may only lack the bad job.
             is_comparable = streak is not None and len(jobs_of(held)) >= streak.call_size_min
-            if streak and is_comparable and streak.failures >= FAILURES_AFTER_SUCCESS:
+            if streak and is_comparable and streak.is_long:
                 self._condemn(child, held.job.name)
                 return
 

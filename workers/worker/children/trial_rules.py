@@ -6,6 +6,7 @@ from coord.workers.worker.children.failure_streaks import (
     FAILURES_AFTER_SUCCESS,
     Streak,
 )
+from coord.workers.worker.children.start_errors import StartObstacle, read_obstacle
 from coord.workers.worker.held_call import jobs_of
 from coord.workers.worker.held_job import HeldJob
 
@@ -14,7 +15,9 @@ NEW_S_MAX = 3600.0
 NEW_FACTOR = 3  # so a lasting failure costs fewer and fewer processes
 
 
-def find_doubts(held: HeldJob, ready: list[ChildProcess], effort: Effort | None) -> list[Streak]:
+def find_doubts(
+    held: HeldJob, ready: list[ChildProcess], effort: Effort | None, now_unix_ms: int
+) -> list[Streak]:
     """Return the failure streaks because of which a job or batch call needs another child."""
     function = held.job.name
     # A child that has exited to make room counts until its successor is ready.
@@ -23,6 +26,8 @@ def find_doubts(held: HeldJob, ready: list[ChildProcess], effort: Effort | None)
     if not streaks:
         return []
     jobs = jobs_of(held)
+    if effort and not effort.is_starting and any(_is_late(job, now_unix_ms) for job in jobs):
+        return []
     # If no child starts, single attempts must run, or nothing could show that the function works.
     spares_single = effort is None or effort.is_starting
     is_exposed = any(_is_retry(job) or (spares_single and job.is_last_attempt) for job in jobs)
@@ -43,7 +48,7 @@ def find_doubts(held: HeldJob, ready: list[ChildProcess], effort: Effort | None)
 
 
 def choose_safe(
-    function: str,
+    held: HeldJob,
     doubts: list[Streak],
     ready: list[ChildProcess],
     effort: Effort | None,
@@ -53,23 +58,30 @@ def choose_safe(
 
     `failing_since_s` is the function's first failure since its last success in any child.
     """
+    function = held.job.name
     doubts_since_s = [streak.since_s for streak in doubts]
     failing_since_s = min(failing_since_s, *doubts_since_s)
     condemned = effort.suspect.child if effort and effort.condemns_for(function) else None
-    safe = [
-        child
-        for child in ready
-        if child is not condemned
-        and (_has_worked(child, function, max(doubts_since_s)) or _is_new(child, failing_since_s))
-    ]
+
+    def is_safe(child: ChildProcess) -> bool:
+        if _has_worked(child, function, max(doubts_since_s)):
+            return True
+        return _is_new(child, failing_since_s) and not _may_have_lost_connection(child, held)
+
+    safe = [child for child in ready if child is not condemned and is_safe(child)]
     if effort and (trial := effort.trial) and can_run(trial, effort.suspect.child, function):
-        is_usable = trial.is_ready and (trial.assigned or _is_new(trial, failing_since_s))
+        is_usable = trial.is_ready and (trial.assigned or is_safe(trial))
         safe += [trial] if is_usable else []
-    # If new children fail too, queueing for them would only make a mass of failures slow.
+    if not safe or any(child.concurrent or not child.assigned for child in safe):
+        return safe
+    # All are busy, perhaps for hours. Only a job that cannot afford a failure waits for them, and
+    # only if the function does not fail there too.
     is_futile = all(function in child.record.streaks for child in safe)
-    if safe and is_futile and all(child.assigned and not child.concurrent for child in safe):
+    if is_futile:
         return ready
-    return safe
+    if any(job.is_last_attempt or job.job.failed_step for job in jobs_of(held)):
+        return safe
+    return [*safe, *(child for child in ready if function not in child.record.streaks)]
 
 
 def can_run(trial: ChildProcess, old_child: ChildProcess, function: str) -> bool:
@@ -86,16 +98,22 @@ def can_run(trial: ChildProcess, old_child: ChildProcess, function: str) -> bool
 def _is_at_risk(held: HeldJob, streaks: list[Streak], *, spares_single: bool) -> bool:
     """Return whether a job has failed too often, or cannot afford to fail again."""
     own_failures = sum(streak.jobs[held.id] for streak in streaks)
-    if own_failures >= FAILURES_AFTER_SUCCESS:
-        return True
+    has_failed_often = own_failures >= FAILURES_AFTER_SUCCESS
     is_suspect = any(streak.is_suspect for streak in streaks)
     if held.job.failed_step is not None:  # the worker does not know a step's last attempt
-        return is_suspect
+        return is_suspect or has_failed_often
     if not held.is_last_attempt:
-        return False
+        return has_failed_often and any(streak.is_long for streak in streaks)
     if held.attempt == 1:
         return is_suspect and spares_single
     return is_suspect or (own_failures > 0 and held.attempt >= FAILURES_AFTER_SUCCESS)
+
+
+def _is_late(held: HeldJob, now_unix_ms: int) -> bool:
+    """Return whether half of a job's total limit has passed, so that waiting could end it."""
+    job = held.job
+    left_ms = job.overdue_unix_ms(now_unix_ms) - now_unix_ms
+    return job.total_limit_ms > 0 and left_ms < job.total_limit_ms / 2
 
 
 def _has_worked(child: ChildProcess, function: str, since_s: float) -> bool:
@@ -109,6 +127,15 @@ def _is_new(child: ChildProcess, failing_since_s: float) -> bool:
     record = child.record
     new_for_s = min(max(NEW_S_MIN, NEW_FACTOR * (record.ready_s - failing_since_s)), NEW_S_MAX)
     return record.started_s >= failing_since_s and loop_time_s() - record.ready_s < new_for_s
+
+
+def _may_have_lost_connection(child: ChildProcess, held: HeldJob) -> bool:
+    """Return whether an outage that has since ended could make a last attempt fail in a child."""
+    streak = child.record.streaks.get(held.job.name)
+    if streak is None or not any(job.is_last_attempt and _is_retry(job) for job in jobs_of(held)):
+        return False
+    is_outage = read_obstacle(streak.last_failure.error) is StartObstacle.OUTAGE
+    return is_outage and not streak.has_several_jobs
 
 
 def _is_retry(held: HeldJob) -> bool:

@@ -25,6 +25,7 @@ APP = "owning_app:app"
 ALONE = {"is_shared": True}
 BUSY = {"is_shared": True, "has_neighbours": True}
 EXCLUSIVE = {**BUSY, "is_exclusive": True}
+KEPT_IN_FULL_POOL = {"has_timed_out": True, "is_kept": True, "blocks_pool": True}
 CREW = {"cancel_grace_ms": 0, "processes": 1}
 
 
@@ -45,6 +46,8 @@ CREW = {"cancel_grace_ms": 0, "processes": 1}
         (Leftover.POLLED, {"has_timed_out": True}, Action.KILL, 600),
         (Leftover.POLLED, {"has_timed_out": True, "is_kept": True}, Action.RELEASE, 600),
         (Leftover.POLLED, {**EXCLUSIVE, "has_timed_out": True, "is_kept": True}, Action.WAIT, 600),
+        (Leftover.POLLED, KEPT_IN_FULL_POOL, Action.KILL, 600),
+        (Leftover.POLLED, {**KEPT_IN_FULL_POOL, "earlier_kills": 2}, Action.KILL, 2400),
         (Leftover.CALL, {**BUSY, "is_abandoned": True}, Action.REPLACE, 60),
     ],
 )
