@@ -6,6 +6,7 @@ coord dev -A documents
 """
 
 import os
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from fastapi import FastAPI, Request
@@ -43,7 +44,7 @@ async def count_words(document_id: int) -> None:
 
 
 @asynccontextmanager
-async def lifespan(web: FastAPI):
+async def lifespan(web: FastAPI) -> AsyncIterator[None]:
     async with engine.begin() as connection:
         await connection.run_sync(Base.metadata.create_all)
     async with jobs.lifespan():

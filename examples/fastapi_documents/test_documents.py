@@ -8,12 +8,12 @@ from coord.workers import AsyncKit
 
 
 @pytest.fixture
-def anyio_backend():
+def anyio_backend() -> str:
     return "asyncio"
 
 
 @pytest.mark.anyio
-async def test_the_words_of_an_upload_are_counted():
+async def test_the_words_of_an_upload_are_counted() -> None:
     client = AsyncClient(transport=ASGITransport(web), base_url="http://test")
     async with lifespan(web), AsyncKit(jobs, check_failures=True) as kit, client:
         document_id = (await client.post("/documents", content="one two three")).json()

@@ -9,6 +9,7 @@ An order is paid, approved if it is expensive, and shipped or refunded. test_sho
 outcome.
 """
 
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from datetime import timedelta
 from html import escape
@@ -97,7 +98,7 @@ def fulfil(flow: Flow, order: int, cents: int, card: str) -> None:
 
 
 @asynccontextmanager
-async def lifespan(web: FastAPI):
+async def lifespan(web: FastAPI) -> AsyncIterator[None]:
     Base.metadata.create_all(engine)
     async with jobs.lifespan():
         yield

@@ -1,5 +1,8 @@
 """Tests each outcome of an order. Run `pytest` in this folder; no worker is needed."""
 
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
 from unittest import mock
 
 import bank
@@ -8,9 +11,11 @@ import shop
 from fastapi.testclient import TestClient
 from sqlalchemy import create_engine
 
+from coord.workers import Kit
+
 
 @pytest.fixture
-def client(kit, tmp_path, monkeypatch):
+def client(kit: Kit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[TestClient]:
     monkeypatch.setattr(shop, "engine", create_engine(f"sqlite:///{tmp_path}/shop.db"))
     bank.payments.clear()
     bank.refunds.clear()
@@ -19,14 +24,14 @@ def client(kit, tmp_path, monkeypatch):
     shop.engine.dispose()
 
 
-def test_a_cheap_order_is_paid_and_shipped(client, kit):
+def test_a_cheap_order_is_paid_and_shipped(client: TestClient, kit: Kit) -> None:
     client.post("/", data={"item": "tea", "euros": 5})
     kit.run()
     assert "tea: shipped" in client.get("/").text
     assert list(bank.payments.values()) == [500]
 
 
-def test_a_declined_card_is_tried_once(client, kit):
+def test_a_declined_card_is_tried_once(client: TestClient, kit: Kit) -> None:
     with mock.patch.object(bank, "charge", wraps=bank.charge) as charge:
         client.post("/", data={"item": "tea", "card": "expired"})
         kit.run()
@@ -34,10 +39,10 @@ def test_a_declined_card_is_tried_once(client, kit):
     assert charge.call_count == 1
 
 
-def test_a_payment_whose_answer_is_lost_is_made_once(client, kit):
+def test_a_payment_whose_answer_is_lost_is_made_once(client: TestClient, kit: Kit) -> None:
     real = bank.charge
 
-    def without_answer(*args, **kwargs):
+    def without_answer(*args: Any, **kwargs: Any) -> None:
         real(*args, **kwargs)
         raise ConnectionError
 
@@ -50,7 +55,9 @@ def test_a_payment_whose_answer_is_lost_is_made_once(client, kit):
 
 
 @pytest.mark.parametrize(("approved", "state"), [(True, "shipped"), (False, "refunded")])
-def test_a_person_decides_on_an_expensive_order(client, kit, approved, state):
+def test_a_person_decides_on_an_expensive_order(
+    client: TestClient, kit: Kit, approved: bool, state: str
+) -> None:
     client.post("/", data={"item": "piano", "euros": 900})
     kit.run()
     assert "piano: waits for approval" in client.get("/").text
@@ -61,17 +68,19 @@ def test_a_person_decides_on_an_expensive_order(client, kit, approved, state):
     assert client.post("/orders/1/approval", params={"approved": approved}).status_code == 200
 
 
-def test_an_order_that_nobody_approves_is_refunded(client, kit):
+def test_an_order_that_nobody_approves_is_refunded(client: TestClient, kit: Kit) -> None:
     client.post("/", data={"item": "piano", "euros": 900})
     kit.advance(days=3)
     assert "piano: refunded" in client.get("/").text
     assert list(bank.refunds.values()) == list(bank.payments)
 
 
-def test_a_cancelled_order_is_refunded(client, kit):
+def test_a_cancelled_order_is_refunded(client: TestClient, kit: Kit) -> None:
     client.post("/", data={"item": "piano", "euros": 900})
     kit.run()
-    shop.fulfil.find(order=1).cancel()
+    job = shop.fulfil.find(order=1)
+    assert job is not None
+    job.cancel()
     kit.run()
     assert "piano: refunded" in client.get("/").text
     assert list(bank.refunds.values()) == list(bank.payments)

@@ -11,8 +11,10 @@ import time
 import uuid
 
 from flask import Blueprint, Flask, abort, current_app, redirect, render_template, request, session
+from flask.typing import ResponseReturnValue
 from flask_sqlalchemy import SQLAlchemy
-from sqlalchemy.orm import Mapped, mapped_column
+from sqlalchemy import select
+from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
 from coord import CoordError
 from coord.integrations.flask import init_app
@@ -20,7 +22,12 @@ from coord.workers import App, Context, Outbox, UnknownJob
 
 PAGES_MAX = 1000
 
-db = SQLAlchemy()
+
+class Base(DeclarativeBase):
+    """The base of all tables."""
+
+
+db = SQLAlchemy(model_class=Base)
 jobs = App(strict=True)
 outbox = Outbox(jobs)
 outbox.define_table(db.metadata)
@@ -41,12 +48,13 @@ def create_app(**config: object) -> Flask:
     return web
 
 
-class Export(db.Model):
+class Export(Base):
     """A file that a user has requested."""
 
+    __tablename__ = "export"
     id: Mapped[int] = mapped_column(primary_key=True)
     owner: Mapped[str]
-    job_id: Mapped[str | None]
+    job_id: Mapped[str] = mapped_column(default="")
     content: Mapped[str | None]
 
 
@@ -67,21 +75,22 @@ def render_page(page: int) -> str:
 
 def current_user() -> str:
     """Give each browser an anonymous user. Replace this with your application's login."""
-    return session.setdefault("user", uuid.uuid4().hex)
+    return str(session.setdefault("user", uuid.uuid4().hex))
 
 
 def own_export(export_id: int) -> Export:
-    return db.first_or_404(db.select(Export).filter_by(id=export_id, owner=current_user()))
+    query = select(Export).filter_by(id=export_id, owner=current_user())
+    return db.session.scalar(query) or abort(404)
 
 
 @views.get("/")
-def index():
+def index() -> str:
     export_ids = db.session.scalars(db.select(Export.id).filter_by(owner=current_user()))
     return render_template("index.html", export_ids=export_ids, pages_max=PAGES_MAX)
 
 
 @views.post("/exports")
-def start_export():
+def start_export() -> ResponseReturnValue:
     pages = request.form.get("pages", 0, type=int)
     if not 1 <= pages <= PAGES_MAX:
         abort(400, f"pages must be a number from 1 to {PAGES_MAX}")
@@ -94,7 +103,7 @@ def start_export():
 
 
 @views.get("/exports/<int:export_id>/status")
-def status(export_id: int):
+def status(export_id: int) -> ResponseReturnValue:
     export = own_export(export_id)  # 404 for another user's export
     if export.content is not None:
         return {"state": "done", "done": 0, "total": 0}
@@ -109,7 +118,7 @@ def status(export_id: int):
 
 
 @views.get("/exports/<int:export_id>/file")
-def download(export_id: int):
+def download(export_id: int) -> ResponseReturnValue:
     return own_export(export_id).content or abort(404), {"Content-Type": "text/plain"}
 
 

@@ -19,7 +19,7 @@ pytestmark = [
         reason="needs the group web-tests",
     ),
 ]
-UNTYPED_EXAMPLES = {"django_shop", "fastapi_documents", "fastapi_shop", "flask_exports"}
+UNTYPED_EXAMPLES = {"django_shop"}  # Django has no type information
 EXAMPLES = {
     Path(file).parts[1] for page in GUIDE.glob("*.md") for file, _ in excerpts(page.read_text())
 }
