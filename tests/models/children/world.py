@@ -73,7 +73,8 @@ class _Fate:
 
     @property
     def is_dead(self):
-        return len(self.failures) >= self.job.attempts_max
+        # An attempt that the old child has obstructed does not count, so one more may succeed.
+        return not self.is_done and len(self.failures) >= self.job.attempts_max
 
     @property
     def is_open(self):
