@@ -52,7 +52,7 @@ from coord.workers.flows.messages import (
     encode,
 )
 from coord.workers.flows.records import SUSPENDED
-from coord.workers.flows.running_steps import RunningSteps
+from coord.workers.flows.running_steps import Clocks, RunningSteps
 from coord.workers.flows.suspensions import index_op
 from coord.workers.jobs.admission.quota_guard import accepted_work
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
@@ -152,8 +152,8 @@ class FlowClaim:
     enqueuing: asyncio.Lock = Factory(asyncio.Lock)
 
 
-class Held(Protocol):
-    """A claimed job; see HeldJob."""
+class Held(Clocks, Protocol):
+    """A claimed job, which is changed only through its methods; see HeldJob."""
 
     id: JobId
     kv: KeyValue
@@ -161,8 +161,23 @@ class Held(Protocol):
     attempt: int
     run: int
     started_unix_ms: int
-    clocks: list[asyncio.TimerHandle]
     flow: FlowClaim | None
+
+    def attach_flow(self, flow: FlowClaim) -> None:
+        """Note that the job is a durable function."""
+        ...
+
+    def update_job(self, job: Job) -> None:
+        """Replace the value that the next record or outcome is built from."""
+        ...
+
+    def update_claim(self, job: Job, value: bytes) -> None:
+        """Note that `job`, encoded as `value`, is about to be stored in the claimed key."""
+        ...
+
+    def reset_attempts(self) -> None:
+        """Count the job's attempts from 1 again."""
+        ...
 
 
 class Children(Protocol):
@@ -231,9 +246,11 @@ class Recorder:
 
     def flow_claim(self, held: Held) -> FlowClaim:
         """Return a held job's `FlowClaim`, creating it if needed, which marks the job durable."""
-        if held.flow is None:
-            held.flow = FlowClaim(FlowKeys(self._places, held.id))
-        return held.flow
+        flow_claim = held.flow
+        if flow_claim is None:
+            flow_claim = FlowClaim(FlowKeys(self._places, held.id))
+            held.attach_flow(flow_claim)
+        return flow_claim
 
     def on_flow_message(self, held: Held, body: bytes) -> None:
         """Handle a message of a running function."""
@@ -254,7 +271,7 @@ class Recorder:
         elif isinstance(request, StepStarted):
             if flow_claim.steps is None:
                 write = partial(self._write, held, question.mark, then=_do_nothing)
-                flow_claim.steps = RunningSteps(write, held.clocks)
+                flow_claim.steps = RunningSteps(write, held)
             flow_claim.steps.start(request)
         elif isinstance(request, Append):
             self._append(held, question.mark, request)
@@ -265,7 +282,7 @@ class Recorder:
             self.end_steps(held)
             job = marked(held.job, question.mark)
             flow_claim.is_mark_unstored |= job is not held.job
-            held.job = job
+            held.update_job(job)
             _note_failed_step(held, request.sleep)
         elif isinstance(request, Limit):
             self._update_step_limit(held, question.mark, request)
@@ -352,7 +369,7 @@ class Recorder:
         job = held.job if mark == flow_claim.mark else marked(held.job, mark)
         flow_claim.mark = mark
         if write.is_progress and held.attempt > 1:
-            held.attempt = 1
+            held.reset_attempts()
             job = attempts.progressed(job)
         if job is not held.job or flow_claim.is_mark_unstored:
             job_rewrite = self._build_job_rewrite(held, job)
@@ -395,8 +412,7 @@ class Recorder:
         except CoordError as error:
             flow_claim.refusal = f"its arguments are too large: {error}"
             return _PendingWrite((), _do_nothing)
-        held.job = job
-        held.kv = replace(held.kv, value=value)
+        held.update_claim(job, value)
         flow_claim.rewrites += 1
         flow_claim.is_mark_unstored = False
         return _PendingWrite([ops.put(held.kv.key, value, ignore_lease=True)], _do_nothing)
@@ -499,12 +515,11 @@ class Recorder:
                 timer = asyncio.get_running_loop().call_later(
                     limit.limit_ms / 1000, on_limit_exceeded
                 )
-                held.clocks.append(timer)
+                held.add_clock(timer)
             flow_claim.limits[limit.name] = timer, limit.failure
         elif timer is not None:
             timer.cancel()
-            with suppress(ValueError):
-                held.clocks.remove(timer)
+            held.remove_clock(timer)
 
     # --- other requests ---
 
@@ -738,7 +753,7 @@ def _note_failed_step(held: Held, sleep: Sleep | None) -> None:
     has_room = len(held.kv.value) + FAILED_STEP_BYTES < VALUE_BYTES_MAX
     failed = sleep.failed_step if sleep and has_room else None
     if failed != held.job.failed_step:
-        held.job = replace(held.job, failed_step=failed)
+        held.update_job(replace(held.job, failed_step=failed))
 
 
 def _build_claim_guard(held: Held) -> Compare:

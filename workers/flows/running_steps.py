@@ -7,6 +7,7 @@ record.
 
 import asyncio
 from collections.abc import Callable
+from typing import Protocol
 
 from msgspec.structs import replace
 
@@ -21,10 +22,22 @@ STEPS_MAX = 100  # in one write
 CAUSE_CHARS_MAX = 500
 
 
+class Clocks(Protocol):
+    """The timers that end with a job's run; see HeldJob."""
+
+    def add_clock(self, clock: asyncio.TimerHandle) -> None:
+        """Keep a timer, so that it is cancelled when the attempt ends."""
+        ...
+
+    def remove_clock(self, clock: asyncio.TimerHandle) -> None:
+        """Forget a timer that has fired or was cancelled."""
+        ...
+
+
 class RunningSteps:
     """The steps of one run that have started, and have no record of their end."""
 
-    def __init__(self, write: Callable[[Write], None], clocks: list[asyncio.TimerHandle]) -> None:
+    def __init__(self, write: Callable[[Write], None], clocks: Clocks) -> None:
         """Use `write` to store records; add timers to `clocks`, which end with the job's run."""
         self._write = write
         self._clocks = clocks
@@ -39,7 +52,7 @@ class RunningSteps:
             self._timer = asyncio.get_running_loop().call_later(
                 SHOW_AFTER_S, self._record_slow_steps
             )
-            self._clocks.append(self._timer)
+            self._clocks.add_clock(self._timer)
 
     def on_write(self, write: Write) -> None:
         """Forget the steps whose records the function writes."""
@@ -72,7 +85,8 @@ class RunningSteps:
 
     def _record_slow_steps(self) -> None:
         """Record as running the steps that are still unfinished when the timer fires."""
-        self._clocks[:] = (timer for timer in self._clocks if timer is not self._timer)
+        assert self._timer is not None
+        self._clocks.remove_clock(self._timer)
         steps = list(self._unwritten.values())
         self._unwritten = {}
         self._timer = None

@@ -88,9 +88,6 @@ class Phase(Enum):
 class HeldJob(msgspec.Struct, eq=False):
     """One claimed job. The worker changes it only through its methods.
 
-    The exception is the `Recorder` of durable functions, which rewrites their claims. It owns
-    `flow`, and also sets `kv`, `job` and `attempt`.
-
     The claim, in all phases:
         id: the id of the job.
         kv: the claimed key; its `create_revision` is the token of the claim.
@@ -199,6 +196,14 @@ class HeldJob(msgspec.Struct, eq=False):
         self.run = 0
         self.started_unix_ms = 0
 
+    def add_clock(self, clock: asyncio.TimerHandle) -> None:
+        """Keep a timer, so that it is cancelled when the attempt ends."""
+        self.clocks.append(clock)
+
+    def remove_clock(self, clock: asyncio.TimerHandle) -> None:
+        """Forget a timer that has fired or was cancelled."""
+        self.clocks = [other for other in self.clocks if other is not clock]
+
     def stop_clocks(self) -> None:
         """Cancel the timers for the attempt's time limits."""
         for clock in self.clocks:
@@ -294,11 +299,20 @@ class HeldJob(msgspec.Struct, eq=False):
         """Keep the hooks that have reported the failure of the attempt."""
         self.reported_by = hooks
 
+    def attach_flow(self, flow: FlowClaim) -> None:
+        """Note that the job is a durable function. The `Recorder` owns the contents of `flow`."""
+        self.flow = flow
+
     # --- what is written to the store ---
 
     def update_job(self, job: Job) -> None:
         """Replace the value that the next record or outcome is built from."""
         self.job = job
+
+    def update_claim(self, job: Job, value: bytes) -> None:
+        """Note that `job`, encoded as `value`, is about to be stored in the claimed key."""
+        self.job = job
+        self.kv = msgspec.structs.replace(self.kv, value=value)
 
     def note_record(self, job: Job, now_s: float) -> None:
         """Note that `job` is about to be recorded in the claim, with the last checkpoint."""

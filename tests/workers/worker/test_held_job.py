@@ -154,4 +154,5 @@ def test_the_worker_changes_a_held_job_only_through_its_methods() -> None:
     assignment = re.compile(
         rf"\b(held|call|member|job)\.({'|'.join(HeldJob.__struct_fields__)}) [-+|]?= "
     )
-    assert [path.name for path in folder.rglob("*.py") if assignment.search(path.read_text())] == []
+    paths = [*folder.rglob("*.py"), *folder.with_name("flows").glob("*.py")]
+    assert [path.name for path in paths if assignment.search(path.read_text())] == []
