@@ -43,7 +43,7 @@ from coord.workers.flows.replay.effects import (
     Wait,
 )
 from coord.workers.flows.replay.first import Winner
-from coord.workers.flows.scheduler import Scheduler
+from coord.workers.flows.scheduler import SCHEDULED_TASKS, Scheduler
 from coord.workers.flows.step_options import StepChanges, StepOptions, step_options
 from coord.workers.flows.step_threads import StepThreads
 from coord.workers.flows.step_work import wait_for_work
@@ -204,7 +204,7 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
 
     async def conduct(self, declared: Declaration, body: Callable[[], Any]) -> object:
         """Replay and continue the function; wait for its step threads before returning."""
-        self._open(declared, self._on_flow_message)
+        self._open(declared, self._on_flow_message, SCHEDULED_TASKS)
         self._event_loop = asyncio.get_running_loop()
         self._step_threads = StepThreads()
         self._pending_answers: dict[int, asyncio.Future[Answer]] = {}
@@ -251,11 +251,9 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
             return None, error
         finally:
             # Halt the run while its remaining tasks are closed, so that they record nothing more.
-            halt = run.halt
-            run.halt = halt or Suspended()
+            run.outcome.pause()
             await self.scheduler.close()
-            if isinstance(run.halt, Suspended):
-                run.halt = halt
+            run.outcome.resume()
             raised = main.error
         return (main.result(), None) if raised is None else (None, raised)
 

@@ -26,7 +26,7 @@ from coord.workers.flows.replay.effects import Effects, Execute, Invoke
 from coord.workers.flows.replay.failures import has_any
 from coord.workers.flows.replay.first import NO_DEFAULT, Choices, OnSignal
 from coord.workers.flows.replay.lifecycle import Replay
-from coord.workers.flows.replay.run import Run
+from coord.workers.flows.replay.run import Run, TaskQueries
 from coord.workers.flows.step_options import StepOptions
 from coord.workers.flows.steps import Step
 from coord.workers.functions.call import Call as JobCall
@@ -188,7 +188,11 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         """
         step = _step_here.get()
         is_exempt = step.is_cleanup if step else body_here.get() is self
-        return _Unset() if is_exempt and self._replay.run.cancel is not None else self._cancelled
+        return (
+            _Unset()
+            if is_exempt and self._replay.run.cancellation.reason is not None
+            else self._cancelled
+        )
 
     @cancelled.setter
     def cancelled(self, signal: CancelSignal) -> None:
@@ -412,7 +416,7 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         if body_here.get() is self:
             if self._replay.run.is_frozen:
                 return
-            self._replay.run.spawns += 1
+            self._replay.run.work.note_spawn()
         super().spawn(call, stage)
 
     def on_signal(self, name: str, kind: Any = Any) -> OnSignal:
@@ -466,15 +470,17 @@ class FlowBase(DurableContext, Generic[Done, Won]):
 
     # --- shared by Flow and AsyncFlow ---
 
-    def _open(self, declared: Declaration, on_flow_message: Callable[[bytes], None]) -> None:
+    def _open(
+        self, declared: Declaration, on_flow_message: Callable[[bytes], None], tasks: TaskQueries
+    ) -> None:
         """Connect this flow to its worker, and create the replay for a new run."""
         self.app = declared.app
         self._producer = cast("_Producer", declared.app)
         self._link = cast("Linked", self._running).link
         self._link.on_flow_message = on_flow_message
-        self._replay = Replay(self._link, declared, self._timer, self.log)
-        if getattr(self._link, "is_dry", False):
-            self._replay.run.is_dry = True
+        is_dry = getattr(self._link, "is_dry", False)
+        self._replay = Replay(self._link, declared, self._timer, self.log, tasks, is_dry=is_dry)
+        if is_dry:
             cast("Any", self._link).declared = declared
         self._numbers = itertools.count(1)
         self._emit_lock = threading.Lock()
@@ -494,7 +500,7 @@ class FlowBase(DurableContext, Generic[Done, Won]):
             result, error = yield Execute(body)
             yield from replay.conclude(error)
         except BaseException as raised:  # noqa: BLE001 - raised again below
-            outcome = replay.run.halt or raised
+            outcome = replay.run.outcome.halt or raised
         else:
             if inspector := inspector_here.get():
                 self._replay = second_replay = replay.again()

@@ -31,6 +31,7 @@ from coord.workers.flows.replay.effects import (
     Wait,
 )
 from coord.workers.flows.replay.first import Winner
+from coord.workers.flows.replay.run import SINGLE_TASK
 from coord.workers.flows.replay.step_attempts import too_long
 from coord.workers.flows.step_options import StepChanges, StepOptions, step_options
 from coord.workers.flows.step_work import wait_for_work
@@ -213,7 +214,7 @@ class Flow(FlowBase[None, Winner]):
 
     def conduct(self, declared: Declaration, body: Callable[[], object]) -> object:
         """Replay and continue the function in this thread, and return its result."""
-        self._open(declared, self._on_flow_message)
+        self._open(declared, self._on_flow_message, SINGLE_TASK)
         self._thread = threading.get_ident()
         self._answers: dict[int, Answer] = {}
         self._answered = threading.Event()

@@ -34,6 +34,7 @@ class Journal:
         is_held: whether no change is urgent yet, because the replay may still leave its journal.
         is_urgent: whether unsent changes must be sent now; others wait for the next write.
         has_progressed: whether this run has completed anything.
+        has_unflushed_marker: whether the marker of a patch may not be durable yet.
         acts: what people have done to the job.
         failures: the failed attempts of steps that the next write reports.
         log_bytes: the size of the logs of its steps, which never make it full.
@@ -45,6 +46,7 @@ class Journal:
         self.is_urgent = False
         self.is_held = True
         self.has_progressed = False
+        self.has_unflushed_marker = False
         self.failures: list[Failure] = []
         self.log_bytes = 0
         self._unsent: dict[str, tuple[Change, ...]] = {}
@@ -66,6 +68,22 @@ class Journal:
     def must_send(self) -> bool:
         """Whether unsent changes are to be sent now."""
         return self.is_urgent and not self.is_held
+
+    def release(self) -> None:
+        """Allow urgent changes to be sent, because the replay has followed its journal."""
+        self.is_held = False
+
+    def make_urgent(self) -> None:
+        """Send the unsent changes without waiting for the next write."""
+        self.is_urgent = True
+
+    def note_marker(self) -> None:
+        """Note that the marker of a patch is among the unsent changes."""
+        self.has_unflushed_marker = True
+
+    def note_flush(self) -> None:
+        """Note that a flush has ended. Another task may have added a marker meanwhile."""
+        self.has_unflushed_marker &= self.has_unsent
 
     def discard(self) -> None:
         """Discard all unsent changes. The run must end afterwards."""

@@ -25,13 +25,13 @@ class PendingCall(Coroutine[Any, Any, R]):
         self._is_used = False
         frame = calling_frame()
         self._origin = frame.f_code, frame.f_lineno
-        run.unawaited[self._origin] += 1
+        run.open_calls.note_created(self._origin)
 
     def _use(self) -> Coroutine[Any, Any, R]:
         """Mark the call as used, and return the wrapped coroutine."""
         if not self._is_used:
             self._is_used = True
-            self._run.unawaited[self._origin] -= 1
+            self._run.open_calls.note_awaited(self._origin)
         return self._work
 
     def send(self, value: object) -> Any:

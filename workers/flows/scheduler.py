@@ -18,7 +18,7 @@ import heapq
 import itertools
 from collections.abc import Callable, Coroutine
 from contextlib import AbstractContextManager, nullcontext, suppress
-from types import FrameType
+from types import CodeType, FrameType
 from typing import Any, TypeVar
 
 from coord.recipes.parts.timer import Timer
@@ -29,6 +29,7 @@ from coord.workers.flows.replay.effects import Race, Wait
 from coord.workers.flows.replay.failures import find_suspending_error
 from coord.workers.flows.replay.handlers import Handlers, mentions, specific_classes
 from coord.workers.flows.replay.lifecycle import Replay
+from coord.workers.flows.replay.run import TaskQueries
 from coord.workers.flows.tasks import FlowTask, task_here
 
 QUIET_TURNS = 4  # of the event loop; a result passes one `gather` or callback per turn
@@ -59,8 +60,6 @@ class Scheduler:
         self.cancelled: Cancelled | None = None
         self.replay = replay
         self._run = replay.run
-        self._run.caller_knows_cancel = _caller_knows_cancel
-        self._run.find_handlers = _find_current_handlers
         self._is_unwinding = self._has_failed = False
         self._has_subtasks = False
         self._threads: set[asyncio.Future[Any]] = set()
@@ -141,12 +140,17 @@ class Scheduler:
     @property
     def finishes_steps(self) -> bool:
         """Whether running steps are completed, so that their results and undos are known."""
-        return self._has_failed or bool(self._run.fault)
+        return self._has_failed or bool(self._run.outcome.fault)
 
     def stir(self, *, is_body: bool = False) -> None:
         """Wake the scheduler's loop; set `is_body` if other tasks may react to the event."""
         self._activity_count += is_body
-        if self.working and self._run.halt is None and self.is_alone and not self._is_unwinding:
+        if (
+            self.working
+            and self._run.outcome.halt is None
+            and self.is_alone
+            and not self._is_unwinding
+        ):
             self._idle_since_s = None  # nothing is to be decided until the only task stirs again
         else:
             self._stirred.set()
@@ -180,7 +184,9 @@ class Scheduler:
             task for task in self._tasks if (task.is_own or task.creator) and task.is_busy
         ]
         is_working = (
-            self.working or self._run.early_calls or any(task.awaits_thread for task in busy_tasks)
+            self.working
+            or self._run.open_calls.early_count
+            or any(task.awaits_thread for task in busy_tasks)
         )
         return not (is_working or (busy_tasks and self._grace_timer))
 
@@ -222,17 +228,17 @@ class Scheduler:
         """Schedule calls until the function and its tasks have ended, or the run halts."""
         run = self._run
         has_exited = False
-        while run.halt is None:
+        while run.outcome.halt is None:
             self._stirred.clear()
             # A task that has just ended, such as a timeout, may have cancelled the last one's wait.
             is_resuming = self.is_alone and any(waiter.done() for waiter in self._waits)
             if is_resuming or not self.is_alone or (main.done() and self._tasks):
                 await self._wait_until_quiet()
-            if run.halt is not None:
+            if run.outcome.halt is not None:
                 break  # type: ignore[unreachable]
             if main.done() and not has_exited:
                 has_exited = True
-                self._has_failed = main.error is not None or run.was_cancelled
+                self._has_failed = main.error is not None or run.cancellation.was_raised
                 self._is_unwinding = self.replay.on_exit(main.error)
             if has_exited and self._is_finished():
                 return
@@ -249,7 +255,7 @@ class Scheduler:
                 return
             else:
                 await self._wait_or_suspend()
-        while run.fault and self.working:
+        while run.outcome.fault and self.working:
             self._stirred.clear()
             await self._stirred.wait()
 
@@ -306,7 +312,11 @@ class Scheduler:
                 self._run.warn(f"the await at {task.line} cannot wake the function; make it a step")
             self._run.suspend(waits)
             # A task that has ended has no later record to show which patches it has passed.
-            if self._has_subtasks and self._run.wake_on is not None and not application_tasks:
+            if (
+                self._has_subtasks
+                and self._run.outcome.wake_on is not None
+                and not application_tasks
+            ):
                 self._run.journal.note_idle()
 
     async def _wait_for_activity(self) -> None:
@@ -409,7 +419,7 @@ class Scheduler:
                 await self._stirred.wait()
 
 
-def _find_current_handlers() -> Handlers:
+def _find_current_handlers(_body: CodeType | None) -> Handlers:
     task = task_here.get()
     return Handlers() if task is None else task.find_handlers()
 
@@ -417,6 +427,9 @@ def _find_current_handlers() -> Handlers:
 def _caller_knows_cancel() -> bool:
     task = task_here.get()
     return task is None or task.knows_cancel
+
+
+SCHEDULED_TASKS = TaskQueries(_caller_knows_cancel, _find_current_handlers)
 
 
 def _awaits_event(wait: Wait) -> bool:

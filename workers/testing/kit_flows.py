@@ -125,7 +125,7 @@ class FlowInspector:
         for label, owner, state in _iter_captured_state(step.function):
             key = (run.link.id, call.name, label)
             if is_after:
-                if self._before.pop(key, (owner, state))[1] != state and run.open_calls == 1:
+                if self._before.pop(key, (owner, state))[1] != state and run.open_calls.count == 1:
                     self._changed[key] = owner
             elif self._changed.get(key, owner) is not owner:
                 advice = "which a replay does not repeat; return the changed value instead"
@@ -136,8 +136,8 @@ class FlowInspector:
 
     def review(self, name: str, run: Run) -> None:
         """Record the error that suspended a run, and the run's warnings."""
-        if run.fault:
-            self._faults[f"{name} is suspended: {run.fault}"] = None
+        if run.outcome.fault:
+            self._faults[f"{name} is suspended: {run.outcome.fault}"] = None
         self._faults.update(dict.fromkeys(f"{name}: {warning}" for warning in run.warnings))
 
     def compare(self, name: str, first: Run, again: Run, results: tuple[Any, Any]) -> None:
@@ -147,16 +147,17 @@ class FlowInspector:
         missed = [
             call_name
             for call_name, record in records.items()
-            if call_name in first.called and call_name not in again.called
+            if call_name in first.trail.reached and call_name not in again.trail.reached
             if record.status is Status.DONE and record.kind is not Kind.ENDING
         ]
-        divergence = again.rule.check(again.unrecorded) if again.unrecorded else None
+        blocked = again.work.first_blocked
+        divergence = again.rule.check(blocked) if blocked else None
         if divergence and divergence.call:
             difference = f"differs, because {divergence.problem}"
-        elif again.fault:
-            difference = f"is suspended, because {again.fault}"
-        elif again.unrecorded is not None and isinstance(replay_result, BaseException):
-            difference = f"calls {again.unrecorded}, which it did not before"
+        elif again.outcome.fault:
+            difference = f"is suspended, because {again.outcome.fault}"
+        elif blocked is not None and isinstance(replay_result, BaseException):
+            difference = f"calls {blocked}, which it did not before"
         elif isinstance(replay_result, BaseException):
             difference = f"raises {replay_result!r:.200} instead of returning"
         elif missed:

@@ -97,8 +97,8 @@ class MemoryWorker:
         self.results = {}
         self.is_over = False
         flow, error = self._conduct(self)
-        self.fault = flow._replay.run.fault
-        self.has_begun = flow._replay.run.has_begun
+        self.fault = flow._replay.run.outcome.fault
+        self.has_begun = flow._replay.run.work.has_begun
         match error:
             case None:
                 return "done"

@@ -11,6 +11,7 @@ Each call is a generator that yields effects and is sent their results. It does 
     signals        reads and consumes signals
     publisher      publishes state and streams for clients
     run            the state that the parts share, and the path that each call takes
+    run_state      the objects that own that state, with their invariants
     calls          the identity of a call
     matching       which record a call gets
     divergence     the rule that a replay follows its journal, and the exceptions to it

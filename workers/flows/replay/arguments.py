@@ -6,8 +6,6 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from msgspec.structs import replace
-
 from coord.workers.errors import BadArguments
 from coord.workers.flows.ordered_sets import with_stable_sets
 from coord.workers.flows.plain_values import BadValue
@@ -37,14 +35,14 @@ def with_first_arguments(
     assert isinstance(body, partial)
     flow, *args = body.args
     kwargs = dict(body.keywords)
-    run.body = getattr(inspect.unwrap(body.func), "__code__", None)
+    run.set_body(getattr(inspect.unwrap(body.func), "__code__", None))
     record = run.journal.records.get(ARGUMENTS)
     recorded = _decode_record(run, record)  # first, because it may load the modules of classes
     noted: Noted = {}
     if run.journal.records.keys() <= {SUSPENDED}:
         noted = yield from _decide_first_reading(run, kwargs, read_notes() if read_notes else {})
     elif read_notes and not (record or run.requires_note_reader):  # the first run applied none
-        run.mark = replace(run.mark, reads_type_notes=False)
+        run.set_reads_type_notes(False)
     elif read_notes and run.mark.reads_type_notes:
         noted = read_notes()
     if read_notes and not run.mark.reads_type_notes:
@@ -69,7 +67,7 @@ def with_first_arguments(
 
 def _decide_first_reading(run: Run, kwargs: Mapping[str, object], noted: Noted) -> Effects[Noted]:
     """Decide whether the job reads type notes, and return the noted arguments that apply."""
-    run.mark = replace(run.mark, reads_type_notes=True)
+    run.set_reads_type_notes(True)
     if not noted:
         return noted
     _, noted_kwargs = replace_arguments((), kwargs, noted)
@@ -84,7 +82,7 @@ def _decide_first_reading(run: Run, kwargs: Mapping[str, object], noted: Noted) 
     if is_portable or (yield from run.require_note_reader()):
         _keep(run, record)
         return noted
-    run.mark = replace(run.mark, reads_type_notes=False)
+    run.set_reads_type_notes(False)
     return {}
 
 

@@ -123,22 +123,24 @@ class Children:
             }
         return changes
 
-    def stop(self, undoing: Record) -> Effects[None]:
+    def stop(self, undoing: Record, error: BaseException | None) -> Effects[None]:
         """Cancel the children of a function that is about to be undone, and wait for their ends."""
         parent_outcome = "was cancelled" if undoing.status is Status.CANCELLED else "has failed"
         reason = f"its parent {self._run.link.id} {parent_outcome}"
         request = CancelChildren(
-            reason, self._find_cleanup_children(undoing), tuple(sorted(self._shared))
+            reason, self._find_cleanup_children(undoing, error), tuple(sorted(self._shared))
         )
         yield FLUSH
         while stopping := (yield request).found:
             yield Wait(jobs=(tuple(job for job, _ in stopping),))
 
-    def _find_cleanup_children(self, undoing: Record) -> tuple[str, ...]:
+    def _find_cleanup_children(
+        self, undoing: Record, error: BaseException | None
+    ) -> tuple[str, ...]:
         """Return the children that react to the failure, such as a mail to the customer."""
         run = self._run
         records = self._run.journal.records
-        cleanups = run.cleanups_after(run.error, "__context__")
+        cleanups = run.trail.cleanups_after(error, "__context__")
         call_names = self._after_cancel | {call.name for call in cleanups}
         if undoing.status is not Status.CANCELLED:  # also spare enqueues directly before a `raise`
             last_work_order = max(
@@ -248,13 +250,13 @@ class Children:
         record = yield from self._run.perform(call, work)
         recorded = decode_value(record.value)
         if record.status is Status.FAILED:
-            raise self._run.recorded(DuplicateJob(JobId.parse(recorded)), call.name)
+            raise self._run.trail.recorded(DuplicateJob(JobId.parse(recorded)), call.name)
         if len(recorded) != len(jobs):
             redo = f"coord job redo {self._run.link.id} --from '{short_name(call.name)}'"
             problem = f"{call} has {len(jobs)} jobs, but its record has {len(recorded)}"
             self._run.suspend_for_fix(call.line, f"{problem}. Deploy a fix, or use `{redo}`")
             raise Suspended
-        if self._run.was_cancelled:
+        if self._run.cancellation.was_raised:
             self._after_cancel.add(call.name)
         enqueued = zip(recorded, jobs, strict=True)
         self._shared.update(
@@ -321,7 +323,7 @@ class Children:
                     # Do not reword: a waiting job may have passed this message to a recorded step.
                     f"job {jobs[number]} has not ended in time"
                 )
-                self._run.recorded(timeout_error, call.name)
+                self._run.trail.recorded(timeout_error, call.name)
         for number in outcomes:
             del jobs[number]
         return sorted(outcomes.items())
@@ -362,11 +364,10 @@ class Children:
     def ending(self, call: Call, job: JobId) -> JobOutcome | CoordError:
         """Return a job's recorded outcome for a call, or else a NotKept or UnknownJob error."""
         name = self._outcome_names[job]
-        self._run.called.add(name)
+        self._run.trail.reach(name)
         stored = self._run.journal.records[name].value
         if not is_done(stored):
-            _, record_names = self._run.errors.get(job, (job, (name,)))
-            self._run.errors[job] = job, (*record_names, call.name)
+            self._run.trail.note_failed_job(job, name, call.name)
         if (outcome := decode_outcome(stored)) is None:
             return NotKept.of(job) if stored == NOT_KEPT else UnknownJob(job)
         return outcome

@@ -45,8 +45,8 @@ class Compensation:
         """Register a step that runs if the function fails permanently or is cancelled."""
         self.undos.append((call, step))
         run = self._run
-        run.called.add(call.name)
-        run.has_work_to_lose = True
+        run.trail.reach(call.name)
+        run.work.note_undo()
         if call.name not in run.journal.records:
             planned = call.new_record(Status.PLANNED, run.now_unix_ms())
             run.journal.keep(call.name, planned, is_lazy=True)
@@ -96,12 +96,12 @@ class Compensation:
         }
         return self._run.hashed(current_arguments) != call.parts
 
-    def compensate(self, undoing: Record) -> Effects[None]:
+    def compensate(self, undoing: Record, body_error: BaseException | None) -> Effects[None]:
         """Stop the children, run the undos in reverse order, and raise NoRetry with the cause."""
-        self._run.phase = Phase.FROZEN
+        self._run.enter(Phase.FROZEN)
         cause = self._run.values.unseal_text(undoing.error)
         is_cancelled = undoing.status is Status.CANCELLED
-        yield from self._children.stop(undoing)
+        yield from self._children.stop(undoing, body_error)
         undo_errors: list[str] = []
         for call, step in reversed(self.undos):
             try:

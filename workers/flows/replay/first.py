@@ -102,7 +102,7 @@ class First:
             # Do not reword: a waiting job may have passed this message to a recorded step.
             f"no signal {signal.name!r} came in time, at {record.line}"
         )
-        raise self._run.recorded(timeout_error, call.name)
+        raise self._run.trail.recorded(timeout_error, call.name)
 
     def _wait_for_winner(
         self, call: Call, task_calls: TaskCalls, choices: Choices, record: Record

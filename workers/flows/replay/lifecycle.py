@@ -38,20 +38,18 @@ from coord.workers.flows.replay.first import First
 from coord.workers.flows.replay.loops import Loops
 from coord.workers.flows.replay.patches import Patches
 from coord.workers.flows.replay.publisher import Publisher
-from coord.workers.flows.replay.run import Checked, Phase, Run
+from coord.workers.flows.replay.run import Checked, Phase, Run, TaskQueries
 from coord.workers.flows.replay.signals import Signals
 from coord.workers.flows.replay.steps import StepCalls
 from coord.workers.flows.replay.timers import Timers
 from coord.workers.flows.source import line_text
 from coord.workers.functions.context import Declaration, Link, NoRetry, Snooze
-from coord.workers.jobs.job import JOURNAL_FORMAT
 from coord.workers.jobs.lifecycle.durable import (
     ACTS,
     DEAD,
     NOTES,
     RECORDS,
     STREAM_ENDS,
-    Mark,
     decode_user_action,
 )
 
@@ -69,10 +67,19 @@ class Exit(Enum):
 class Replay:
     """One run of a durable function, with a part for each kind of call."""
 
-    def __init__(self, link: Link, declared: Declaration, timer: Timer, log: logging.Logger):
+    def __init__(
+        self,
+        link: Link,
+        declared: Declaration,
+        timer: Timer,
+        log: logging.Logger,
+        tasks: TaskQueries,
+        *,
+        is_dry: bool = False,
+    ) -> None:
         self._timer = timer
         self._exit: Exit | None = None
-        self.run = run = Run(link, declared, timer, log)
+        self.run = run = Run(link, declared, timer, log, tasks, is_dry=is_dry)
         self.steps = StepCalls(run)
         self.timers = Timers(run)
         self.patches = Patches(run)
@@ -81,6 +88,7 @@ class Replay:
         self.publisher = Publisher(run)
         self.compensation = Compensation(run, self.steps, self.children)
         self.loops = Loops(run, self.children, self.compensation)
+        run.check_calls_with(self.loops)
 
     def load(self) -> Effects[None]:
         """Read the journal. If a dead job was retried, reset the records that made it fail."""
@@ -106,7 +114,7 @@ class Replay:
 
     def _start(self, phase: Phase) -> None:
         """Index the loaded journal, and enter `phase`."""
-        self.run.phase = phase
+        self.run.enter(phase)
         self.run.matcher.restore()
         self.run.rule.restore()
         self.children.restore()
@@ -134,8 +142,7 @@ class Replay:
         undoing = journal.records.get(UNDOING)
         clear_dead_marker = Change(Edit.DELETE, DEAD)
         if undoing is not None and undoing.status is Status.DONE:
-            version = self.run.declared.version
-            self.run.mark = Mark(version, self.run.mark.start + 1, version, JOURNAL_FORMAT)
+            self.run.mark_restart()
             delete_notes = Change(Edit.DELETE_PREFIX, NOTES)
             yield Write(
                 (
@@ -171,11 +178,8 @@ class Replay:
 
     def again(self) -> "Replay":
         """Return a run that replays the records of this one, and does no new work."""
-        other = Replay(self.run.link, self.run.declared, self._timer, self.run.log)
-        other.run.mark = self.run.mark
-        other.run.body = self.run.body
-        for name, record in self.run.journal.records.items():
-            other.run.journal.restore(name, record)
+        other = Replay(self.run.link, self.run.declared, self._timer, self.run.log, self.run.tasks)
+        other.run.copy_from(self.run)
         other._start(Phase.FROZEN)
         return other
 
@@ -186,7 +190,7 @@ class Replay:
             return True
         self._exit = self._classify_exit(error)
         is_final = self._exit not in (Exit.RETRY, Exit.SUSPEND)
-        run.phase = Phase.UNWINDING if is_final else Phase.FROZEN
+        run.enter(Phase.UNWINDING if is_final else Phase.FROZEN)
         return is_final
 
     def _classify_exit(self, error: BaseException | None) -> Exit:
@@ -195,7 +199,7 @@ class Replay:
         suspend = Exit.CANCEL if run.gives_up else Exit.SUSPEND
         if error is not None and run.find_mistake(error) is not None:
             return suspend
-        if run.was_cancelled:
+        if run.cancellation.was_raised:
             return Exit.CANCEL
         if error is None:
             return Exit.RETURN
@@ -209,7 +213,7 @@ class Replay:
 
     def _is_recorded(self, error: BaseException) -> bool:
         """Return whether recorded failures would make every replay raise this error."""
-        return all(map(self.run.records_of, leaves(error)))
+        return all(map(self.run.trail.records_of, leaves(error)))
 
     def conclude(self, error: BaseException | None) -> Effects[None]:
         """End the run after the function was left; return if its result is that of the job.
@@ -222,11 +226,10 @@ class Replay:
         """
         run = self.run
         records = self.run.journal.records
-        run.error = error
-        if UNDOING in records and isinstance(run.halt, Snooze) and not run.fault:
-            run.halt = run.wake_on = None  # it has come as far as before
+        if UNDOING in records:
+            run.outcome.revoke_sleep()  # it has come as far as before
         if error is not None and run.link.is_over:
-            run.halt = run.halt or error
+            run.outcome.decide(error)
         run.check()
         if UNDOING in records:
             self.compensation.check_complete("")
@@ -241,7 +244,7 @@ class Replay:
             if exit_kind is Exit.CANCEL or error is None:
                 self.compensation.check_complete("")
                 status = Status.CANCELLED
-                cause = run.cancel or ""
+                cause = run.cancellation.reason or ""
             else:
                 self._raise_unless_undone(exit_kind, error)
                 status = Status.FAILED
@@ -251,12 +254,13 @@ class Replay:
             )
         if run.is_dry:
             run.stop(Checked())
-        run.journal.is_held = False
-        yield from self.compensation.compensate(records[UNDOING])
+        run.journal.release()
+        yield from self.compensation.compensate(records[UNDOING], error)
 
     def _report_unawaited(self) -> None:
         """Log the calls that a function has returned without awaiting, and so has skipped."""
-        lines = (line_text(code.co_filename, line) for code, line in +self.run.unawaited)
+        origins = self.run.open_calls.unawaited_lines()
+        lines = (line_text(code.co_filename, line) for code, line in origins)
         for line in dict.fromkeys(lines):
             self.run.log.warning(
                 "the call of the flow at %s was never awaited, so it did not run; add `await`", line
@@ -288,7 +292,7 @@ class Replay:
             if self.compensation.undos:
                 return
             run.blame(error)
-        for call in run.cleanups_after(error, "__cause__"):
+        for call in run.trail.cleanups_after(error, "__cause__"):
             if call.kind is Kind.PATCH or (call.kind is not Kind.UNDO and call.position > 0):
                 run.matcher.detach(call.name)
         if self._is_recorded(error):
@@ -297,13 +301,13 @@ class Replay:
 
     def leave(self, outcome: BaseException | None) -> Leave:
         """Return the last message of a run with this outcome; all later calls raise Suspended."""
-        self.run.halt = self.run.halt or outcome or Suspended()
+        self.run.outcome.decide(outcome or Suspended())
         records = self.run.journal.records.values()
         has_pending_undos = None
         if self.run.phase is not Phase.LOADING:
             has_pending_undos = any(record.is_pending_undo for record in records)
         if isinstance(outcome, Snooze):
-            return Leave(self.run.wake_on, has_pending_undos=has_pending_undos)
+            return Leave(self.run.outcome.wake_on, has_pending_undos=has_pending_undos)
         cancel_reason = (
             self.run.journal.records[UNDOING].error if self.compensation.ends_cancelled else None
         )

@@ -104,7 +104,6 @@ class Loops:
         self._open: list[OpenLoop] = []
         self._count = 0
         self._calls_in_round = 0
-        run.explain = self._refuse_early_save
 
     def begin(
         self, task_calls: TaskCalls, start: object, kind: Any, word: str
@@ -122,8 +121,8 @@ class Loops:
         undos = len(self._compensation.undos)
         call.name = f"{POSITIONS}{number}"
         call.occurrence = 1
-        loop = OpenLoop(number, call, kind, stack, undos, run.spawns, Progress(number), start)
-        run.called.add(call.name)
+        loop = OpenLoop(number, call, kind, stack, undos, run.work.spawns, Progress(number), start)
+        run.trail.reach(call.name)
         if record := run.journal.records.get(call.name):
             run.matcher.reach(call.name)
             loop.is_legacy = record.is_legacy
@@ -184,7 +183,7 @@ class Loops:
             raise misuse(
                 f"flow.{word} would discard the undos of this round; register them earlier"
             )
-        if run.spawns > loop.spawns:
+        if run.work.spawns > loop.spawns:
             raise misuse(f"flow.{word}: a replay would lose the spawns of this round; enqueue them")
         yield BEGIN
         loop.call.prefix = task_calls.prefix
@@ -193,13 +192,13 @@ class Loops:
         loop.call.position = 0
         if run.is_dry:
             run.stop(Checked())
-        run.journal.is_held = False
+        run.journal.release()
         yield FLUSH
-        while run.journal.has_unsent and run.halt is None:  # a timer has ended meanwhile
+        while run.journal.has_unsent and run.outcome.halt is None:  # a timer has ended meanwhile
             yield FLUSH
         self._check_alone(task_calls, word)
         if run.is_frozen:
-            run.unrecorded = run.unrecorded or loop.call
+            run.work.note_blocked(loop.call)
             yield Wait()
         deletions = self._forget_round(loop)
         loop.round = loop.round + 1
@@ -233,7 +232,7 @@ class Loops:
         if not (run.matcher.due or run.is_frozen):
             record = run.journal.records[loop.call.name]
             run.journal.amend(loop.call.name, replace(record, value=value, types=shape))
-            run.journal.is_urgent = True
+            run.journal.make_urgent()
 
     def _forget_round(self, loop: OpenLoop) -> list[Change]:
         """Forget the current round and its nested loops; return the deletions to store."""
@@ -250,9 +249,7 @@ class Loops:
         del self._open[index + 1 :]
         for name in [name for name in run.matcher.unreached if name not in run.journal.records]:
             run.matcher.reach(name)
-        run.called.intersection_update(run.journal.records)
-        run.errors.clear()
-        run.cleanups.clear()
+        run.trail.forget_round(run.journal.records)
         return changes
 
     def _find_calling_loop(self) -> OpenLoop:
@@ -266,13 +263,14 @@ class Loops:
         return next((loop for loop in loops if not _has_loop_ended(loop, frames)), loops[0])
 
     def _enter_round(self, task_calls: TaskCalls, loop: OpenLoop) -> None:
-        """Restart the task in a loop's current round, checking calls if it uses `saved`."""
+        """Restart the task in a loop's current round."""
         task_calls.restart(loop.prefix)
         self._calls_in_round = 0
-        self._run.on_call = self._refuse_repetition if loop.stack else None
 
-    def _refuse_repetition(self, task_calls: TaskCalls, call: Call) -> None:
+    def check_call(self, call: Call) -> None:
         """Raise Misuse if resuming from `saved` repeats a call whose record `save` deleted."""
+        if not (self._open and self._open[-1].stack):
+            return
         loop = self._open[-1]
         journal = self._run.journal
         progress = loop.progress
@@ -299,7 +297,7 @@ class Loops:
                     "flow.set_state for what others read"
                 )
 
-    def _refuse_early_save(self) -> None:
+    def explain_divergence(self) -> None:
         """Name the cause if a replay leaves its journal because it cannot resume after `save`."""
         run = self._run
         early_loops = {
@@ -318,7 +316,7 @@ class Loops:
                     f"`coord job redo {run.link.id} --from '{call}'` then discards "
                     "the calls after it"
                 )
-                if run.has_work_to_lose:
+                if run.work.can_be_lost:
                     run.suspend_for_fix(line, note)
                 else:
                     run.journal.discard()
@@ -327,7 +325,7 @@ class Loops:
     def _check_alone(self, task_calls: TaskCalls, word: str) -> None:
         """Raise Misuse unless the caller is the main task and no other call is in progress."""
         self._run.check()
-        if task_calls.is_subtask or self._run.open_calls:
+        if task_calls.is_subtask or self._run.open_calls.count:
             raise misuse(f"flow.{word} belongs in the function's own task, after its other tasks")
 
 

@@ -76,10 +76,10 @@ class Patches:
             )
         call = run.identify(Kind.PATCH, PATCH_LABEL + check_name("patch", name), None)
         call.name = task_calls.name(call.label)
-        run.called.add(call.name)
+        run.trail.reach(call.name)
         run.matcher.reach(call.name)
         if (handled := sys.exception()) is not None:
-            run.cleanups.append((handled, call))
+            run.trail.note_cleanup(handled, call)
         return call
 
     def _get_or_create_marker(self, task_calls: TaskCalls, call: Call) -> Record:
@@ -88,7 +88,7 @@ class Patches:
         if marker := run.journal.records.get(call.name):
             return marker
         status = Status.ABANDONED if self._was_passed_before(task_calls) else Status.DONE
-        run.has_unflushed_marker = True
+        run.journal.note_marker()
         return run.journal.keep(call.name, call.new_record(status, run.now_unix_ms()), is_lazy=True)
 
     def _was_passed_before(self, task_calls: TaskCalls) -> bool:
@@ -96,7 +96,7 @@ class Patches:
         run = self._run
         if run.matcher.due or UNDOING in run.journal.records:
             return True
-        if run.has_begun or run.journal.has_progressed:  # a cancellation is only the latter
+        if run.work.has_begun or run.journal.has_progressed:  # a cancellation is only the latter
             return False
         # Optional records, such as that of a wait which timed out, are history too.
         return run.matcher.was_idle or any(run.matcher.ahead(task_calls))

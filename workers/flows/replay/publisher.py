@@ -45,7 +45,7 @@ class Publisher:
         codecs = self._run.declared.codecs
         packed = _encode_published_value(f"state {check_name('state', name)}", value)
         record_name = task_calls.name(f"@state.{name}")
-        run.called.add(record_name)
+        run.trail.reach(record_name)
         previous = run.journal.records.get(record_name)
         # Once a new release has set another value, the later calls must overwrite that.
         is_replay = (
@@ -61,7 +61,7 @@ class Publisher:
         )
         record = record if previous else run.journal.numbered(record)
         run.journal.amend(record_name, record, Change(Edit.PUT, STATES + name, stored))
-        run.journal.is_urgent = True
+        run.journal.make_urgent()
 
     def emit(self, stream: str, value: object, step: str, index: int) -> None:
         """Add an item to a stream; see StreamItem. Calls from several threads need a lock."""

@@ -5,19 +5,19 @@ import logging
 import re
 import sys
 from asyncio import CancelledError
-from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
-from enum import Enum, auto
+from enum import IntEnum, auto
 from functools import cached_property
 from types import CodeType, FrameType, NoneType
-from typing import Any, NoReturn, cast
+from typing import Any, NoReturn, Protocol, cast
 
+from attrs import frozen
 from msgspec.structs import replace
 
 from coord.errors import Misuse
 from coord.recipes.parts.timer import Timer
 from coord.workers.codecs.codec import StorageUnavailable
-from coord.workers.errors import JobFailed, UnknownJob, WorkerStopping
+from coord.workers.errors import JobFailed, WorkerStopping
 from coord.workers.flows import note_codes
 from coord.workers.flows.digests import digest_of
 from coord.workers.flows.error_text import message_of
@@ -69,6 +69,7 @@ from coord.workers.flows.replay.handlers import (
 )
 from coord.workers.flows.replay.legacy import Draws
 from coord.workers.flows.replay.matching import Matcher, is_same
+from coord.workers.flows.replay.run_state import Cancellation, OpenCalls, Outcome, Trail, Work
 from coord.workers.flows.source import (
     callers,
     calling_frame,
@@ -77,13 +78,13 @@ from coord.workers.flows.source import (
     short_hash,
 )
 from coord.workers.flows.values import UNREADABLE_VALUE, Values
-from coord.workers.functions.context import Declaration, Link, NoRetry, Retry, Snooze, Suspension
+from coord.workers.functions.context import Declaration, Link, NoRetry, Snooze, Suspension
 from coord.workers.functions.hints import checkable
 from coord.workers.jobs.calls.checks import TIME_MS_MAX
 from coord.workers.jobs.fields.names import FLOW_GROUPS
 from coord.workers.jobs.fields.type_notes import TYPE_NOTES_LEVEL
 from coord.workers.jobs.job import JOURNAL_FORMAT, NOTED_JOURNAL_FORMAT, Attempt
-from coord.workers.jobs.lifecycle.durable import mark_of
+from coord.workers.jobs.lifecycle.durable import Mark, mark_of
 from coord.workers.jobs.states import State
 
 LINGER_MS = 1_000
@@ -95,7 +96,7 @@ _RESULT_LABEL = re.compile(r"@result\.\w+")  # which differs from job to job
 _ADVICE = {"same": "to keep the record", "new": "to follow the code"}
 
 
-class Phase(Enum):
+class Phase(IntEnum):
     """The state of a run that has not halted; the package describes them."""
 
     LOADING = auto()
@@ -112,74 +113,116 @@ class _MustCancel(Exception):
     """Ends the work of a call that is to raise Cancelled."""
 
 
+@frozen
+class TaskQueries:
+    """Answers questions about the task that makes the current call.
+
+    Attributes:
+        knows_cancel: returns whether Cancelled has reached that task.
+        find_handlers: returns the code that an error of the call would pass through, given the
+            code of the function.
+    """
+
+    knows_cancel: Callable[[], bool]
+    find_handlers: Callable[[CodeType | None], Handlers]
+
+
+SINGLE_TASK = TaskQueries(lambda: True, lambda body: Handlers(running_places(body)))
+
+
+class LoopChecks(Protocol):
+    """The checks that the loops of a run add to all calls."""
+
+    def check_call(self, call: Call) -> None:
+        """Raise Misuse if a call that was just matched must not be made."""
+        ...
+
+    def explain_divergence(self) -> None:
+        """Halt the run with a more precise cause than its divergence, if there is one."""
+        ...
+
+
 class Run:
-    """The state of one run.
+    """The state of one run. Other modules read its attributes, and change them only by methods.
 
     Attributes:
         journal: the records.
+        outcome, cancellation, open_calls, trail, work: see `run_state`.
+        phase: the state of the run until it halts. It never goes back.
         mark: the mark that the job is to have.
-        cancel: the reason, once the cancellation of the job was requested.
-        halt: the outcome of the run, once that is decided. Every call then raises Suspended.
-        phase: the state of the run until it halts.
-        fault: why it has halted to wait for a fix; "" if it has not.
-        error: what the function has raised, once it has ended.
-        spawns: how many jobs it has spawned.
-        unawaited: how many async calls are not awaited yet, by function and line.
-        cleanups: the calls that were made while an exception was being handled.
-        caller_knows_cancel: tells whether Cancelled has reached the calling task.
-        find_handlers: returns the code that an error of the current call would pass through.
-        has_work_to_lose: whether its failure would start undos, its own or its parent's.
-        explain: called before a divergence is reported, and may raise a more precise cause.
-        on_call: called with each call after it was matched.
-        has_begun: whether the run has come to new work.
-        has_unflushed_marker: whether the marker of a patch may not be durable yet.
-        unrecorded: the first call without a record that was frozen.
-        early_calls: how many calls are at work before the end of the journal.
-        body: the code of the function.
+        body: the code of the function, once the journal is loaded.
+        warnings: the problems that `warn` has logged.
         is_dry: whether it only checks the code, and must begin no work.
     """
 
-    def __init__(self, link: Link, declared: Declaration, timer: Timer, log: logging.Logger):
+    def __init__(
+        self,
+        link: Link,
+        declared: Declaration,
+        timer: Timer,
+        log: logging.Logger,
+        tasks: TaskQueries,
+        *,
+        is_dry: bool,
+    ) -> None:
+        self.link = link
+        self.declared = declared
+        self.now_unix_ms = timer.now_unix_ms
+        self.log = log
+        self.tasks = tasks
+        self.is_dry = is_dry
         self.journal = Journal()
         self.matcher = Matcher(self.journal, is_lenient=declared.is_lenient)
         self.values = Values(declared.codecs, link.job.name, is_lenient=declared.is_lenient)
         self.rule = Rule(self.journal, self.matcher, self.values.changed_fields)
         self.hasher = Hasher()
-        self.body: CodeType | None = None
-        self.is_dry = False
+        self.main = TaskCalls()
+        self.outcome = Outcome()
+        self.cancellation = Cancellation()
+        self.open_calls = OpenCalls()
+        self.trail = Trail()
+        self.work = Work(has_durable_parent=link.job.group.startswith(FLOW_GROUPS))
+        self.warnings: list[str] = []
+        # Only these are assigned again.
+        self.phase = Phase.LOADING
         mark = mark_of(link.job, declared.version)
         self.mark = replace(mark, format=max(mark.format, JOURNAL_FORMAT))
-        self.main = TaskCalls()
-        self.cancel: str | None = None
-        self.halt: BaseException | None = None
-        self.phase = Phase.LOADING
-        self.fault = ""
-        self.error: BaseException | None = None
-        self.spawns = 0
-        self.caller_knows_cancel: Callable[[], bool] = lambda: True
-        self.find_handlers: Callable[[], Handlers] = lambda: Handlers(running_places(self.body))
-        self.has_work_to_lose = link.job.group.startswith(FLOW_GROUPS)
-        self.explain: Callable[[], None] | None = None
-        self.warnings: list[str] = []
-        self.unawaited: Counter[tuple[CodeType, int]] = Counter()
-        self.cleanups: list[tuple[BaseException, Call]] = []
-        self.on_call: Callable[[TaskCalls, Call], None] | None = None
+        self.body: CodeType | None = None
+        self._loops: LoopChecks | None = None
         self._last_suspension: Record | None = None
-        self.has_begun = False
-        self.has_unflushed_marker = False
-        self.unrecorded: Call | None = None
-        self.early_calls = 0
-        self.called: set[str] = set()
-        self.link = link
-        self.declared = declared
-        self.now_unix_ms = timer.now_unix_ms
-        self.log = log
-        self.wake_on: Sleep | None = None
-        self._is_handing_over = False
-        self.was_cancelled = False
-        self.open_calls = 0
-        self.errors: dict[object, tuple[object, tuple[str, ...]]] = {}
-        """The records behind recorded errors, by the identity of the error or the failed job."""
+
+    def enter(self, phase: Phase) -> None:
+        """Continue in the same or a later phase."""
+        assert phase >= self.phase
+        self.phase = phase
+
+    def set_body(self, body: CodeType | None) -> None:
+        """Note the code of the function, before it is called."""
+        self.body = body
+
+    def check_calls_with(self, loops: LoopChecks) -> None:
+        """Apply the checks of loops from now on."""
+        self._loops = loops
+
+    def set_reads_type_notes(self, reads_type_notes: bool) -> None:
+        """Decide whether the type notes of the job's arguments and children apply."""
+        self.mark = replace(self.mark, reads_type_notes=reads_type_notes)
+
+    def mark_restart(self) -> None:
+        """Start the job from the beginning, with the current version and new keys for its steps."""
+        version = self.declared.version
+        self.mark = Mark(version, self.mark.start + 1, version, JOURNAL_FORMAT)
+
+    def copy_from(self, other: "Run") -> None:
+        """Load the mark, the code and the records of another run, in order to replay it."""
+        self.mark = other.mark
+        self.body = other.body
+        for name, record in other.journal.records.items():
+            self.journal.restore(name, record)
+
+    def find_handlers(self) -> Handlers:
+        """Return the code that an error of the current call would pass through."""
+        return self.tasks.find_handlers(self.body)
 
     @cached_property
     def old_draws(self) -> Draws:
@@ -194,7 +237,12 @@ class Run:
     @property
     def must_cancel(self) -> bool:
         """Whether waiting calls are to raise Cancelled now: not before all recorded work."""
-        if self.cancel is None or self.was_cancelled or self.phase is not Phase.RUNNING:
+        cancellation = self.cancellation
+        if (
+            cancellation.reason is None
+            or cancellation.was_raised
+            or self.phase is not Phase.RUNNING
+        ):
             return False
         return self.declared.is_lenient or self.rule.has_only_waits_left
 
@@ -206,16 +254,15 @@ class Run:
     def on_answer(self, answer: Answer) -> None:
         """Apply the cancellation request or refusal that a worker's answer may carry."""
         if answer.cancel is not None:
-            self.cancel = answer.cancel
-        if answer.refusal and not isinstance(self.halt, Retry):
-            self.halt = Retry(answer.refusal)
-            self.wake_on = None
+            self.cancellation.note_request(answer.cancel)
+        if answer.refusal:
+            self.outcome.refuse(answer.refusal)
 
     def check(self) -> None:
         """Raise Suspended if the run is over, also because its worker has interrupted it."""
-        if self.halt is None and self.link.is_over:
-            self.halt = WorkerStopping()
-        if self.halt is not None:
+        if self.outcome.halt is None and self.link.is_over:
+            self.outcome.decide(WorkerStopping())
+        if self.outcome.halt is not None:
             raise Suspended
 
     def key(self, name: str) -> str:
@@ -289,9 +336,9 @@ class Run:
         if self.is_dry and self._is_retroactive(call):
             cast("Any", self.link).retroactive.append(f"{call.label} at {call.line}")
         if handled is not None:
-            self.cleanups.append((handled, call))
-        if self.on_call is not None:
-            self.on_call(task_calls, call)
+            self.trail.note_cleanup(handled, call)
+        if self._loops is not None:
+            self._loops.check_call(call)
         return call
 
     def _is_retroactive(self, call: Call) -> bool:
@@ -325,18 +372,11 @@ class Run:
             return bug
         # A refused call is an ordinary failure, unless that would cost work.
         misuses = (
-            leaf for leaf in leaves(error) if isinstance(leaf, Misuse) and not self.records_of(leaf)
+            leaf
+            for leaf in leaves(error)
+            if isinstance(leaf, Misuse) and not self.trail.records_of(leaf)
         )
-        return next(misuses, None) if self.has_work_to_lose or self.matcher.due else None
-
-    def cleanups_after(self, error: BaseException | None, link: str) -> list[Call]:
-        """Return the calls that have handled a cancellation, or an exception in a `chain`."""
-        causes = {id(cause) for cause in chain(error, link)} if error else ()
-        return [
-            call
-            for handled, call in self.cleanups
-            if id(handled) in causes or isinstance(handled, CancelledError)
-        ]
+        return next(misuses, None) if self.work.can_be_lost or self.matcher.due else None
 
     def confirm(self, call: Call, topic: str, problem: str, fix: str, choice: str) -> None:
         """Suspend the function, unless a person has accepted this `Topic` for a recorded call."""
@@ -357,8 +397,8 @@ class Run:
 
     def diverge(self, divergence: Divergence, trace: str = "") -> NoReturn:
         """Suspend the function because it has left its journal."""
-        if self.explain is not None:
-            self.explain()
+        if self._loops is not None:
+            self._loops.explain_divergence()
         job = self.link.id
         name = short_name(divergence.record)
         recorded_line = self.journal.records[divergence.record].line
@@ -429,18 +469,20 @@ class Run:
         self.check()
         records = self.journal.records
         is_counted = call.kind is not Kind.TIMEOUT
-        self.open_calls += is_counted
+        if is_counted:
+            self.open_calls.enter()
         try:
-            self.called.add(call.name)
+            self.trail.reach(call.name)
             record = records.get(call.name)
             if record is None or not record.is_final:
                 record = yield from self._work(call, record, work)
             yield Turn(record.order, record.occurrence > 0)
         finally:
-            self.open_calls -= is_counted
+            if is_counted:
+                self.open_calls.leave()
         self.check()
         if record.status is Status.CANCELLED:
-            self.was_cancelled = True
+            self.cancellation.note_raised()
             raise Cancelled(record.error)
         return record
 
@@ -454,27 +496,29 @@ class Run:
         if record is None or record.status is Status.PLANNED:
             record = call.new_record(Status.WAITING, since_ms)
         is_early = self.is_early(call)
-        self.early_calls += is_early
+        if is_early:
+            self.open_calls.enter_early()
         if call.kind is Kind.SLEEP and record.order and not (record.note or is_same(record, call)):
             record = record.with_note("keeps its recorded end time, although the code has changed")
             self.journal.amend(call.name, record)
         try:
             return (yield from work(record))
         except _MustCancel:
-            self.was_cancelled = True
+            self.cancellation.note_raised()
             if self._is_added_early(call) and self.rule.has_only_waits_left:
                 for name in list(self.matcher.due):  # the cancellation ends those too
                     self.matcher.detach(name)
             if self.journal.records.get(call.name, record).error_kind == LOST_KIND:
                 record = record.with_note(IN_DOUBT_NOTE)
-            return self.finish(call, record, Status.CANCELLED, error=self.cancel)
+            return self.finish(call, record, Status.CANCELLED, error=self.cancellation.reason)
         except CancelledError:
-            if self.halt is None and not self.is_frozen:
+            if self.outcome.halt is None and not self.is_frozen:
                 record = self.journal.records.get(call.name, record)
                 self.finish(call, record, Status.ABANDONED, started_unix_ms=since_ms)
             raise
         finally:
-            self.early_calls -= is_early
+            if is_early:
+                self.open_calls.leave_early()
 
     def _await_cancellation(self, call: Call, record: Record) -> Effects[None]:
         """Let the function cancel a call again; return if it may be made after all."""
@@ -527,26 +571,26 @@ class Run:
             if self.is_early(call):
                 self.guess(call)
             self.stop(Checked())
-        self.journal.is_held = False
+        self.journal.release()
         # The worker may record even a lazy step, and that record must not precede a marker.
-        if not is_lazy or (self.has_unflushed_marker and call.kind is Kind.STEP):
+        if not is_lazy or (self.journal.has_unflushed_marker and call.kind is Kind.STEP):
             yield FLUSH
-            self.has_unflushed_marker &= self.journal.has_unsent
+            self.journal.note_flush()
         self.check()
-        may_be_unaware = self.was_cancelled and self.phase is Phase.RUNNING
-        if may_be_unaware and call.kind is not Kind.TIMEOUT and not self.caller_knows_cancel():
+        may_be_unaware = self.cancellation.was_raised and self.phase is Phase.RUNNING
+        if may_be_unaware and call.kind is not Kind.TIMEOUT and not self.tasks.knows_cancel():
             raise _MustCancel
         if self._must_not_begin(call):
-            if self.unrecorded is None and call.name not in self.journal.records:
-                self.unrecorded = call
+            if call.name not in self.journal.records:
+                self.work.note_blocked(call)
             yield from self.wait(Wait())
         if self.link.is_stopping:
             yield from self.hand_over()
         if self.journal.is_full and call.kind is not Kind.UNDO:
             limit = f"{RECORDS_MAX} records or {JOURNAL_BYTES_MAX >> 20} MiB"
             self.stop(NoRetry(f"{call}: the journal has reached {limit}; use flow.repeat"))
-        if not self.has_begun:
-            self.has_begun = True
+        if not self.work.has_begun:
+            self.work.note_begun()
             self.clear_suspension()
             if self.link.job.is_durable:
                 self.link.forget_output()  # the earlier runs have logged it
@@ -554,7 +598,7 @@ class Run:
     def hand_over(self) -> Effects[None]:
         """Leave the rest of the function to another worker."""
         # As a wait, so that the steps of other tasks can finish, and nothing is repeated.
-        self._is_handing_over = True
+        self.outcome.hand_over()
         yield from self.wait(Wait())
 
     def wait(self, wait: Wait) -> Effects[None]:
@@ -586,7 +630,7 @@ class Run:
 
     def stop(self, outcome: BaseException) -> NoReturn:
         """Halt the run with an outcome, and leave the function."""
-        self.halt = self.halt or outcome
+        self.outcome.decide(outcome)
         raise Suspended
 
     def value(self, call: Call, record: Record, kind: Any, source: object = None) -> Any:
@@ -619,7 +663,7 @@ class Run:
                 "worker of the earlier release, or use `coord job answer` or `coord job redo`"
             )
             if isinstance(error, StorageUnavailable):
-                self.fault = self.fault or note
+                self.outcome.note_fault(self.outcome.fault or note)
                 self._wait_for_storage(note)
             self.suspend_for_fix(call.line, note, cause=problem)
             if record.note != note:
@@ -640,17 +684,6 @@ class Run:
         )
         self.suspend([Wait(now_unix_ms + STORAGE_AGAIN_MS, failed_step=failed_attempt)])
 
-    def recorded(self, error: BaseException, *names: str) -> BaseException:
-        """Note that the records `names` make each replay raise `error`, and return it."""
-        self.errors[id(error)] = error, names
-        return error
-
-    def records_of(self, error: BaseException) -> tuple[str, ...]:
-        """Return the names of the records that make each replay raise an error."""
-        error_key = error.job_id if isinstance(error, JobFailed | UnknownJob) else id(error)
-        _, names = self.errors.get(error_key, (None, ()))
-        return names
-
     def warn(self, problem: str) -> None:
         """Log something that may keep the function from working, and tell the test kit."""
         self.warnings.append(problem)
@@ -665,7 +698,7 @@ class Run:
 
         `handlers` is the code that the error has not passed yet.
         """
-        if self.halt is not None:
+        if self.outcome.halt is not None:
             return
         line = line or origin_of(error, self.declared)
         job = self.link.id
@@ -676,7 +709,7 @@ class Run:
         advice = "Deploy a fix, and the job continues"
         if not is_mistake:  # such as an outage of a service
             advice = f"It is retried periodically. To retry it now, run `coord job wake {job}`"
-        if self.records_of(error):
+        if self.trail.records_of(error):
             advice = f"After a fix, `coord job retry {job}` makes that call again"
             if child := _get_dead_job_id(error):  # a retry only reads its outcome again
                 advice = f"After a fix, use `coord job retry {child}`, then `coord job retry {job}`"
@@ -686,7 +719,7 @@ class Run:
             advice += f". {explain_uncaught(kind_of(error))}"
         self.suspend_for_fix(line, f"{cause}{message}. {advice}", cause_of(error), cause=cause)
         self.blame(error)
-        cast("BaseException", self.halt).__cause__ = error
+        cast("BaseException", self.outcome.halt).__cause__ = error
 
     def suspend_for_fix(
         self,
@@ -713,7 +746,7 @@ class Run:
             arguments: the changed arguments of the call, for the person who decides.
             diverged_order, diverged_step: see Record.
         """
-        if self.halt is not None:
+        if self.outcome.halt is not None:
             return
         # Discard the undos and state of a path that the job will not take.
         if self.journal.is_held:
@@ -733,15 +766,14 @@ class Run:
         )  # fmt: skip
         self.journal.keep(SUSPENDED, record)
         self.log.error("suspended: %s", f"{note}\n{trace}".strip())
-        self.fault = note
+        self.outcome.note_fault(note)
         self.suspend([Wait(record.due_unix_ms)])
-        if self.wake_on is not None:  # else it is handed over
-            is_new = previous is None or previous.cause != record.cause
-            self.halt = Suspension(record.cause, after=after_ms / 1000, is_new=is_new)
+        is_new = previous is None or previous.cause != record.cause
+        self.outcome.suspend(Suspension(record.cause, after=after_ms / 1000, is_new=is_new))
 
     def clear_suspension(self) -> None:
         """Forget that an earlier run has waited for a fix."""
-        if not self.fault and (record := self.journal.records.get(SUSPENDED)):
+        if not self.outcome.fault and (record := self.journal.records.get(SUSPENDED)):
             self._last_suspension = record
             self.journal.forget(SUSPENDED)
             self._set_fatal(
@@ -750,7 +782,8 @@ class Run:
 
     def blame(self, error: BaseException) -> None:
         """Mark the records that make each replay raise an error, so that a retry forgets them."""
-        self._set_fatal([name for cause in chain(error) for name in self.records_of(cause)], True)
+        names = [name for cause in chain(error) for name in self.trail.records_of(cause)]
+        self._set_fatal(names, True)
 
     def _set_fatal(self, names: Iterable[str], is_fatal: bool) -> None:
         for name in names:
@@ -758,21 +791,22 @@ class Run:
 
     def suspend(self, waits: Iterable[Wait]) -> None:
         """Decide that the run ends, until the first of some waits is over."""
-        if self.halt is not None or self._is_handing_over:
-            self.halt = self.halt or WorkerStopping()
+        if self.outcome.halt is not None or self.outcome.is_handing_over:
+            self.outcome.decide(WorkerStopping())
             return
         waits = list(waits)
         due_unix_ms = min((wait.due_unix_ms for wait in waits if wait.due_unix_ms), default=0)
-        self.wake_on = Sleep(
+        wake_on = Sleep(
             due_unix_ms,
             tuple(sorted({name for wait in waits for name in wait.signals})),
             tuple(jobs for wait in waits for jobs in wait.jobs),
-            knows_cancel=self.cancel is not None,
+            knows_cancel=self.cancellation.reason is not None,
             failed_step=next((wait.failed_step for wait in waits if wait.failed_step), None),
         )
         after_ms = due_unix_ms - self.now_unix_ms() if due_unix_ms else TIME_MS_MAX
         paused_limit = next((wait.paused_limit for wait in waits if wait.paused_limit), "")
-        self.halt = Snooze(min(max(after_ms, 0), TIME_MS_MAX), pause=paused_limit)
+        snooze = Snooze(min(max(after_ms, 0), TIME_MS_MAX), pause=paused_limit)
+        self.outcome.sleep(wake_on, snooze)
 
 
 def _get_dead_job_id(error: BaseException) -> str:

@@ -219,7 +219,7 @@ class StepAttempts:
     def _require_decision(self, call: Call, record: Record) -> Effects[Record]:
         """Return the record of a step that a person has given new attempts; else suspend."""
         run = self._run
-        if run.is_dry and run.cancel is None:
+        if run.is_dry and run.cancellation.reason is None:
             yield from run.follow_journal(call)
         else:
             yield from run.begin(call, is_lazy=True)  # a cancellation ends the step here
@@ -275,10 +275,10 @@ class StepAttempts:
     def _run_attempt(self, call: Call, step: Step, kind: Any, record: Record) -> Effects[Record]:
         """Invoke a step once, and return the record of its result or error."""
         run = self._run
+        is_cleanup = run.cancellation.reason is not None or run.is_frozen
         invoke = Invoke(
             step, call.name, partial(self._build_notices, call, step, record), record.attempts + 1,
-            self._get_attempt_limit(step, record), run.cancel is not None or run.is_frozen,
-            record.checkpoint,
+            self._get_attempt_limit(step, record), is_cleanup, record.checkpoint,
         )  # fmt: skip
         started_unix_ms = run.now_unix_ms()
         try:
@@ -362,7 +362,7 @@ class StepAttempts:
         changed = [
             name for name, digest in new_hashes.items() if digest != call.parts.get(name, digest)
         ]
-        if run.open_calls > 1:  # other tasks may have changed the variables that it reads
+        if run.open_calls.count > 1:  # other tasks may have changed the variables that it reads
             changed = [name for name in changed if not name.startswith(READ)]
         if changed:
             self.mutating.add(call.name)

@@ -138,7 +138,7 @@ class StepCalls:
             error.add_note(trace)
         if record.types:
             error = run.read(call, record, partial(run.values.decode_error, record.types, error))
-        raise run.recorded(error, call.name)
+        raise run.trail.recorded(error, call.name)
 
 
 def _warn_of_ignored_options(job: JobType[..., Any], step: Step, line: str) -> None:

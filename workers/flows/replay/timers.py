@@ -14,7 +14,7 @@ class Timers:
 
     def now(self, call: Call) -> int:
         """Return the time of the first execution of a call, in Unix milliseconds."""
-        self._run.called.add(call.name)
+        self._run.trail.reach(call.name)
         record = self._run.journal.records.get(call.name)
         if record is None:
             # If a release has added it, the function came here before it made the next call.
