@@ -8,6 +8,7 @@ passwords                       generates passwords, and chooses the cost of the
 session, watch, waiting_claim   long-lived operations
 sans_io/                        the core: retries, numbering, routing, watches and leases
 driver, channel, clock          connect the core to sockets and timers
+driver_parts/                   the driver's connections, timers and background work
 watchdog                        renews leases while the event loop is blocked
 config/                         addresses and credentials
 concurrency/                    event loops, threads and greenlets

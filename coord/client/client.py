@@ -19,7 +19,7 @@ from coord.client import ops
 from coord.client.auth import Auth
 from coord.client.concurrency.portal import Portal
 from coord.client.config.settings import Settings, check_blocked
-from coord.client.driver import Driver
+from coord.client.driver import RUNNING, Driver
 from coord.client.locks import Held, block_locks
 from coord.client.node_calls import NodeCalls
 from coord.client.ops import Text
@@ -209,7 +209,7 @@ class Client(NodeCalls):
             ignore_lease=ignore_lease,
             sequence=sequence,
         )
-        if not self._driver.is_running:
+        if self._driver.phase is not RUNNING:
             await self._driver.start()
         reply: PutReply = await self._driver.write(request, timeout_ms)
         return reply
@@ -284,7 +284,7 @@ class Client(NodeCalls):
             max_create_revision=max_create_revision,
             value_prefix=value_prefix,
         )
-        if not self._driver.is_running:
+        if self._driver.phase is not RUNNING:
             await self._driver.start()
         reply: RangeReply = await self._driver.read(
             request, timeout_ms, serializable, endpoint or ""
@@ -585,7 +585,7 @@ class Client(NodeCalls):
             return await client.whoami()
 
     async def _write(self, request: WriteOp, timeout_ms: float | None) -> Any:
-        if not self._driver.is_running:
+        if self._driver.phase is not RUNNING:
             await self._driver.start()
         return await self._driver.write(request, timeout_ms)
 

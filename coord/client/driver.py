@@ -5,41 +5,38 @@ iteration.
 """
 
 import asyncio
-import contextlib
 import os
-import time
 from collections.abc import Callable
+from enum import Enum, auto
 from functools import partial
 from typing import Any
 
 import attrs
 
-from coord.auth import scram
 from coord.client import ops
-from coord.client.channel import LoopChannel, LoopDialer
-from coord.client.clock import Alarm, boot_s
+from coord.client.clock import boot_s
 from coord.client.concurrency.event_loop import open_standard_files
-from coord.client.concurrency.greenlets import compute_aside
-from coord.client.concurrency.loop_caller import LoopCaller
 from coord.client.concurrency.shield import outlasting
-from coord.client.config.credentials import Credentials
-from coord.client.config.embedded import EmbeddedPlace, place_of, start_if_gone
+from coord.client.config.embedded import place_of, start_if_gone
 from coord.client.config.settings import Settings, check_timeout
+from coord.client.driver_parts.binding import Binding
+from coord.client.driver_parts.connections import Connections
+from coord.client.driver_parts.embedded_restarter import EmbeddedRestarter
+from coord.client.driver_parts.lease_guard import LeaseGuard
+from coord.client.driver_parts.password_hasher import PasswordHasher
+from coord.client.driver_parts.timers import FlushSchedule, TickTimer
 from coord.client.sans_io.claims import ClaimLane, ClaimSink
 from coord.client.sans_io.core import TICK_MS, ClientCore
-from coord.client.sans_io.leases import RENEW_FRACTION, KeptLease
-from coord.client.sans_io.packets import NEVER_MS
+from coord.client.sans_io.leases import KeptLease
 from coord.client.sans_io.watches import BatchReceipt, HeldWatch
 from coord.client.waiting_claim import Carrier
 from coord.client.watch import Watch, WatchFeed
-from coord.client.watchdog import Watchdog
 from coord.errors import CoordError, ErrorCode, Misuse, error_from
 from coord.process import forks as process
 from coord.protocol.frames import WatchCreate
 from coord.protocol.requests import CloseWriter, Range, ReadOp, Txn, WriteOp
 from coord.protocol.waiting_claims import Demand
 from coord.transport.base import LinkEvent, TransportError
-from coord.transport.beat import TIMER_ERROR_MS
 
 MESSAGES_PER_TURN = 16  # then other callbacks of the event loop can run
 CLOSE_TIMEOUT_MS = 250.0
@@ -47,11 +44,19 @@ _NEEDS_SELECTOR = (
     "this event loop cannot wait for sockets (the default loop on Windows cannot); use "
     "asyncio.Runner(loop_factory=asyncio.SelectorEventLoop)"
 )
-_RESTART_PAUSE_S = 0.1  # interval for checking whether the embedded store must be started
-_RESTART_PAUSE_S_MAX = 10.0  # the same interval if it cannot start
-_BLOCK_MS = 200.0  # a timer that is later than this shows a blocked loop
 FORKED = "this client belongs to the parent process; create a new one"
-_PASSWORD_POLL_S = 0.25
+
+
+class Phase(Enum):
+    """The state of a driver. It passes these in order, and may skip any but the first."""
+
+    NEW = auto()  #: it has not started, is starting, or has failed to start
+    RUNNING = auto()
+    FORKED = auto()  #: it was running in the parent of this process
+    CLOSED = auto()
+
+
+RUNNING = Phase.RUNNING  # every request checks this, and looking up a member of an enum is slow
 
 
 @attrs.frozen
@@ -70,32 +75,33 @@ class _LaneCarrier:
 
 
 class Driver:
-    """Runs a core on an event loop, and implements the core's Wire."""
+    """Runs a core on an event loop, and implements the core's Wire.
+
+    Invariant: the settings and the core are replaced only by a start, in the phase NEW. The objects
+    from `driver_parts` own the sockets, timers and threads.
+    """
 
     def __init__(self, settings: Settings) -> None:
+        self.phase = Phase.NEW
         self._settings = settings
-        self._clock_s = settings.clock_s
         self._core = ClientCore(settings, self)
-        self._channels: dict[str, LoopChannel] = {}
-        self._tending: dict[str, tuple[float, asyncio.TimerHandle]] = {}
-        self._dialer: LoopDialer | None = None
         self._starting: asyncio.Task[None] | None = None
-        self._tasks: set[asyncio.Task[None]] = set()
-        self._embedded: EmbeddedPlace | None = None
-        self._restarting: asyncio.Task[None] | None = None
-        self._restart_fault = ""
-        self._closed = False
-        self._caller: LoopCaller | None = None
-        self._password_poll: asyncio.TimerHandle | None = None
-        self._flushing_pid = 0  # the process in which a flush is scheduled
-        self._linger: asyncio.TimerHandle | None = None
-        self._timer: asyncio.TimerHandle | None = None
-        self._timer_at_ms = NEVER_MS
-        self._alarm: Alarm | None = None
-        self._alarm_at_ms = NEVER_MS
-        self._watchdog: Watchdog | None = None
-        self._last_block_ms = (0.0, 0.0)  # from when to when a timer was last overdue for long
-        self.is_running = False
+        # The following are never assigned again.
+        self._clock_s = settings.clock_s
+        self._attaching: set[asyncio.Task[None]] = set()
+        """The tasks of the watches that wait for the start."""
+        self._binding = Binding()
+        self._connections = Connections(self._binding, self._drain)
+        self._flushes = FlushSchedule(self._binding, self._flush)
+        self._tick_timer = TickTimer(self._binding, self._ticked)
+        self._lease_guard = LeaseGuard(self._binding, self, self._tick_timer, self._rung)
+        self._restarter = EmbeddedRestarter(self._binding, lambda: self._core.is_stranded)
+        self._hasher = PasswordHasher(
+            self._binding,
+            on_hashed=self._hashed,
+            needs_login=self._needs_login,
+            on_new_password=self._retry_login,
+        )
 
     # --- life ---
 
@@ -104,12 +110,11 @@ class Driver:
 
         Misuse: closed, used from another event loop, or an invalid address.
         """
-        if self._closed:
+        if self.phase is Phase.CLOSED:
             raise error_from(ErrorCode.STOPPING, "the client was closed")
         if self._starting is None:
-            self._loop = asyncio.get_running_loop()
-            self._pid = process.pid
-            self._starting = self._loop.create_task(self._start())
+            self._binding.bind()
+            self._starting = self._binding.loop.create_task(self._start())
         self._check_loop()
         self._check_process()
         starting = self._starting
@@ -122,43 +127,30 @@ class Driver:
             raise
 
     async def _start(self) -> None:
-        if type(self._loop).add_reader is asyncio.AbstractEventLoop.add_reader:
+        if type(self._binding.loop).add_reader is asyncio.AbstractEventLoop.add_reader:
             raise error_from(ErrorCode.INVALID_OPTION, _NEEDS_SELECTOR)
         if not self._settings.endpoints:
-            place = self._embedded = await asyncio.to_thread(place_of, os.environ)
+            place = await asyncio.to_thread(place_of, os.environ)
+            self._restarter.enable(place)
             await asyncio.to_thread(start_if_gone, place)
-            self._settings = attrs.evolve(self._settings, endpoints=(place.client_address,))
-            self._core = ClientCore(self._settings, self)
+            self._replace_core(attrs.evolve(self._settings, endpoints=(place.client_address,)))
         open_standard_files()
-        self._dialer = self._settings.make_dialer()
+        self._connections.start(self._settings.make_dialer())
         try:
             self._core.start(self.now_ms())
         except Misuse:
-            self._release_channels()
-            self._core = ClientCore(self._settings, self)
+            self._connections.close()
+            self._replace_core(self._settings)
             raise
-        self.is_running = True
+        self.phase = RUNNING
         self._arm(self.now_ms())
 
-    async def _restart_embedded(self, place: EmbeddedPlace) -> None:
-        """Restart the embedded store, which may have stopped with the service that started it."""
-        pause_s = _RESTART_PAUSE_S
-        while self._core.is_stranded:
-            try:
-                await asyncio.to_thread(start_if_gone, place)
-            except (CoordError, OSError) as error:
-                self._restart_fault = str(error)  # waiting requests report it at their deadline
-                pause_s = min(4 * pause_s, _RESTART_PAUSE_S_MAX)
-            except RuntimeError as error:
-                if "shutdown" not in str(error):
-                    raise
-                # This program is ending, and starts no threads any more.
-                self._embedded = None
-                return
-            await asyncio.sleep(pause_s)
+    def _replace_core(self, settings: Settings) -> None:
+        self._settings = settings
+        self._core = ClientCore(settings, self)
 
     def _check_loop(self) -> None:
-        if asyncio._get_running_loop() not in (None, self._loop):
+        if asyncio._get_running_loop() not in (None, self._binding.loop):
             self._check_process()
             raise Misuse(
                 "a client belongs to the event loop on which it was first used; create "
@@ -176,49 +168,36 @@ class Driver:
         Both processes share the connections and the event loop's descriptors. So the fork must not
         read, send or close anything.
         """
-        if process.pid == self._pid:
+        if process.pid == self._binding.pid:
             return False
         if self.is_running:
-            self.is_running = False
+            self.phase = Phase.FORKED
             self._core.watches.close(Misuse(FORKED, ErrorCode.INVALID_OPTION))
             self._core.close()
         return True
 
     async def close(self) -> None:
         """End all requests and release everything; closing twice does nothing."""
-        if self._closed:
+        if self.phase is Phase.CLOSED:
             return
         if self._starting is not None and self._is_forked():
-            self._closed = True
+            self.phase = Phase.CLOSED
             return
         # Before anything is stopped, because this is a write like any other.
         if self.is_running and self._core.writes.may_close_writer:
             await self._close_writer()
-        self._closed = True
-        self.is_running = False
-        if self._caller is not None:
-            self._caller.close()
-        for starting in (self._starting, self._restarting):
-            if starting is not None:
-                starting.cancel()
-        for task in self._tasks:
+        self.phase = Phase.CLOSED
+        self._hasher.close()
+        if self._starting is not None:
+            self._starting.cancel()
+        self._restarter.close()
+        for task in self._attaching:
             task.cancel()
-        for timer in (self._timer, self._linger):
-            if timer is not None:
-                timer.cancel()
-        if self._alarm is not None:
-            self._alarm.close()
-        if self._watchdog is not None:
-            self._watchdog.close()
+        self._tick_timer.close()
+        self._flushes.close()
+        self._lease_guard.close()
         self._core.close()
-        self._release_channels()
-
-    def _release_channels(self) -> None:
-        for address in list(self._channels):
-            self.close_channel(address)
-        if self._dialer is not None:
-            self._dialer.close()
-            self._dialer = None
+        self._connections.close()
 
     async def _close_writer(self) -> None:
         try:
@@ -230,6 +209,11 @@ class Driver:
     def now_ms(self) -> float:
         """Return the time for the core."""
         return self._clock_s() * 1000.0
+
+    @property
+    def is_running(self) -> bool:
+        """Whether it has started in this process, and is not closed."""
+        return self.phase is RUNNING
 
     @property
     def settings(self) -> Settings:
@@ -273,18 +257,18 @@ class Driver:
 
     def write(self, request: WriteOp, timeout_ms: float | None) -> asyncio.Future[Any]:
         """Send a write together with the others of this loop iteration."""
-        if self._flushing_pid != process.pid or self._loop.is_closed():
+        if self._flushes.scheduled_pid != process.pid or self._binding.loop.is_closed():
             self._schedule_flush()
-        future: asyncio.Future[Any] = self._loop.create_future()
+        future: asyncio.Future[Any] = self._binding.loop.create_future()
         deadline_ms = self._deadline_ms(timeout_ms)
         self._core.writes.submit(request, ops.size_bytes(request), deadline_ms, future)
         return future
 
     def write_with_reserve(self, request: WriteOp, timeout_ms: float | None) -> asyncio.Future[Any]:
         """Send a write that may use the members' reserve of memory, unlike those beside it."""
-        if self._flushing_pid != process.pid or self._loop.is_closed():
+        if self._flushes.scheduled_pid != process.pid or self._binding.loop.is_closed():
             self._schedule_flush()
-        future: asyncio.Future[Any] = self._loop.create_future()
+        future: asyncio.Future[Any] = self._binding.loop.create_future()
         deadline_ms = self._deadline_ms(timeout_ms)
         self._core.writes.reserved.add(request, ops.size_bytes(request), deadline_ms, future)
         return future
@@ -295,9 +279,9 @@ class Driver:
         """Send a read together with the others of this loop iteration."""
         if type(request) is not Range:
             ops.check_read(request)
-        if self._flushing_pid != process.pid or self._loop.is_closed():
+        if self._flushes.scheduled_pid != process.pid or self._binding.loop.is_closed():
             self._schedule_flush()
-        future: asyncio.Future[Any] = self._loop.create_future()
+        future: asyncio.Future[Any] = self._binding.loop.create_future()
         deadline_ms = self._deadline_ms(timeout_ms)
         self._core.read(request, serializable, endpoint, deadline_ms, future)
         return future
@@ -307,11 +291,10 @@ class Driver:
 
         The loop is only looked up here, because that is a system call on Python 3.11.
         """
-        if asyncio.get_running_loop() is not self._loop:
+        if asyncio.get_running_loop() is not self._binding.loop:
             self._check_loop()
         self._check_process()
-        self._flushing_pid = self._pid
-        self._loop.call_soon(self._flush)
+        self._flushes.flush_soon()
 
     def _deadline_ms(self, timeout_ms: float | None) -> float:
         if timeout_ms is None:
@@ -329,8 +312,8 @@ class Driver:
             self._attach(feed, wish)
         else:
             task = asyncio.get_running_loop().create_task(self._attach_later(feed, wish))
-            self._tasks.add(task)
-            task.add_done_callback(self._tasks.discard)
+            self._attaching.add(task)
+            task.add_done_callback(self._attaching.discard)
         return Watch(feed)
 
     def _why_not(self) -> str:
@@ -373,9 +356,9 @@ class Driver:
         return _LaneCarrier(lane, self._claim_changed, partial(self._core.claims.remove, lane))
 
     def _claim_changed(self, lane: ClaimLane) -> None:
-        if not self.is_running:
+        if self.phase is not RUNNING:
             lane.close()
-        elif self._flushing_pid != process.pid:
+        elif self._flushes.scheduled_pid != process.pid:
             self._schedule_flush()
 
     # --- leases ---
@@ -398,31 +381,16 @@ class Driver:
         kept = self._core.start_renewing(lease, ttl_ms, sent_ms, lambda: self._call_soon(lose))
         kept.is_patient = is_patient
         self._arm(self.now_ms())
-        if self._clock_s is boot_s and sent_ms + ttl_ms < self._alarm_at_ms:
-            self._set_alarm()
-        if blocked_ms_max and self._clock_s is boot_s:  # a simulated time passes on one thread
-            kept.blocked_ms_max = blocked_ms_max
-            self._watchdog = self._watchdog or Watchdog(self)
-            self._watchdog.expect(ttl_ms)
-        return partial(self._explain_loss, kept)
-
-    def _explain_loss(self, kept: KeptLease) -> str:
-        now_ms = self.now_ms()
-        for since_ms, until_ms in ((self._timer_at_ms, now_ms), self._last_block_ms):
-            is_long = until_ms - since_ms >= kept.ttl_ms / RENEW_FRACTION
-            if is_long and now_ms - until_ms < kept.ttl_ms:
-                why = ", or its process was suspended"
-                if self._watchdog is not None and kept.blocked_ms_max:
-                    why = self._watchdog.why_not_renewed(kept, since_ms, until_ms)
-                return (
-                    f"the event loop was blocked for at least {(until_ms - since_ms) / 1000:.1f} s"
-                    f"{why}; the time to live is {kept.ttl_ms / 1000:g} s"
-                )
-        return ""
+        if self._clock_s is boot_s:  # a simulated time passes on one thread, and is never suspended
+            if sent_ms + ttl_ms < self._lease_guard.alarm_at_ms:
+                self._lease_guard.set_alarm(self._core.leases.ends_ms)
+            if blocked_ms_max:
+                self._lease_guard.renew_while_blocked(kept, ttl_ms, blocked_ms_max)
+        return partial(self._lease_guard.explain_loss, kept)
 
     def late_ms(self) -> float:
         """Return by how much the loop's timer is overdue; one is set while leases are kept."""
-        return max(self.now_ms() - self._timer_at_ms, 0.0)
+        return max(self.now_ms() - self._tick_timer.due_ms, 0.0)
 
     def kept_leases(self) -> list[KeptLease]:
         """Return the leases that are being renewed."""
@@ -435,7 +403,7 @@ class Driver:
     def second_connection(self) -> "Driver":
         """Return a driver for another event loop, with the same cluster and user."""
         # The members that it was given may have left the cluster since.
-        addresses = tuple(self._channels.copy()) or self._settings.endpoints
+        addresses = tuple(self._connections.channels.copy()) or self._settings.endpoints
         second = Driver(attrs.evolve(self._settings, endpoints=addresses))
         second._core.inherit(self._core)
         return second
@@ -444,89 +412,46 @@ class Driver:
         """Return whether a lease has expired, even if its loss was not reported yet."""
         return self._core.leases.has_ended(lease, self.now_ms())
 
-    def _set_alarm(self) -> None:
-        """Set an alarm for the next lease expiry, as the loop's timers ignore suspensions."""
-        self._alarm_at_ms = self._core.leases.ends_ms
-        if self._alarm_at_ms < NEVER_MS:
-            if self._alarm is None:
-                self._alarm = Alarm(self._loop, self._rung)
-            self._alarm.set(self._alarm_at_ms / 1000.0)
-
     def _rung(self) -> None:
         now_ms = self.now_ms()
         self._core.tick(now_ms)
         self._flush_now(now_ms)
-        self._set_alarm()  # most leases were renewed meanwhile
+        self._lease_guard.set_alarm(self._core.leases.ends_ms)  # most were renewed meanwhile
 
     def release(self, lease: int) -> None:
         """Stop renewing a lease."""
         self._core.release(lease)
 
     def _call_soon(self, callback: Callable[[], None]) -> None:
-        self._loop.call_soon(callback)
+        self._binding.loop.call_soon(callback)
 
     # --- the core's wire ---
 
     def open(self, address: str) -> None:
         """Start connecting."""
-        assert self._dialer is not None
         try:
-            channel = self._dialer.dial(address)
+            self._connections.open(address)
         except TransportError as error:
+            # Addresses reported by other members may not be valid on this machine.
             if address in self._settings.endpoints:
                 raise Misuse(str(error), ErrorCode.INVALID_OPTION) from error
-            return  # addresses reported by other members may not be valid on this machine
-        self._channels[address] = channel
-        for descriptor in channel.filenos():
-            self._loop.add_reader(descriptor, self._drain, address)
-        # Events before the descriptors were registered were not signalled.
-        self._loop.call_soon(self._drain, address)
 
     def close_channel(self, address: str) -> None:
         """Drop a connection."""
-        channel = self._channels.pop(address, None)
-        if channel is not None:
-            for descriptor in channel.filenos():
-                self._loop.remove_reader(descriptor)
-            channel.close()
-            tending = self._tending.pop(address, None)
-            if tending is not None:
-                tending[1].cancel()
+        self._connections.close_channel(address)
 
     def send(self, address: str, payload: bytes) -> bool:
         """Queue one message."""
-        channel = self._channels.get(address)
-        if channel is None:
-            return False
-        if not channel.send(payload):
-            self._tend_in_time(address, channel)
-            return False
-        if channel.signals_once and channel.pending():
-            self._loop.call_soon(self._drain, address)
-        return True
+        return self._connections.send(address, payload)
 
     def fault(self, address: str) -> str:
         """Return why an address is not connected, if known."""
-        channel = self._channels.get(address)
-        return self._restart_fault or ("" if channel is None else channel.fault)
+        channel = self._connections.channels.get(address)
+        return self._restarter.fault or ("" if channel is None else channel.fault)
 
     def hash_password(self, salt: bytes, iterations: int) -> None:
-        """Compute the hash on another thread, because it takes about 0.2 s."""
-        credentials = self._settings.credentials.refreshed()
-        loop = self._loop
-        if token := credentials.token:
-            loop.call_soon(self._hashed, salt, iterations, token.secret)
-            return
-        caller = self._caller = self._caller or LoopCaller(loop)
-
-        def compute() -> None:
-            salted = scram.salted(credentials.password, salt, iterations)
-            with contextlib.suppress(RuntimeError):  # the loop was closed, but not the client
-                caller.call_soon(self._hashed, salt, iterations, salted)
-                if credentials.password_file:
-                    caller.call_soon(self._follow_password, credentials, salt, iterations)
-
-        compute_aside(compute)
+        """Compute the hash in the background, and pass it to the core."""
+        self._hasher.start_hashing(self._settings.credentials.refreshed(), salt, iterations)
 
     def _hashed(self, salt: bytes, iterations: int, salted: bytes) -> None:
         if self.is_running:
@@ -534,25 +459,18 @@ class Driver:
             self._core.hashed(salt, iterations, salted, now_ms)
             self._flush_now(now_ms)
 
-    def _follow_password(self, tried: Credentials, salt: bytes, iterations: int) -> None:
-        """Poll the password's file until a node accepts it: the cluster may get a new one first."""
-        if self._password_poll is not None:
-            self._password_poll.cancel()
-        if not self.is_running or self._core.authenticator.has_proved(salt, iterations):
-            return
-        if tried.refreshed() == tried:
-            self._password_poll = self._loop.call_later(
-                _PASSWORD_POLL_S, self._follow_password, tried, salt, iterations
-            )
-        else:
-            now_ms = self.now_ms()
-            self._core.authenticator.retry(now_ms)
-            self._flush_now(now_ms)
+    def _needs_login(self, salt: bytes, iterations: int) -> bool:
+        return self.is_running and not self._core.authenticator.has_proved(salt, iterations)
+
+    def _retry_login(self) -> None:
+        now_ms = self.now_ms()
+        self._core.authenticator.retry(now_ms)
+        self._flush_now(now_ms)
 
     # --- turns ---
 
     def _drain(self, address: str) -> None:
-        channel = self._channels.get(address)
+        channel = self._connections.channels.get(address)
         if channel is None or self._is_forked():
             return
         now_ms = self.now_ms()
@@ -566,40 +484,21 @@ class Driver:
             self._core.received(address, payload, now_ms)
         # More may wait in the channel's own inbox, for which no descriptor becomes readable.
         if len(payloads) == MESSAGES_PER_TURN:
-            self._loop.call_soon(self._drain, address)
-        self._tend_in_time(address, channel)
+            self._binding.loop.call_soon(self._drain, address)
+        self._connections.tend_in_time(address, channel)
         self._flush_now(now_ms)
 
-    def _tend_in_time(self, address: str, channel: LoopChannel) -> None:
-        """Follow `due_ms` after a call that may have found news; see `LoopChannel`."""
-        tending = self._tending.get(address)
-        if tending is None or channel.due_ms < tending[0]:
-            self._tend_later(address, channel)
-
-    def _tend_later(self, address: str, channel: LoopChannel) -> None:
-        """Schedule the next check of a connection."""
-        tending = self._tending.pop(address, None)
-        if tending is not None:
-            tending[1].cancel()
-        if self._channels.get(address) is channel and channel.due_ms < NEVER_MS:
-            in_s = _delay_s(channel.due_ms - 1000.0 * time.monotonic())
-            timer = self._loop.call_later(in_s, self._tend, address)
-            self._tending[address] = (channel.due_ms, timer)
-
-    def _tend(self, address: str) -> None:
-        self._tending.pop(address, None)
-        self._drain(address)
-
     def _flush(self) -> None:
-        self._flushing_pid = 0
         if not self._is_forked():
             self._flush_now(self.now_ms())
 
     def _flush_now(self, now_ms: float) -> None:
-        if not self.is_running:
+        if self.phase is not RUNNING:
             return
         # A node that reads a claim together with the writes before it needs only one log entry.
-        corked = list(self._channels.items()) if self._core.has_claim_due(now_ms) else ()
+        corked = (
+            list(self._connections.channels.items()) if self._core.has_claim_due(now_ms) else ()
+        )
         for _, channel in corked:
             channel.cork(is_on=True)
         try:
@@ -607,50 +506,23 @@ class Driver:
         finally:
             for address, channel in corked:
                 channel.cork(is_on=False)
-                self._tend_in_time(address, channel)
-        if due_ms and self._linger is None:
-            self._linger = self._loop.call_later((due_ms - now_ms) / 1000.0, self._lingered)
+                self._connections.tend_in_time(address, channel)
+        if due_ms:
+            self._flushes.flush_after(due_ms - now_ms)
         self._arm(now_ms)
 
-    def _lingered(self) -> None:
-        self._linger = None
-        if not self._is_forked():
-            self._flush_now(self.now_ms())
-
     def _arm(self, now_ms: float) -> None:
-        if self._timer_at_ms <= now_ms + TICK_MS:
-            return
-        at_ms = self._core.next_wake_ms(now_ms)
-        if at_ms < self._timer_at_ms:
-            if self._timer is not None:
-                self._timer.cancel()
-            # What was overdue before the timer was set does not show a blocked loop.
-            self._timer_at_ms = max(at_ms, now_ms)
-            self._timer = self._loop.call_later(_delay_s(at_ms - now_ms), self._ticked)
+        if self._tick_timer.due_ms > now_ms + TICK_MS:
+            self._tick_timer.fire_by(self._core.next_wake_ms(now_ms), now_ms)
 
     def _ticked(self) -> None:
         now_ms = self.now_ms()
-        if now_ms - self._timer_at_ms > _BLOCK_MS:
-            self._last_block_ms = (self._timer_at_ms, now_ms)
-        self._timer = None
-        self._timer_at_ms = NEVER_MS
+        self._tick_timer.note_fired(now_ms)
         if self._is_forked():
             return
-        for address, channel in self._channels.items():
+        for address, channel in self._connections.channels.items():
             if channel.is_transferring:  # on a slow link, the node is not silent meanwhile
                 self._core.routes.mark_active(address)
         self._core.tick(now_ms)
         self._flush_now(now_ms)
-        if self._embedded is not None and self._restarting is None and self._core.is_stranded:
-            self._restarting = self._loop.create_task(self._restart_embedded(self._embedded))
-            self._restarting.add_done_callback(self._restarted)
-
-    def _restarted(self, _restarting: asyncio.Task[None]) -> None:
-        self._restarting = None
-        self._restart_fault = ""
-
-
-def _delay_s(due_in_ms: float) -> float:
-    """Return the delay for a timer. An idle client would wake twice if its timer fired early."""
-    margin_ms = TIMER_ERROR_MS if due_in_ms > 2 * TICK_MS else 0.0
-    return max(due_in_ms + margin_ms, 0.0) / 1000.0
+        self._restarter.restart_if_stranded()
