@@ -28,7 +28,7 @@ class Handshakes:
         Args:
             go_on: performs one step of a handshake, given the time.
         """
-        self._go_on = go_on
+        self._step = go_on
         self._waiting: dict[Connection, None] = {}
 
     @property
@@ -56,8 +56,8 @@ class Handshakes:
         until_ms = now_ms + _ROUND_MS
         while self._waiting and now_ms < until_ms:
             connection, _ = self._waiting.popitem()
-            self._go_on(connection, now_ms)
+            self._step(connection, now_ms)
             now_ms = monotonic_ms()
 
     def tend(self, _now_ms: float) -> None:
-        """Do nothing: the port closes those who take too long."""
+        """Do nothing: the port closes connections whose handshake takes too long."""

@@ -1,4 +1,4 @@
-"""Finds the job spaces among the keys of a snapshot, so that they can be held."""
+"""Finds the job spaces among the keys of a snapshot, so a restore can pause them."""
 
 import re
 from collections import Counter
@@ -20,8 +20,8 @@ JOB_KEY = re.compile(
 )
 _SCHEDULE = re.compile(rb".*schedule/spec/[^/]+")
 _CELERY_TASK = re.compile(rb"(?P<queue>celery(?:\.[^/]+)?/queue/[^/]+/)ready/.+")
-_OF_WORKERS = re.compile(rb"(?P<space>.*)(?:(?P<entry>worker)|application)/[^/]+")
-_OF_CELERY = re.compile(
+_WORKER_OR_APPLICATION_KEY = re.compile(rb"(?P<space>.*)(?:(?P<entry>worker)|application)/[^/]+")
+_CELERY_KEY = re.compile(
     rb"(?P<space>celery(?:\.[^/]+)?/)(?:(?P<entry>worker|mover)|queue|held|got|later|known|beat)/"
 )
 
@@ -35,25 +35,25 @@ class JobSpaces:
     """The space of each live worker, by its lease."""
 
     def look_at(self, kv: KeyValue) -> None:
-        """Note the space of a key, if it shows one."""
-        if celery := _OF_CELERY.match(kv.key):
+        """Record the job space that a key belongs to, if the key reveals one."""
+        if celery := _CELERY_KEY.match(kv.key):
             self.found.add(celery["space"])
             if celery["entry"] and kv.lease:
                 self.sessions[kv.lease] = celery["space"]
         elif job := JOB_KEY.fullmatch(kv.key):
             self.found.add(job["space"])
-        elif other := _OF_WORKERS.fullmatch(kv.key):
-            if other["entry"] and kv.lease and read_entry(kv.value):
-                self.sessions[kv.lease] = other["space"]
-                self.found.add(other["space"])
-            elif not other["entry"] and b'"functions":' in kv.value:
-                self.found.add(other["space"])
+        elif registry := _WORKER_OR_APPLICATION_KEY.fullmatch(kv.key):
+            if registry["entry"] and kv.lease and read_entry(kv.value):
+                self.sessions[kv.lease] = registry["space"]
+                self.found.add(registry["space"])
+            elif not registry["entry"] and b'"functions":' in kv.value:
+                self.found.add(registry["space"])
 
 
 def spaces_of(snapshot: Iterable[bytes]) -> JobSpaces:
     """Return the job spaces of a plain snapshot, and the default one."""
     spaces = JobSpaces({SPACE_DEFAULT})
-    for kv in _keys(snapshot):
+    for kv in _current_keys(snapshot):
         spaces.look_at(kv)
     return spaces
 
@@ -62,7 +62,7 @@ def pending_work(snapshot: Iterable[bytes], prefix: bytes) -> tuple[Counter[str]
     """Count the unfinished jobs under a prefix, by the prefix of their queue, and the schedules."""
     jobs = Counter[str]()
     schedules = 0
-    for key in (kv.key for kv in _keys(snapshot) if kv.key.startswith(prefix)):
+    for key in (kv.key for kv in _current_keys(snapshot) if kv.key.startswith(prefix)):
         job = JOB_KEY.fullmatch(key) or _CELERY_TASK.fullmatch(key)
         if job and not key.startswith((b"done/", b"dead/"), len(job["queue"])):
             jobs[job["queue"].decode(errors="replace")] += 1
@@ -71,16 +71,19 @@ def pending_work(snapshot: Iterable[bytes], prefix: bytes) -> tuple[Counter[str]
     return jobs, schedules
 
 
-def _keys(snapshot: Iterable[bytes]) -> Iterator[KeyValue]:
+def _current_keys(snapshot: Iterable[bytes]) -> Iterator[KeyValue]:
     reader = BlockReader()
     for block in (block for piece in snapshot for block in reader.feed(piece)):
-        if isinstance(block, UndoRows):
+        if isinstance(block, UndoRows):  # the history follows the current keys
             return
         yield from block.rows if isinstance(block, KeyRows) else ()
 
 
 def value_with_attempts(key: bytes, kv: KeyValue) -> bytes:
-    """Return the value for a new key. A job then counts the attempts that the old key counted."""
+    """Return the value with which to copy `kv` to `key`.
+
+    A new key has no claim count, so a job's lost claims are moved into the job's own record.
+    """
     match = JOB_KEY.fullmatch(key) if kv.claims else None
     job = decode_job(kv.value) if match and not key.startswith(match["queue"] + b"done/") else None
     if job is None:

@@ -1,8 +1,8 @@
-"""Tells how much a backup may write to a disk that also holds the data of a member.
+"""Limits how much a backup may write to a disk that also holds the data of a member.
 
 The limits are multiples of the member's reserve, below which the member refuses new data.
 
-Below three reserves plus one snapshot, the follower deletes its oldest points. It always keeps the
+Below three reserves plus one snapshot, the follower deletes old restore points. It always keeps the
 newest complete snapshot and the writes after it. Below 1.25 reserves, with nothing left to delete,
 it pauses. It also does this if another program fills the disk, unless the whole backup is smaller
 than a quarter of the reserve.
@@ -42,10 +42,10 @@ class SharedDisk:
         """Ask the members for their disks and reserves, at most once a minute."""
         if self._folder is None or abs(now_unix_ms - self._refreshed_unix_ms) < _REFRESH_MS:
             return
-        own = disk_id(self._folder)
+        backup_disk = disk_id(self._folder)
         for endpoint, status in self._client.statuses().items():
             if isinstance(status, StatusReply):
-                is_shared = own and status.machine.disk_id == own
+                is_shared = backup_disk and status.machine.disk_id == backup_disk
                 self._reserves[endpoint] = status.disk_reserve_bytes if is_shared else 0
         self._refreshed_unix_ms = now_unix_ms
 
@@ -59,7 +59,7 @@ class SharedDisk:
         return max(self._reserves.values(), default=0)
 
     def lacks(self, reserves: float, size_bytes: int = 0) -> bool:
-        """Whether writing `size_bytes` would leave less than so many reserves free.
+        """Whether writing `size_bytes` would leave less than `reserves` times the reserve free.
 
         A backup of negligible size is exempt, so that it survives a disk that others have filled.
         """

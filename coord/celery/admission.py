@@ -1,4 +1,4 @@
-"""Lets a connection consume only while its space is not held, like a worker (`fleet/holds.py`)."""
+"""Stops consumers while a hold, as after a restore, pauses their space; see `fleet/holds.py`."""
 
 import asyncio
 import logging
@@ -32,11 +32,12 @@ class Admission:
         """Wait until there is no hold, and stay registered until the lease ends.
 
         Args:
-            told: awaited with True after each registration, and with False when a hold prevents it.
+            on_decision: called with True after each registration, or with False if a hold prevents
+                it.
         """
         try:
             await keep_running(lambda: self._register(on_decision))
-        except Refused as error:  # whoever opened the session reports the end of its lease
+        except Refused as error:  # the session's owner reports the end of its lease
             if error.code is not ErrorCode.LEASE_NOT_FOUND:
                 raise
 
@@ -51,7 +52,7 @@ class Admission:
             self.granted.set()
             range_reply = await client.get(self._key)
         elif self.granted.is_set():
-            # Its key was deleted with the others, and they are being copied back.
+            # All keys were deleted, including this registration, and are being copied back.
             await client.revoke(self._lease)
             return
         else:

@@ -1,4 +1,4 @@
-"""How a worker waits for the cluster on behalf of a task, whose message may be gone already.
+"""Lets a task's requests wait out an outage, because its message may be gone already.
 
 Celery has no point at which it would send a task's retry, replacement, callbacks or result again.
 So each single request waits, whichever of them it belongs to, and also the one that connects. It
@@ -34,16 +34,16 @@ from coord.protocol.limits import WRITER_TTL_MS
 
 OPTION = "outage_seconds"
 RECORDING_S = 60.0
-"""For states that are stored outside of a task, as by a worker's main process, which must go on."""
+"""The wait for storing a state outside a task. It is limited so as not to block a worker."""
 WARN_S = 10.0
-_CLIENT_S = 10.0  # the timeout of a request
+_CLIENT_TIMEOUT_S = 10.0  # the timeout of a request
 _TRY_MS_MAX = WRITER_TTL_MS / 2  # the cluster remembers its answers for longer
 _REQUESTS = frozenset({"get", "put", "delete", "txn", "grant"})
 
 R = TypeVar("R")
 log = logging.getLogger("coord.celery")
-_least_s = ContextVar("coord_celery_recording", default=0.0)
-_until_s = ContextVar("coord_celery_deadline", default=0.0)
+_minimum_wait_s = ContextVar("coord_celery_recording", default=0.0)
+_deadline_s = ContextVar("coord_celery_deadline", default=0.0)
 
 
 @contextmanager
@@ -55,12 +55,14 @@ def recording() -> Iterator[None]:
 
 @contextmanager
 def waiting(seconds: float) -> Iterator[None]:
-    """Let this thread wait for the cluster for so long, if that is longer than any client does."""
-    token = _least_s.set(max(_least_s.get(), seconds if seconds > _CLIENT_S else 0.0))
+    """Let this thread wait `seconds` for the cluster, if that exceeds the normal timeout."""
+    token = _minimum_wait_s.set(
+        max(_minimum_wait_s.get(), seconds if seconds > _CLIENT_TIMEOUT_S else 0.0)
+    )
     try:
         yield
     finally:
-        _least_s.reset(token)
+        _minimum_wait_s.reset(token)
 
 
 def outage_s(options: Any) -> float:
@@ -69,44 +71,44 @@ def outage_s(options: Any) -> float:
     Raises:
         Misuse: the option is no number of seconds.
     """
-    given = (options or {}).get(OPTION)
+    value = (options or {}).get(OPTION)
     try:
-        seconds = math.inf if given is None else float(given)
+        seconds = math.inf if value is None else float(value)
     except (TypeError, ValueError):
         seconds = math.nan
     if not seconds >= 0:
         raise Misuse(
-            f"{OPTION} must be a number of seconds, 0 or more; got {given!r:.100}",
+            f"{OPTION} must be a number of seconds, 0 or more; got {value!r:.100}",
             ErrorCode.INVALID_OPTION,
         )
     return seconds
 
 
 def patience_s() -> float:
-    """Return how long this thread waits for the cluster; 0 for as long as any client."""
+    """Return how long this thread waits for the cluster; 0 for the normal timeout."""
     celery = sys.modules.get("celery")  # kombu can be used without it
     task = celery.current_task.app.current_worker_task if celery and celery.current_task else None
     if task is None or task.request.is_eager:
-        return _least_s.get()
-    return max(_least_s.get(), outage_s(task.app.conf.broker_transport_options))
+        return _minimum_wait_s.get()
+    return max(_minimum_wait_s.get(), outage_s(task.app.conf.broker_transport_options))
 
 
 async def patiently(work: Coroutine[Any, Any, R], wait_s: float, *, warn: bool = True) -> R:
-    """Await a coroutine whose requests through a `PatientClient` wait for so long together."""
+    """Await a coroutine whose requests through a `PatientClient` may wait `wait_s` in total."""
     text = "a task is waiting for the cluster, which has not answered for %g s"
     warning = asyncio.get_running_loop().call_later(WARN_S, log.warning, text, WARN_S)
     if not warn:
         warning.cancel()
-    token = _until_s.set(time.monotonic() + wait_s if wait_s else 0.0)
+    token = _deadline_s.set(time.monotonic() + wait_s if wait_s else 0.0)
     try:
         return await work
     finally:
-        _until_s.reset(token)
+        _deadline_s.reset(token)
         warning.cancel()
 
 
 class PatientClient:
-    """Stands for a client. Within `patiently`, its requests survive an outage."""
+    """A proxy for a client. Within `patiently`, its requests survive an outage."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
@@ -115,7 +117,7 @@ class PatientClient:
         attribute = getattr(self._client, name)
         return (
             partial(_retry_through_outage, attribute)
-            if name in _REQUESTS and _until_s.get()
+            if name in _REQUESTS and _deadline_s.get()
             else attribute
         )
 
@@ -124,12 +126,12 @@ async def _retry_through_outage(
     request: Callable[..., Awaitable[R]], /, *args: Any, **options: Any
 ) -> R:
     def attempt() -> Awaitable[R]:
-        left_ms = (_until_s.get() - time.monotonic()) * 1000
+        left_ms = (_deadline_s.get() - time.monotonic()) * 1000
         limit = {"timeout_ms": min(left_ms, _TRY_MS_MAX)} if left_ms > 0 else {}
         return request(*args, **options | limit)
 
     def warn_or_give_up(error: CoordError) -> None:
-        if time.monotonic() + RETRY_S >= _until_s.get():
+        if time.monotonic() + RETRY_S >= _deadline_s.get():
             raise error
         log.warning("a task is still waiting for the cluster: %s", error)
 

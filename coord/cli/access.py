@@ -1,4 +1,4 @@
-"""Options for log-in and TLS, shared by all commands that connect to a cluster.
+"""Options for login and TLS, shared by all commands that connect to a cluster.
 
 The password comes from a file, the environment or the terminal. It is never an argument, because
 everybody on the machine can read command lines.
@@ -33,11 +33,12 @@ R = TypeVar("R")
 ACCESS_PARAMETERS = ("as_user", "password_file", "cacert", "own_cert", "own_key", "skip_verify")
 """Names of these options among a command's parameters."""
 
-_META = "coord.cli.access"
-_RESOLVED = "coord.cli.connection"
-_OF_URL = "coord.cli.url"
+# Keys in click's `Context.meta`.
+_TYPED_ACCESS = "coord.cli.access"
+_CONNECTION = "coord.cli.connection"
+_URL_ACCESS = "coord.cli.url"
 _WITH_COLON = f"--password-file, or must be set in {USER}"
-_WAYS = f"--password-file FILE, {PASSWORD_FILE}, {PASSWORD}, or type it at the terminal"
+_PASSWORD_SOURCES = f"--password-file FILE, {PASSWORD_FILE}, {PASSWORD}, or type it at the terminal"
 
 
 def endpoints_option(
@@ -61,10 +62,10 @@ def endpoints_option(
 def _plain_addresses(context: click.Context, _: click.Parameter, value: str | None) -> str | None:
     if value is None:
         return None
-    addresses, of_url = unpack_connection(value, Access(), {})
-    # Not by the source of the option: those of a settings file count as typed.
+    addresses, url_access = unpack_connection(value, Access(), {})
+    # Check `sys.argv`, because click also reports options from a settings file as typed.
     if (
-        of_url.get("password")
+        url_access.get("password")
         and "://" in value
         and any(value in argument for argument in sys.argv)
     ):
@@ -75,13 +76,17 @@ def _plain_addresses(context: click.Context, _: click.Parameter, value: str | No
         )
     if "@" in addresses:
         endpoints_from(addresses, {})  # refuses a mistyped URL before anything prints it
-    context.meta[_OF_URL] = of_url
+    context.meta[_URL_ACCESS] = url_access
     return addresses
 
 
-def _with_url(typed: Access) -> Access:
+def _completed_from_url(typed: Access) -> Access:
     context = click.get_current_context(silent=True)
-    return typed if context is None else complete_access(typed, context.meta.get(_OF_URL, Access()))
+    return (
+        typed
+        if context is None
+        else complete_access(typed, context.meta.get(_URL_ACCESS, Access()))
+    )
 
 
 def access_options(command: Callable[..., R]) -> Callable[..., R]:
@@ -101,9 +106,9 @@ f"{PASSWORD_FILE}, then a prompt.",
     @tls_access_options
     @functools.wraps(command)
     def run(*args: Any, as_user: str | None, password_file: str | None, **kwargs: Any) -> R:
-        log_in = _log_in(kwargs.get("endpoints"), as_user, password_file)
+        login = _login_access(kwargs.get("endpoints"), as_user, password_file)
         meta = click.get_current_context().meta
-        meta[_META] = Access(**{**meta[_META], **log_in})
+        meta[_TYPED_ACCESS] = Access(**{**meta[_TYPED_ACCESS], **login})
         return command(*args, **kwargs)
 
     return run
@@ -139,7 +144,7 @@ def tls_access_options(command: Callable[..., R]) -> Callable[..., R]:
         **kwargs: Any,
     ) -> R:
         verify = False if skip_verify else None
-        click.get_current_context().meta[_META] = Access(
+        click.get_current_context().meta[_TYPED_ACCESS] = Access(
             user="", password="", cacert=cacert, cert=own_cert, key=own_key, verify=verify
         )
         return command(*args, **kwargs)
@@ -148,17 +153,19 @@ def tls_access_options(command: Callable[..., R]) -> Callable[..., R]:
 
 
 def access() -> Access:
-    """Return the running command's log-in and TLS options as arguments of `coord.connect`."""
+    """Return the running command's login and TLS options as arguments of `coord.connect`."""
     context = click.get_current_context(silent=True)
-    options = _with_url(Access() if context is None else context.meta.get(_META, Access()))
+    options = _completed_from_url(
+        Access() if context is None else context.meta.get(_TYPED_ACCESS, Access())
+    )
     if (resolved := _resolved()) is None:
         return options
-    given: Any = {name: value for name, value in options.items() if value is not None}
-    return cast("Access", {**resolved.access, **given})
+    explicit: Any = {name: value for name, value in options.items() if value is not None}
+    return cast("Access", {**resolved.access, **explicit})
 
 
 def own_connection(options: Mapping[str, Any]) -> Connection:
-    """Return what the options of a command and its environment name, before they are read."""
+    """Return the connection that a command's raw options and the environment describe."""
     typed = Access(
         user=options.get("as_user"),
         password_file=options.get("password_file"),
@@ -167,35 +174,39 @@ def own_connection(options: Mapping[str, Any]) -> Connection:
         key=options.get("own_key"),
         verify=False if options.get("skip_verify") else None,
     )
-    return Connection.of(options.get("endpoints"), _with_url(typed), os.environ)
+    return Connection.of(options.get("endpoints"), _completed_from_url(typed), os.environ)
 
 
 def use_connection(connection: Connection) -> None:
-    """Let `access()` take what the options leave open from here, instead of the environment."""
-    click.get_current_context().meta[_RESOLVED] = connection
+    """Make `access()` take its defaults from `connection` instead of the environment."""
+    click.get_current_context().meta[_CONNECTION] = connection
 
 
 def _resolved() -> Connection | None:
     context = click.get_current_context(silent=True)
-    return None if context is None else context.meta.get(_RESOLVED)
+    return None if context is None else context.meta.get(_CONNECTION)
 
 
 def hand_on(environment: dict[str, str] | os._Environ[str], told: Access | None = None) -> None:
-    """Set the variables that give child processes `told`, else the running command's options."""
+    """Put credentials into a child's environment: `told`, or by default this command's own."""
     set_variables(environment, access() if told is None else told)
 
 
-def _log_in(endpoints: str | None, as_user: str | None, password_file: str | None) -> Access:
+def _login_access(endpoints: str | None, as_user: str | None, password_file: str | None) -> Access:
     password = read_password(password_file) if password_file else None
-    known = _resolved() or Connection.of(endpoints, _with_url(Access(user=as_user)), os.environ)
-    user = known.user
-    is_given = password or known.password or known.password_file or known.token
-    if as_user and ":" in as_user and not is_given and _is_typed("as_user"):
+    connection = _resolved() or Connection.of(
+        endpoints, _completed_from_url(Access(user=as_user)), os.environ
+    )
+    user = connection.user
+    has_credentials = (
+        password or connection.password or connection.password_file or connection.token
+    )
+    if as_user and ":" in as_user and not has_credentials and _is_typed("as_user"):
         # It is probably etcdctl's NAME:PASSWORD, which a prompt or an error would print.
         _refuse_secret(
             f"--user takes only the name (a name that contains a colon needs {_WITH_COLON})"
         )
-    if user and not is_given and _is_at_terminal() and endpoints_from(endpoints, os.environ):
+    if user and not has_credentials and _is_at_terminal() and endpoints_from(endpoints, os.environ):
         password = click.prompt(f"Password of {user}", hide_input=True, err=True)
     if password_file and (file := lasting_path(password_file)):
         return Access(user=as_user, password=None, password_file=file)
@@ -216,6 +227,6 @@ def _refuse_password(_context: click.Context, _parameter: click.Parameter, value
         _refuse_secret("there is no --password")
 
 
-def _refuse_secret(what: str) -> None:
+def _refuse_secret(problem: str) -> None:
     why = "everybody on this machine can read command lines"
-    raise click.UsageError(f"{what}: {why}. Provide the password with {_WAYS}")
+    raise click.UsageError(f"{problem}: {why}. Provide the password with {_PASSWORD_SOURCES}")

@@ -72,7 +72,7 @@ class ConfigurableCommand(CommonFirstCommand):
         name: name of the command.
         table: name of the command in variables and files, one of `settings_file.TABLES`; None:
             `name`.
-        attributes: those of CommonFirstCommand.
+        attributes: passed to CommonFirstCommand.
     """
 
     def __init__(
@@ -115,11 +115,13 @@ class ConfigurableCommand(CommonFirstCommand):
         asks_for_help = help_option is not None and help_option.name in typed
         if ctx.resilient_parsing or asks_for_help or self._isolated.name in typed:
             return super().parse_args(ctx, args)
-        setting_sources = self._find(typed)
+        setting_sources = self._find_settings(typed)
         ctx.meta[_SOURCES] = setting_sources
         origins = {setting.option.name: setting.source for setting in setting_sources.settings}
         try:
-            words = [word for setting in setting_sources.settings for word in _as_typed(setting)]
+            words = [
+                word for setting in setting_sources.settings for word in _to_arguments(setting)
+            ]
             return super().parse_args(ctx, [*words, *args])
         except click.MissingParameter as error:
             if isinstance(error.param, click.Option):
@@ -150,9 +152,13 @@ class ConfigurableCommand(CommonFirstCommand):
             shown.show_envvar = True
         return shown
 
-    def _find(self, typed: Mapping[str, Any]) -> Sources:
-        """Find the other options: first in the environment, then in the file."""
-        options = [p for p in self.params if isinstance(p, click.Option) and not p.hidden]
+    def _find_settings(self, typed: Mapping[str, Any]) -> Sources:
+        """Find the options that were not typed: first in the environment, then in the file."""
+        options = [
+            parameter
+            for parameter in self.params
+            if isinstance(parameter, click.Option) and not parameter.hidden
+        ]
         self._warn_unknown_variables(options)
         variables = {}
         settings = {}
@@ -167,15 +173,22 @@ class ConfigurableCommand(CommonFirstCommand):
         config = settings.pop(self._config.name, None)
         file = typed.get(self._config.name) or (config.value if config else "")
         if file:
-            for setting in self._in_file(file, options):
+            for setting in self._read_file(file, options):
                 if setting.option.name not in typed:
                     settings.setdefault(setting.option.name, setting)
         return Sources(file, tuple(variables), tuple(settings.values()))
 
-    def _in_file(self, file: str, options: Iterable[click.Option]) -> Iterator[Setting]:
-        known = {name: o for o in options if o is not self._config for name in _names(o)}
+    def _read_file(self, file: str, options: Iterable[click.Option]) -> Iterator[Setting]:
+        known = {
+            name: option
+            for option in options
+            if option is not self._config
+            for name in _names(option)
+        }
         file_settings = read_settings(file, self.table)
-        if unknown := [_with_nearest(name, known) for name in file_settings if name not in known]:
+        if unknown := [
+            _with_suggestion(name, known) for name in file_settings if name not in known
+        ]:
             raise Misuse(
                 f"{file}: unknown option for {self.table}: {', '.join(unknown)}; valid "
                 f"options are {', '.join(sorted(known))}",
@@ -188,7 +201,7 @@ class ConfigurableCommand(CommonFirstCommand):
         """Warn about unknown variables; they are not refused, because platforms set their own."""
         known = {variable for option in options for variable in self.variables(option)}
         unknown = [
-            _with_nearest(name, known, self._prefix)
+            _with_suggestion(name, known, self._prefix)
             for name in sorted(os.environ.keys() - known)
             if name.upper().replace("-", "_").startswith(self._prefix)
         ]
@@ -202,7 +215,7 @@ def _names(option: click.Option) -> list[str]:
     return [option_name(name) for name in long or option.opts]
 
 
-def _with_nearest(name: str, known: Iterable[str], prefix: str = "") -> str:
+def _with_suggestion(name: str, known: Iterable[str], prefix: str = "") -> str:
     """Return an unknown name for a message, with a similar known one."""
 
     def letters(text: str) -> str:
@@ -210,11 +223,11 @@ def _with_nearest(name: str, known: Iterable[str], prefix: str = "") -> str:
         return text.upper().replace("-", "_").removeprefix(prefix).replace("_", "")
 
     by_letters = {letters(known_name): known_name for known_name in known}
-    near = difflib.get_close_matches(letters(name), by_letters, n=1)
-    return f"{name!r} (did you mean {by_letters[near[0]]!r}?)" if near else repr(name)
+    matches = difflib.get_close_matches(letters(name), by_letters, n=1)
+    return f"{name!r} (did you mean {by_letters[matches[0]]!r}?)" if matches else repr(name)
 
 
-def _as_typed(setting: Setting) -> list[str]:
+def _to_arguments(setting: Setting) -> list[str]:
     """Return the equivalent command line arguments."""
     option = setting.option
     value = setting.value
@@ -234,7 +247,7 @@ def _as_typed(setting: Setting) -> list[str]:
         error.param = option
         raise
     starts = range(0, len(parts), option.nargs)
-    return [word for i in starts for word in (name, *parts[i : i + option.nargs])]
+    return [word for start in starts for word in (name, *parts[start : start + option.nargs])]
 
 
 def _parts(option: click.Option, value: Any) -> list[str]:
@@ -267,11 +280,11 @@ def _with_origins(message: str, ctx: click.Context) -> str:
     origins = [
         setting.source
         for setting in setting_sources.settings
-        if any(_speaks_of(message, name) for name in _names(setting.option))
+        if any(_mentions(message, name) for name in _names(setting.option))
     ]
     return f"{message} (from {', '.join(origins)})" if origins else message
 
 
-def _speaks_of(message: str, name: str) -> bool:
+def _mentions(message: str, name: str) -> bool:
     words = re.escape(name).replace(r"\-", "[-_ ]")
     return re.search(rf"(?<![\w-]){words}(?![\w=-])", message) is not None

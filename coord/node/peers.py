@@ -10,6 +10,7 @@ import msgspec
 from coord.protocol.codec import Codec
 from coord.raft.messages import Member, Message
 
+# The feature level from which every member understands each feature.
 DIRECTORY_LEVEL = 1  # directories in member lists
 USERS_LEVEL = 2  # users and roles; no longer checked
 PACKED_LEVEL = 4  # snapshots with packed keys
@@ -37,9 +38,9 @@ class Forward(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=101):
     frames: tuple[bytes, ...]
     number: int
     users: tuple[tuple[str, int], ...] = ()
-    """The user of each frame, with its edition, if there are users; otherwise empty."""
+    """The user of each frame, with the edition of that user; empty if there are no users."""
     addresses: tuple[str, ...] = ()
-    """The client of each frame, for the audit log, if one may change users; otherwise empty."""
+    """The client of each frame, for the audit log; empty unless a frame may change users."""
 
 
 class ForwardRejected(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=102):
@@ -61,10 +62,10 @@ class ForwardRejected(msgspec.Struct, frozen=True, array_like=True, gc=False, ta
 
 
 class Degradation(IntFlag):
-    """What keeps a member from some of its work. Unknown bits are those of later versions."""
+    """Problems that limit what a member can do. Unknown bits come from later versions."""
 
-    LOW_SPACE = 1  #: of the disk: it should not lead
-    NO_SPACE = 2  #: nearly: it should store nothing more
+    LOW_SPACE = 1  #: its disk is getting full, so it should not lead
+    NO_SPACE = 2  #: its disk is nearly full, so it should store nothing more
     SLOW_DISK = 4  #: each write takes so long that it should not lead
     CROWDED = 8  #: it cannot accept connections, so it should not lead
     LOW_MEMORY = 16  #: the system may soon end it, so it should not lead
@@ -90,13 +91,13 @@ class Introduce(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=103)
     """The sender's FEATURE_LEVEL."""
     version: str = ""
     is_followed: bool = True
-    """Whether clients wait for changes at the sender; it then gets each commit index at once."""
+    """Whether clients wait for changes at the sender, which then gets commits immediately."""
     troubles: int = 0
-    """The sender's; see Degradation."""
+    """The sender's `Degradation` flags."""
     is_spared: bool = False
     """Whether the sender leads, and the receiver cannot keep up, so that clients avoid it."""
     etcd_urls: tuple[str, ...] = ()
-    """Where clients of etcd reach the gateways beside the sender."""
+    """The URLs of the etcd gateways that run alongside the sender."""
     hears: tuple[int, ...] = ()
     """The members that the sender has heard lately."""
     commit: int = 0
@@ -106,7 +107,7 @@ class Introduce(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=103)
     memory_limit_bytes: int = 0
     """The memory that the sender may take; 0: any, or unknown."""
     memory_alarm: int = 0
-    """What the size of its store calls for; see AlarmLevel."""
+    """The `AlarmLevel` that the size of the sender's store requires."""
     has_disk_reserve: bool = False
     """Whether its disk, if that is full, has room left for work that drains a backlog."""
     short_of_space: tuple[int, ...] = ()

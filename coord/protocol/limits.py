@@ -17,9 +17,9 @@ TXN_DEPTH_MAX = 8  # nested transactions
 RANGE_LIMIT_MAX = 100_000  # keys in one answer; read more page by page
 # Size of one answer; larger ones are refused with the advice to read page by page.
 REPLY_BYTES_MAX = 32 * MIB
-REPLY_BYTES_MIN = 4 * MIB  # what members with little memory lower that to
+REPLY_BYTES_MIN = 4 * MIB  # the lowest value of that limit, on members with little memory
 ANSWER_WINDOW_BYTES = 64 * MIB  # unprocessed answers per connection; then the node waits
-SCAN_KEYS_MAX = 250_000  # after so many, a transaction begins no further scan of a large range
+SCAN_KEYS_MAX = 250_000  # after this many, a transaction starts no further scan of a large range
 EXPIRY_KEYS_MAX = 4096  # leases and their keys that one entry ends; the next one continues
 CLAIM_KEYS_MAX = 1024  # keys taken by one claim
 LEASE_TTL_MS_MIN = 100  # a shorter lease could end between two heartbeats
@@ -41,16 +41,16 @@ SNAPSHOT_FETCHES_MAX = 2  # concurrent, per node; each keeps removed part files 
 SNAPSHOT_FETCH_IDLE_MS = 30_000  # then a fetch counts as abandoned
 
 # --- watches ----------------------------------------------------------------------------------
-WATCHES_PER_CLIENT_MAX = 1_000_000  # a gateway has those of all its clients
+WATCHES_PER_CLIENT_MAX = 1_000_000  # high, because a gateway holds the watches of all its clients
 WATCH_WINDOW_BYTES = 8 * MIB  # unconsumed events per connection; then the watch lags behind
 WATCH_BATCH_REVISIONS_MAX = 1000  # catch-up reads at most this many revisions at a time
 WATCH_BATCH_BYTES_MAX = 1 * MIB
 WATCH_SILENCE_MS = 30_000  # a client with watches that is silent for this long is disconnected
-WATCH_PROGRESS_MS = 1_000  # interval at which an idle watch is told the current revision
+WATCH_PROGRESS_MS = 1_000  # interval at which an idle watch receives the current revision
 
 # --- waiting claims ---------------------------------------------------------------------------
 CLAIM_SOURCES_MAX = 1024  # names and patterns of one claim
-CLAIM_GROUPS_MAX = 10_000  # different lists of them on one node
+CLAIM_GROUPS_MAX = 10_000  # distinct lists of such names on one node
 CLAIM_REPEAT_MS = 1_000  # a client repeats its claim at this interval
 CLAIM_SILENCE_MS = 3_000  # without that, a node drops it: its client may be frozen or cut off
 
@@ -95,7 +95,7 @@ LEARNERS_MAX = 4
 SEGMENT_BYTES = 64 * MIB
 SNAPSHOT_LOG_BYTES = 128 * MIB  # size of the log after which the next snapshot is taken
 SNAPSHOT_REPLAY_MS = 1_000  # or the time that a restart would need to apply the log
-DISK_RESERVE_BYTES = 64 * MIB  # kept free beside the next snapshot
+DISK_RESERVE_BYTES = 64 * MIB  # kept free in addition to the next snapshot's size
 # Space is checked between entries, so the reserve must hold the largest one, and deletes after it.
 DISK_RESERVE_BYTES_MIN = 16 * MIB
 SLOW_SYNC_MS = 100.0  # a disk on which half of the log writes take longer is slow

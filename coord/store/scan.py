@@ -33,11 +33,19 @@ def _last_key(removed: tuple[Sequence[K], object]) -> K:
 
 
 class FrozenScan(Generic[K, T, V]):
-    """A scan over the current state of a table."""
+    """A scan over the current state of a table.
+
+    Args:
+        order: the table's keys, sorted.
+        table: its values by key.
+        freeze: converts a key and its value to a result that later changes cannot affect.
+        low: the first key to scan.
+        following: returns the smallest key after a given one.
+    """
 
     __slots__ = (
-        "_changed", "_following", "_freeze", "_kept", "_low", "_order", "_removed", "_table",
-        "_written", "done",
+        "_changed_heap", "_freeze", "_low", "_next_key", "_old_values", "_order", "_recreated",
+        "_removed", "_table", "done",
     )  # fmt: skip
 
     def __init__(
@@ -52,31 +60,33 @@ class FrozenScan(Generic[K, T, V]):
         self._table: Mapping[K, T] = table
         self._freeze: Callable[[K, T], V] = freeze
         self._low: K = low
-        self._following: Callable[[K], K] = following
-        self._kept: dict[K, V | None] = {}
-        self._changed: list[K] = []  # heap of the keys in _kept that existed at the start
+        self._next_key: Callable[[K], K] = following
+        self._old_values: dict[K, V | None] = {}  # None for keys created since the start
+        self._changed_heap: list[
+            K
+        ] = []  # heap of the keys in _old_values that existed at the start
         self._removed: deque[tuple[Sequence[K], Callable[[], list[T | None]]]] = deque()
-        """Keys of large deletes, ascending, that are not in _kept yet."""
-        self._written: set[K] = set()  # those of them that were created again
+        """Large deletes in key order that are not in _old_values yet: keys, and a value getter."""
+        self._recreated: set[K] = set()  # keys in _removed that were created again
         self.done = False
 
     def before_change(self, key: K, value: T | None) -> None:
         """Note that `key` changes, or has just changed, from `value` (None: it did not exist)."""
-        if key < self._low or self.done or key in self._kept:
+        if key < self._low or self.done or key in self._old_values:
             return
         if self._removed and self._is_removed(key):
-            self._written.add(key)
+            self._recreated.add(key)
             return
         if value is None:
-            self._kept[key] = None
+            self._old_values[key] = None
         else:
-            self._kept[key] = self._freeze(key, value)
-            heappush(self._changed, key)
+            self._old_values[key] = self._freeze(key, value)
+            heappush(self._changed_heap, key)
 
     def before_removal(self, keys: Sequence[K], values: Callable[[], list[T | None]]) -> None:
         """Like `before_change`, for many removed keys in ascending order.
 
-        Their values are requested when the scan reaches them; it leaves out those that are None.
+        Their values are requested when the scan reaches them; it skips those that are None.
         """
         start = len(keys) if self.done else bisect_left(keys, self._low)
         if start == len(keys):
@@ -89,20 +99,20 @@ class FrozenScan(Generic[K, T, V]):
     def _save_removed(self) -> None:
         """Keep the values of the next removed keys."""
         keys, values = self._removed.popleft()
-        kept = self._kept
+        kept = self._old_values
         for key, value in zip(keys, values(), strict=True):
             if value is not None and key not in kept:
                 kept[key] = self._freeze(key, value)
-                self._changed.append(key)
-            elif key in self._written:
+                self._changed_heap.append(key)
+            elif key in self._recreated:
                 kept.setdefault(key, None)
-        self._changed.sort()  # a sorted list is a heap
+        self._changed_heap.sort()  # a sorted list is a heap
 
     def _is_removed(self, key: K) -> bool:
-        at = bisect_left(self._removed, key, key=_last_key)
-        if at == len(self._removed):
+        index = bisect_left(self._removed, key, key=_last_key)
+        if index == len(self._removed):
             return False
-        keys = self._removed[at][0]
+        keys = self._removed[index][0]
         return keys[bisect_left(keys, key)] == key
 
     def slices(self, limit: int) -> Iterator[list[V]]:
@@ -113,36 +123,36 @@ class FrozenScan(Generic[K, T, V]):
     def take(self, limit: int) -> list[V]:
         """Return the next values, at most twice `limit`; sets `done` at the end."""
         keys: list[K] = self._order.slice(self._low, None, limit)
-        ended = len(keys) < limit
-        high = self._low if ended else self._following(keys[-1])
+        is_last_slice = len(keys) < limit
+        high = self._low if is_last_slice else self._next_key(keys[-1])
         removed = self._removed
-        if removed and (ended or removed[0][0][0] < high):
+        if removed and (is_last_slice or removed[0][0][0] < high):
             self._save_removed()
-            if removed and (ended or removed[0][0][0] < high):
+            if removed and (is_last_slice or removed[0][0][0] < high):
                 # End this slice before the removed keys that are not saved yet.
                 high = removed[0][0][0]
-                ended = False
+                is_last_slice = False
                 keys = [key for key in keys if key < high]
-        changed = self._changed
-        revived: list[K] = []
-        while changed and (ended or changed[0] < high) and len(revived) < limit:
-            revived.append(heappop(changed))
-        if changed and (ended or changed[0] < high):
-            high = self._following(revived[-1])
-            ended = False
+        changed = self._changed_heap
+        changed_keys: list[K] = []
+        while changed and (is_last_slice or changed[0] < high) and len(changed_keys) < limit:
+            changed_keys.append(heappop(changed))
+        if changed and (is_last_slice or changed[0] < high):
+            high = self._next_key(changed_keys[-1])
+            is_last_slice = False
             keys = [key for key in keys if key < high]
-        if revived:
-            keys = sorted(set(keys + revived))
+        if changed_keys:
+            keys = sorted(set(keys + changed_keys))
         self._low = high
-        self.done = ended
-        if not self._kept or self._kept.keys().isdisjoint(keys):
+        self.done = is_last_slice
+        if not self._old_values or self._old_values.keys().isdisjoint(keys):
             return list(map(self._freeze, keys, map(self._table.__getitem__, keys)))
         rows: list[V] = []
         for key in keys:
-            if key not in self._kept:
+            if key not in self._old_values:
                 rows.append(self._freeze(key, self._table[key]))
                 continue
-            kept = self._kept.pop(key)
+            kept = self._old_values.pop(key)
             if kept is not None:
                 rows.append(kept)
         return rows

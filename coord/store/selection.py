@@ -1,4 +1,4 @@
-"""Which keys of its range a read wants, and in which order."""
+"""Applies the filters, sort order and limit of a range read."""
 
 from bisect import bisect_right
 from collections.abc import Callable
@@ -26,7 +26,7 @@ SORT_KEY: dict[SortTarget, Callable[[KeyValue], Any]] = {
 
 
 def has_filters(op: Range) -> bool:
-    """Whether a read leaves out some keys of its range."""
+    """Whether a read skips some keys of its range."""
     return bool(
         op.min_mod_revision or op.max_mod_revision
         or op.min_create_revision or op.max_create_revision or op.value_prefix
@@ -76,14 +76,14 @@ def needs_values(op: Range) -> bool:
 class Selection:
     """Gathers the keys of a read, in any order, within about the memory of the largest answer.
 
-    It keeps those that come first in the answer: enough to make it and to tell that there are more,
-    or to see that it is too large.
+    It keeps only the keys that sort first. These are enough to build the answer and set its `more`
+    flag, or to see that the answer is too large.
     """
 
     def __init__(self, op: Range, account: Account, meter: Meter) -> None:
         self.op = op
         self.order = Range(op.key) if takes_first_keys(op) else op
-        """A read that is sorted as the keys are selected."""
+        """A read whose sort order decides which keys are kept."""
         self.last: KeyValue | None = None
         """Keys that come after this one are not needed."""
         self._keys_max = min(op.limit or account.reply_keys, account.reply_keys) + 1
@@ -94,7 +94,7 @@ class Selection:
         self._size_bytes = 0
 
     def add(self, kvs: list[KeyValue]) -> None:
-        """Take those of some new keys that pass the filters."""
+        """Add the keys that pass the filters and may be needed."""
         op = self.op
         kvs = passing(op, kvs)
         if self.last is not None:
@@ -110,7 +110,7 @@ class Selection:
             self._trim()
 
     def wants(self, field: Any, key: bytes) -> bool:
-        """Whether a key may be needed, given the field by which it is selected."""
+        """Whether a key may be needed; `field` is its value of the sort target."""
         if self.last is None:
             return True
         last = SORT_KEY[self.order.sort_target](self.last)

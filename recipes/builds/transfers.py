@@ -21,16 +21,16 @@ async def on_disk(work: Callable[[], T]) -> T:
 
 @contextmanager
 def abandon_on_exit() -> Iterator[threading.Event]:
-    """Yield an event that tells a thread, at the end of the block, that nobody waits for it."""
-    given_up = threading.Event()
+    """Yield an event that is set when the block ends, so that a background thread can stop."""
+    abandoned = threading.Event()
     try:
-        yield given_up
+        yield abandoned
     finally:
-        given_up.set()
+        abandoned.set()
 
 
 def read_on_greenlets(chunks: Iterator[bytes], loop: asyncio.AbstractEventLoop) -> Iterator[bytes]:
-    """Yield to a real thread what the executor of `loop` reads.
+    """Iterate over `chunks` from a real thread, while the executor of `loop` does the reading.
 
     Under gevent, the connections of an object store work only among the program's greenlets.
     """

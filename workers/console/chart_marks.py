@@ -93,9 +93,9 @@ def _includes(subject: ChartSubject, queue: str, function: str) -> bool:
 
 
 def _describe(record: Activity) -> str:
-    what = (
+    subject = (
         f"{record.kind} {record.names[0]}"
         if record.count == 1
         else f"{record.count} {record.kind}s"
     )
-    return f"{record.by}: {record.action} {what}"
+    return f"{record.by}: {record.action} {subject}"

@@ -1,11 +1,13 @@
-"""Sends a transaction on jobs, without its optional parts if the user's role does not cover them.
+"""Sends a transaction on jobs, without its optional parts if the user's role forbids them.
 
-A role that was written by hand need not cover the index of errors, which `error_groups` repairs;
-the outcomes of runs, which are then read from their jobs; or the event log, while nobody subscribes
-to events. An event that somebody may want is never left out: the transaction is refused instead.
+A custom role may lack access to:
 
-A role for some queues logs events under its queue, and leaves its entries in the lines of order
-keys for the steward to delete, as nothing in their keys tells whose they are.
+- The error index, which `error_groups` repairs.
+- The outcomes of runs, which are then read from their jobs.
+- The event log, while it has no subscribers. With subscribers, the transaction is refused.
+
+A role for some queues logs events under its queue. The steward deletes its entries in the lines of
+order keys, because those keys name no queue.
 """
 
 from collections.abc import Callable, Sequence
@@ -59,7 +61,8 @@ class _IfPermitted:
 def if_permitted() -> _IfPermitted:
     """Skip the rest of a block of optional work once the user lacks a permission for it.
 
-    Never for a protection, such as a quota or encryption: what cannot be checked is refused.
+    Never use it for a protection, such as a quota or encryption. If that cannot be checked, the
+    request must fail.
     """
     return _IfPermitted()
 
@@ -70,27 +73,18 @@ async def _drop_optional_ops(
     """Remove one kind of optional operation; return the same operations if none is left."""
     if (reduced := await _reduce_event_ops(client, places, operations)) != operations:
         return reduced
-    unindexed = _replace_ops(
-        operations,
-        lambda operation: (
-            _has_condition_on(operation, places.errors) or _is_write_under(operation, places.errors)
-        ),
-    )
-    if unindexed != operations:
-        return unindexed
     runs_prefix = places.firings("").removesuffix(b"/")
-    if (
-        reduced := _replace_ops(
-            operations, lambda operation: _has_condition_on(operation, runs_prefix)
-        )
-    ) != operations:
-        return reduced
-    if (
-        reduced := _replace_ops(operations, lambda operation: _is_line_deletion(operation, places))
-    ) != operations:
-        return reduced
-    # Roles that were written before these notes existed must still be able to retry.
-    return _replace_ops(operations, lambda operation: _is_write_under(operation, places.restarts))
+    optional_kinds: tuple[Callable[[TxnOp], bool], ...] = (
+        lambda op: _has_condition_on(op, places.errors) or _is_write_under(op, places.errors),
+        lambda op: _has_condition_on(op, runs_prefix),
+        lambda op: _is_line_deletion(op, places),
+        # Roles that were written before these notes existed must still be able to retry.
+        lambda op: _is_write_under(op, places.restarts),
+    )
+    for is_optional in optional_kinds:
+        if (reduced := _replace_ops(operations, is_optional)) != operations:
+            return reduced
+    return operations
 
 
 async def _reduce_event_ops(
@@ -133,7 +127,7 @@ def _log_under_queue(put: TxnOp) -> Put:
 
 
 def _is_line_deletion(operation: TxnOp, places: Places) -> bool:
-    """Tell whether an operation removes a job from the line of its order key."""
+    """Return whether an operation removes a job from the line of its order key."""
     return (
         isinstance(operation, DeleteRange)
         and _is_write_under(operation, places.order_limits)

@@ -46,8 +46,9 @@ async def purge_children(
 ) -> bool:
     """Delete the dead children of failed durable functions; False if a guard failed.
 
-    Refusing their retry is not enough: their order keys would hold back the new children, and
-    those of format level 2 have no origins. They must go before the journals, which list them.
+    It is not enough to refuse a retry of these children. Their order keys would block new children,
+    and children of format level 2 do not record their parent. They must be deleted before the
+    journals, which list them.
     """
     for parent in await find_kept_journals(client, space, jobs):
         pages = Pages(client, parent.children, limit=PAGE_ENTRIES, value_prefix=DEAD_OUTCOME)

@@ -90,7 +90,7 @@ class Fetches:
     def give_part(
         self, op: SnapshotNext, store: Store, index: LogIndex, term: int, now_ms: float
     ) -> SnapshotPartReply | ErrorReply:
-        """Return the asked-for part, starting a new snapshot of `store` for number 0.
+        """Return the requested part, starting a new snapshot of `store` for number 0.
 
         Args:
             op: the snapshot and part, which must be the last one sent or the next one.
@@ -149,11 +149,13 @@ class Fetches:
 
     def _forget_finished(self) -> None:
         """Drop completely sent snapshots, to make room for a new one."""
-        for number in [n for n, f in self._fetches.items() if f.following is None]:
-            self._drop(number)
+        for number, fetch in list(self._fetches.items()):
+            if fetch.following is None:
+                self._drop(number)
 
     def give_up_idle(self, now_ms: float) -> None:
         """Drop abandoned fetches, which keep removed part files open."""
         idle_since_ms = now_ms - limits.SNAPSHOT_FETCH_IDLE_MS
-        for number in [n for n, f in self._fetches.items() if f.asked_ms < idle_since_ms]:
-            self._drop(number)
+        for number, fetch in list(self._fetches.items()):
+            if fetch.asked_ms < idle_since_ms:
+                self._drop(number)

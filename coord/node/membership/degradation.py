@@ -1,7 +1,7 @@
-"""Notices what keeps this member from some of its work: its disk, links, connections, memory.
+"""Detects problems with this member's disk, links, connections and memory.
 
-Each trouble ends later than it begins, so that a value near its limit does not move the leadership
-to and fro.
+Each problem ends at a safer threshold than it begins (hysteresis), so that leadership does not
+move back and forth.
 """
 
 from collections.abc import Set
@@ -14,11 +14,11 @@ from coord.raft.membership import all_voters
 from coord.raft.messages import Membership
 from coord.raft.quorum import has_quorum
 
-_LATE_STEP_MS = 100.0  # counted at most for one look: the process itself may have been paused
-_LATE_TIMEOUTS = 1.5  # so much delay makes a disk slow...
-_CALM_TIMEOUTS = 50  # ...until there is none for this time: half a minute
+_LATE_STEP_MS = 100.0  # the most delay counted per check: the process itself may have been paused
+_LATE_TIMEOUTS = 1.5  # this total delay, in election timeouts, makes a disk slow
+_CALM_TIMEOUTS = 50  # it recovers after this many election timeouts without delay: 30 s
 _CROWDED_MS = 10_000.0
-_STORE_SHARE = 2  # a lowered disk reserve grows to this share of the store
+_STORE_DIVISOR = 2  # a lowered disk reserve grows to half the size of the store
 
 
 def needed_reserve_bytes(configured_bytes: int, store_bytes: int) -> int:
@@ -30,11 +30,11 @@ def needed_reserve_bytes(configured_bytes: int, store_bytes: int) -> int:
     """
     if configured_bytes == 0:
         return 0
-    return max(configured_bytes, min(store_bytes // _STORE_SHARE, limits.DISK_RESERVE_BYTES))
+    return max(configured_bytes, min(store_bytes // _STORE_DIVISOR, limits.DISK_RESERVE_BYTES))
 
 
 class DegradationDetector:
-    """The present troubles of this member, in `now`."""
+    """Keeps the current problems of this member in `now`."""
 
     def __init__(self, settings: NodeSettings) -> None:
         self.now = Degradation(0)
@@ -42,11 +42,11 @@ class DegradationDetector:
         """Whether the disk, if it is full, has room left for work that drains a backlog."""
         self._reserve_bytes = settings.disk_reserve_bytes
         timeout_ms = settings.election_ticks * settings.tick_ms
-        self._patience_ms = timeout_ms / 2
+        self._write_allowance_ms = timeout_ms / 2
         """How long a write may take. A member that needs longer for its vote delays elections."""
         self._late_ms_max = _LATE_TIMEOUTS * timeout_ms
         self._calm_ms = _CALM_TIMEOUTS * timeout_ms
-        self._awaited = 0
+        self._awaited_write = 0
         self._awaited_since_ms = 0.0
         self._late_ms = 0.0
         self._late_at_ms = 0.0
@@ -57,7 +57,7 @@ class DegradationDetector:
     def check_space(
         self, free_bytes: int, *, store_bytes: int = 0, has_used_log_reserve: bool = False
     ) -> None:
-        """Compare the disk space that is free beside the next snapshot with the reserve.
+        """Compare the disk space that would remain after the next snapshot with the reserve.
 
         It is low below twice the reserve, and the disk is full below the reserve. Either ends when
         there is one more reserve. Workers may use half of the reserve.
@@ -73,6 +73,7 @@ class DegradationDetector:
         self._set(Degradation.NO_SPACE, usable_bytes < (2 if is_full else 1) * reserve)
         # Borrowed space is meant for the snapshot, so workers get less of it.
         worker_bytes = free_bytes * 2 // 3 if has_used_log_reserve else free_bytes
+        # Workers stop below half of the reserve, and resume at five eighths.
         self.has_disk_reserve = 8 * worker_bytes >= (4 if self.has_disk_reserve else 5) * reserve
 
     def check_writes(self, requested: int, durable: int, now_ms: float) -> None:
@@ -83,13 +84,15 @@ class DegradationDetector:
             durable: number of the last durable one.
             now_ms: the node's clock.
         """
-        if self._awaited > durable:
-            late_ms = now_ms - max(self._awaited_since_ms + self._patience_ms, self._checked_ms)
+        if self._awaited_write > durable:
+            late_ms = now_ms - max(
+                self._awaited_since_ms + self._write_allowance_ms, self._checked_ms
+            )
             if late_ms > 0:
                 self._late_ms += min(late_ms, _LATE_STEP_MS)
                 self._late_at_ms = now_ms
         else:
-            self._awaited = durable + 1 if requested > durable else 0
+            self._awaited_write = durable + 1 if requested > durable else 0
             self._awaited_since_ms = now_ms
         self._checked_ms = now_ms
         if self._late_ms and now_ms - self._late_at_ms >= self._calm_ms:
@@ -104,7 +107,7 @@ class DegradationDetector:
         self._set(Degradation.CROWDED, now_ms - self._crowded_at_ms < _CROWDED_MS)
 
     def check_links(self, members: Membership, lossy: Set[int], now_ms: float) -> None:
-        """Note to whom packets are lost. If the rest is a quorum, the trouble is theirs."""
+        """Note the peers with packet loss. This member is degraded unless the rest is a quorum."""
         if lossy and not has_quorum(members, set(all_voters(members)) - lossy):
             self._lossy_at_ms = now_ms
         self._set(Degradation.LOSSY_LINKS, now_ms - self._lossy_at_ms < self._calm_ms)
@@ -114,6 +117,6 @@ class DegradationDetector:
         share = MEMORY_SHARE * (2 if Degradation.LOW_MEMORY in self.now else 1)
         self._set(Degradation.LOW_MEMORY, 0 <= left_bytes < share * used_bytes)
 
-    def _set(self, trouble: Degradation, is_present: bool) -> None:
-        if is_present != (trouble in self.now):  # the operators of flags are slow for each tick
-            self.now ^= trouble
+    def _set(self, flag: Degradation, is_present: bool) -> None:
+        if is_present != (flag in self.now):  # the operators of flags are slow for each tick
+            self.now ^= flag

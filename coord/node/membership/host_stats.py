@@ -5,7 +5,7 @@ not report them.
 """
 
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from itertools import accumulate, pairwise
 
 from msgspec.structs import replace
@@ -23,9 +23,17 @@ _SAMPLE_MS = 60_000.0
 _SAMPLES = 11  # ten minutes, to average out the growth and truncation of the log between snapshots
 _TREND_MS = 5 * _SAMPLE_MS  # minimum period for an estimate
 _CPU_SAMPLE_MS = 3_000.0
-_CPU_SAMPLES = 20  # a minute: longer than the troubles last that a lack of CPU time causes
+_CPU_SAMPLES = 20  # a minute, which covers the problems that a lack of CPU time causes
 _REFUSAL_MS = 10_000.0  # a leader offers a refused snapshot again long before this
-_SYNC_MS = 10_000.0  # log writes of this time tell how fast the disk is now
+_SYNC_MS = 10_000.0  # the disk's current speed is measured over this period
+
+
+def _rates_per_ms(samples: Iterable[tuple[float, float]]) -> list[float]:
+    """Return the rate of change between each two consecutive samples of (time, value)."""
+    return [
+        (value - previous_value) / (time_ms - previous_ms)
+        for (previous_ms, previous_value), (time_ms, value) in pairwise(samples)
+    ]
 
 
 class HostStats:
@@ -46,11 +54,11 @@ class HostStats:
         self.syncing_ms: Callable[[], float] = lambda: 0.0
         """How long the log write in progress has taken; 0 without one."""
         self.cpu_wait_ms: Callable[[], float] = lambda: 0.0
-        """How long the process has waited for a processor in all; 0: unknown."""
+        """How long the process has waited for a CPU in total; 0: unknown."""
         self.machine: Callable[[], MachineStatus] = MachineStatus
-        """The resources of the process, as far as the system tells them."""
+        """The resources of the process, as far as the system reports them."""
         self.report: Callable[[str, Mapping[str, object]], None] = lambda _event, _fields: None
-        """Takes changes for the log."""
+        """Writes an event to the member's log."""
         self.links = PeerLinks()
         """The connections to the other members."""
         self.page_notices = PageNotices()
@@ -62,25 +70,26 @@ class HostStats:
         """Since when the disk has been slow; None: it is not."""
         self.troubles_since_ms: Mapping[Degradation, float] = {}
         """When each present trouble began."""
-        self._free: deque[tuple[float, int]] = deque(maxlen=_SAMPLES)
+        self._free_samples: deque[tuple[float, int]] = deque(maxlen=_SAMPLES)
         self._key_sizes: deque[tuple[float, int]] = deque(maxlen=_SAMPLES)
         self._cpu_waits: deque[tuple[float, float]] = deque(maxlen=_CPU_SAMPLES)
         self._cpu_wait_share = 0.0
         self._refused_snapshot = (0, 0.0)  # the space that it lacked, and when
-        self._store = (0, 0)  # its size in memory, and its unpacked keys
-        self._counts: deque[tuple[float, list[int]]] = deque()
+        self._store_bytes = 0
+        self._unpacked_keys = 0
+        self._sync_count_samples: deque[tuple[float, list[int]]] = deque()
 
     def sample(self, now_ms: float, free_bytes: int) -> None:
         """Record the free disk space, and take samples of everything else."""
         self.free_bytes = free_bytes
-        if not self._free or now_ms - self._free[-1][0] >= _SAMPLE_MS:
-            self._free.append((now_ms, free_bytes))
+        if not self._free_samples or now_ms - self._free_samples[-1][0] >= _SAMPLE_MS:
+            self._free_samples.append((now_ms, free_bytes))
         self.links.sample(now_ms)
         self._sample_cpu(now_ms)
         if self.syncs is not None:
-            self._counts.append((now_ms, list(self.syncs.counts)))
-            while now_ms - self._counts[0][0] > _SYNC_MS:
-                self._counts.popleft()
+            self._sync_count_samples.append((now_ms, list(self.syncs.counts)))
+            while now_ms - self._sync_count_samples[0][0] > _SYNC_MS:
+                self._sync_count_samples.popleft()
         self._record_disk_speed(now_ms)
 
     def _sample_cpu(self, now_ms: float) -> None:
@@ -89,16 +98,17 @@ class HostStats:
             return
         if waited_ms := self.cpu_wait_ms():
             waits.append((now_ms, waited_ms))
-            shares = [(now - was) / (ms - then) for (then, was), (ms, now) in pairwise(waits)]
+            shares = _rates_per_ms(waits)
             self._cpu_wait_share = min(1.0, max([0.0, *shares]))
 
     def record_store(self, store: Store, now_ms: float) -> None:
         """Record the memory of the store. Its history has a limit, and is no part of the trend."""
         footprint = store.footprint
         sizes = self._key_sizes
-        self._store = (footprint.memory_bytes, store.key_count - store.packed_count)
+        self._store_bytes = footprint.memory_bytes
+        self._unpacked_keys = store.key_count - store.packed_count
         if not sizes or now_ms - sizes[-1][0] >= _SAMPLE_MS:
-            sizes.append((now_ms, self._store[0] - footprint.past_memory_bytes))
+            sizes.append((now_ms, self._store_bytes - footprint.past_memory_bytes))
 
     def record_degradation(self, troubles: Degradation, now_ms: float) -> None:
         """Record a change of the troubles."""
@@ -126,9 +136,9 @@ class HostStats:
             slow_disk_ms=round(slow_ms),
             troubles=troubles,
             cpu_wait_share=round(self._cpu_wait_share, 2),
-            store_bytes=self._store[0],
+            store_bytes=self._store_bytes,
             keys_grow_bytes_s=round(self._keys_grow_bytes_s(), 3),
-            unpacked_keys=self._store[1],
+            unpacked_keys=self._unpacked_keys,
             snapshot_lacks_bytes=self.snapshot_lacks_bytes(now_ms),
         )
 
@@ -137,7 +147,7 @@ class HostStats:
         sizes = self._key_sizes
         if not sizes or sizes[-1][0] - sizes[0][0] < _TREND_MS:
             return 0.0
-        rates = [(size - was) / (ms - then) for (then, was), (ms, size) in pairwise(sizes)]
+        rates = _rates_per_ms(sizes)
         return max(0.0, 1000 * sorted(rates)[(len(rates) - 1) // 2])
 
     def _record_disk_speed(self, now_ms: float) -> None:
@@ -155,9 +165,9 @@ class HostStats:
 
     def shrinks_bytes_s(self, now_ms: float) -> float:
         """Return the decrease of free space per second in ten minutes; 0 if none or unknown."""
-        if not self._free or now_ms - self._free[0][0] < _TREND_MS:
+        if not self._free_samples or now_ms - self._free_samples[0][0] < _TREND_MS:
             return 0.0
-        since_ms, free_bytes = self._free[0]
+        since_ms, free_bytes = self._free_samples[0]
         return max(0.0, 1000 * (free_bytes - self.free_bytes) / (now_ms - since_ms))
 
     def sync_ms(self) -> float:
@@ -170,10 +180,14 @@ class HostStats:
     def _median_sync_ms(self) -> float:
         if self.syncs is None:
             return 0.0
-        before = self._counts[0][1] if self._counts else [0] * len(self.syncs.counts)
-        counts = [now - then for now, then in zip(self.syncs.counts, before, strict=True)]
+        before = (
+            self._sync_count_samples[0][1]
+            if self._sync_count_samples
+            else [0] * len(self.syncs.counts)
+        )
+        counts = [count - earlier for count, earlier in zip(self.syncs.counts, before, strict=True)]
         half = sum(counts) / 2
         if not half:
             return 0.0
-        at = next(place for place, count in enumerate(accumulate(counts)) if count >= half)
-        return 1000 * self.syncs.bounds[min(at, len(self.syncs.bounds) - 1)]
+        bucket = next(index for index, count in enumerate(accumulate(counts)) if count >= half)
+        return 1000 * self.syncs.bounds[min(bucket, len(self.syncs.bounds) - 1)]

@@ -1,4 +1,4 @@
-"""Tells the other members why this one ends, so that `coord doctor` can name the cause."""
+"""Tells the other members why this one exits, so that `coord doctor` can name the cause."""
 
 from collections.abc import Mapping
 
@@ -9,7 +9,7 @@ from coord.transport.node_transport import NodeTransport
 from coord.wal.origin import Origin
 
 _CONNECT_MS = 1_000.0
-_TEND_MS = 50.0  # connections make progress only while the poller is called
+_POLL_MS = 50.0  # connections make progress only while the poller is called
 
 
 def send_exit_notice(
@@ -20,18 +20,18 @@ def send_exit_notice(
     Args:
         transport: closed for clients; nothing else is sent on it afterwards.
         clock: the node's clock.
-        origin: of this member.
+        origin: the identity of this member.
         others: the peer addresses of the other members.
-        reason: with what helps.
+        reason: the cause, and how to fix it.
     """
     transport.peers.set_peers(dict(others))
     remaining = set(others)
     until_ms = clock.now_ms() + _CONNECT_MS
     while remaining and clock.now_ms() < until_ms:
-        transport.poller.wait(_TEND_MS)
-        # Messages that are not taken would end each wait at once.
+        transport.poller.wait(_POLL_MS)
+        # Discard incoming messages, which would otherwise end each wait immediately.
         transport.peers.receive(PEER_QUEUE_MESSAGES)
         for node in sorted(remaining):
-            ending = ExitNotice(origin.cluster, node, origin.node, 0, reason)
-            if transport.peers.send(node, peer_frames.encode(ending)):
+            notice = ExitNotice(origin.cluster, node, origin.node, 0, reason)
+            if transport.peers.send(node, peer_frames.encode(notice)):
                 remaining.discard(node)

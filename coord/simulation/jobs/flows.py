@@ -1,4 +1,4 @@
-"""The play of durable functions: steps in tasks, signals, children, positions and undos."""
+"""The scenario for durable functions: steps in tasks, signals, children, positions and undos."""
 
 import asyncio
 import itertools
@@ -41,15 +41,15 @@ def _functions(actor: Actor) -> Functions:  # noqa: C901 - it declares several f
     app = App(timer=LoopTimer())
     rng = actor.rng
 
-    async def act(what: str) -> str:
+    async def act(label: str) -> str:
         actor.count("steps started")
         await actor.think(0.2)
         if rng.random() < 0.1:
             raise ValueError("on purpose")
-        return f"{what} {rng.getrandbits(48)}"
+        return f"{label} {rng.getrandbits(48)}"
 
-    async def chain(flow: AsyncFlow, what: str) -> list[str]:
-        first = await flow.step(act, what)
+    async def chain(flow: AsyncFlow, label: str) -> list[str]:
+        first = await flow.step(act, label)
         await flow.sleep(ms=flow.random.randrange(60))
         return [first, await flow.step(act, first)]
 
@@ -61,15 +61,15 @@ def _functions(actor: Actor) -> Functions:  # noqa: C901 - it declares several f
     @app.job(name=FUNCTION)
     async def work(flow: AsyncFlow, body: str) -> list[str]:
         results = [await flow.step(act, body)]
-        way = flow.random.randrange(4)
+        variant = flow.random.randrange(4)
         flow.undo(act, "undo")
-        if way == 0:
-            for some in await asyncio.gather(chain(flow, "a"), chain(flow, "b")):
-                results += some
-        elif way == 1:
+        if variant == 0:
+            for chain_results in await asyncio.gather(chain(flow, "a"), chain(flow, "b")):
+                results += chain_results
+        elif variant == 1:
             for _ in range(2):
                 await flow.wait("word", int, ms=700, default=0)
-        elif way == 2:
+        elif variant == 2:
             bodies = [f"{flow.uuid()}{CHILD}" for _ in range(3)]
             handles = await app.enqueue_many_async(child.call(child_body) for child_body in bodies)
             async for outcome in app.results_async(handles):
@@ -137,4 +137,4 @@ def check_flows(observations: Observations, play: Play) -> Counter[str]:
                 if not set(plain_result(outcome)) <= set(rules.results[job_id]):
                     raise Violation(f"{job_id} returned what was not recorded: {dict(outcome)}")
     counts = log.counts + rules.counts
-    return Counter({f"{play.name}: {what}": number for what, number in counts.items()})
+    return Counter({f"{play.name}: {name}": number for name, number in counts.items()})

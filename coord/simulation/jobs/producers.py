@@ -1,4 +1,4 @@
-"""Simulated programs that enqueue jobs, wait for endings, or interfere."""
+"""Simulated programs that enqueue jobs, wait for outcomes, or act as operators."""
 
 import asyncio
 import functools
@@ -21,7 +21,7 @@ from coord.workers.limits.store import LimitStore
 from coord.workers.worker_registry import WorkerCommand as Command
 from coord.workers.worker_registry import read_live_workers, send_command
 
-_WAITS = (1, 3, 20)  # waits at once; many of them share a watch
+_CONCURRENT_WAITS = (1, 3, 20)  # many concurrent waits share one watch
 
 
 def enqueuing(play: Play) -> Program:
@@ -41,7 +41,9 @@ def enqueuing(play: Play) -> Program:
 
 async def _enqueue(actor: Actor, play: Play, store: JobStore, number: int) -> None:
     count = actor.rng.choice((1, 1, 1, 1, 1, 1, 1, 5))
-    orders = [Order(play.space, f"{actor.name}/{number}/{n}".encode()) for n in range(count)]
+    orders = [
+        Order(play.space, f"{actor.name}/{number}/{index}".encode()) for index in range(count)
+    ]
     now_unix_ms = store.job_space.timer.now_unix_ms()
     requests = [play.draw(actor, order.body.decode(), now_unix_ms) for order in orders]
     actor.journal.orders += orders
@@ -67,13 +69,13 @@ async def _send(store: JobStore, requests: list[PlannedJob]) -> list[JobId]:
 
 
 def waiting(play: Play) -> Program:
-    """Return a program that waits for endings, a few at a time; every wait must end."""
+    """Return a program that waits for outcomes, a few at a time; every wait must end."""
 
     async def wait(actor: Actor) -> None:
         store = play.store(actor)
         while not actor.is_over():
             known = known_ids(actor, play)
-            chosen = actor.rng.sample(known, min(len(known), actor.rng.choice(_WAITS)))
+            chosen = actor.rng.sample(known, min(len(known), actor.rng.choice(_CONCURRENT_WAITS)))
             await asyncio.gather(*(_wait_for(actor, play, store, job_id) for job_id in chosen))
             await actor.think(3.0)
 
@@ -97,7 +99,7 @@ async def _wait_for(actor: Actor, play: Play, store: JobStore, job_id: JobId) ->
 
 
 def meddling(play: Play, *, with_limits: bool = False) -> Program:
-    """Return a program that cancels, replays, pauses, purges, gives orders and sets limits."""
+    """Return a program that cancels, replays, pauses, purges, sends commands and sets limits."""
 
     async def meddle(actor: Actor) -> None:
         store = play.store(actor)
@@ -108,7 +110,7 @@ def meddling(play: Play, *, with_limits: bool = False) -> Program:
                 if with_limits and actor.rng.random() < 0.4:
                     await attempt(actor, lambda: _set_limit(actor, limits))
                 else:
-                    await attempt(actor, lambda: _act(actor, play, store))
+                    await attempt(actor, lambda: _random_operation(actor, play, store))
             for queue in QUEUES:
                 while not await attempt(actor, lambda queue=queue: store.resume(queue)):  # type: ignore[misc]
                     await actor.think()
@@ -117,7 +119,7 @@ def meddling(play: Play, *, with_limits: bool = False) -> Program:
 
 
 async def attempt(actor: Actor, act: Callable[[], Awaitable[object]]) -> bool:
-    """Do something, and return whether it was done, as far as is known."""
+    """Run an operation; return False after an error that makes a retry worthwhile."""
     try:
         await act()
     except (UnknownJob, NotReplayable) as refusal:
@@ -128,24 +130,24 @@ async def attempt(actor: Actor, act: Callable[[], Awaitable[object]]) -> bool:
     return True
 
 
-async def _act(actor: Actor, play: Play, store: JobStore) -> None:
+async def _random_operation(actor: Actor, play: Play, store: JobStore) -> None:
     rng = actor.rng
     queue = actor.rng.choice(QUEUES)
-    way = rng.random()
-    if way < 0.4:
+    choice = rng.random()
+    if choice < 0.4:
         known = known_ids(actor, play)
         if known:
             state_at_cancel = await store.cancel(rng.choice(known[-20:]), "on purpose")
             actor.count(f"cancelled while {state_at_cancel.value}")
-    elif way < 0.6:
+    elif choice < 0.6:
         for dead in (await store.list(queue, State.DEAD, 1)).jobs:
             await store.replay(dead.id)
             actor.count("replayed")
-    elif way < 0.7:
+    elif choice < 0.7:
         await store.pause(queue)
         await actor.think(3.0)
         await store.resume(queue)
-    elif way < 0.75:
+    elif choice < 0.75:
         state = rng.choice((State.DEAD, State.DONE, State.READY, State.LATER, State.PARKED, None))
         store = for_purging(store, actor)
         purging = store.purge(queue, state) if state else store.purge_waiting(queue)

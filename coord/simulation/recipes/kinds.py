@@ -11,18 +11,18 @@ _SLACK_MS = 1.0  # times are in whole milliseconds
 
 def check_times(told: Observations, prefix: bytes) -> None:
     """Check that no item became ready before its time."""
-    later = {
-        life.key.removeprefix(prefix + b"later/")
-        for life in key_lifetimes(told.events, prefix)
-        if life.key.startswith(prefix + b"later/")
+    delayed_items = {
+        lifetime.key.removeprefix(prefix + b"later/")
+        for lifetime in key_lifetimes(told.events, prefix)
+        if lifetime.key.startswith(prefix + b"later/")
     }
-    for life in key_lifetimes(told.events, prefix + b"ready/"):
-        item = life.key.removeprefix(prefix + b"ready/")
-        if item not in later:
+    for lifetime in key_lifetimes(told.events, prefix + b"ready/"):
+        item = lifetime.key.removeprefix(prefix + b"ready/")
+        if item not in delayed_items:
             continue
         due_ms = int(item[:16], 16) - EPOCH_MS
-        if told.seen_ms[life.token] + _SLACK_MS < due_ms:
-            raise Violation(f"delay: {life} was ready before {due_ms:.1f} ms")
+        if told.seen_ms[lifetime.token] + _SLACK_MS < due_ms:
+            raise Violation(f"delay: {lifetime} was ready before {due_ms:.1f} ms")
 
 
 def check_names(told: Observations, items: int, prefix: bytes) -> None:
@@ -33,18 +33,18 @@ def check_names(told: Observations, items: int, prefix: bytes) -> None:
         items: the total number of items.
         prefix: the prefix of the queue.
     """
-    there: dict[bytes, str] = {}
+    queued_items: dict[bytes, str] = {}
     for event in in_order(told.events):
-        place, _, rest = event.kv.key.removeprefix(prefix).partition(b"/")
-        if not event.kv.key.startswith(prefix) or place != b"name":
+        folder, _, rest = event.kv.key.removeprefix(prefix).partition(b"/")
+        if not event.kv.key.startswith(prefix) or folder != b"name":
             continue
         name, _, item = rest.partition(b"/")
         if event.kind is EventKind.DELETE:
-            del there[name]
-        elif name in there:
-            raise Violation(f"names: {name!r} is {there[name]} and {event} at once")
+            del queued_items[name]
+        elif name in queued_items:
+            raise Violation(f"names: {name!r} is {queued_items[name]} and {event} at once")
         else:
-            there[name] = item.decode()
+            queued_items[name] = item.decode()
             items -= 1
     if items:
         raise Violation(f"names: {items} items had no name")

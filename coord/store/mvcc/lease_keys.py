@@ -6,7 +6,7 @@ from coord.store.order import OrderedKeys
 
 
 class SortedKeys:
-    """Takes the place of a lease's set of keys."""
+    """A sorted replacement for the `set` of a lease's keys."""
 
     __slots__ = ("_count", "order")
 
@@ -53,7 +53,7 @@ def drained(keys: Collection[bytes], count: int) -> Iterator[list[bytes]]:
     if isinstance(keys, SortedKeys):
         return keys.drain(count)
     ordered = sorted(keys)
-    return (ordered[at : at + count] for at in range(0, len(ordered), count))
+    return (ordered[start : start + count] for start in range(0, len(ordered), count))
 
 
 def in_order(keys: Collection[bytes]) -> list[bytes]:

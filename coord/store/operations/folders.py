@@ -1,7 +1,7 @@
 """Lists the folders in a range with the number of their keys, a bounded page at a time.
 
-The work grows with the number of folders, not with that of their keys. Only reads are answered
-here, never entries, so members of different versions may charge them differently.
+The work grows with the number of folders, not of keys. This never runs in a log entry, so members
+of different versions may charge different costs.
 """
 
 from coord.protocol.folders import folder_of
@@ -11,7 +11,7 @@ from coord.store.scan import next_bytes
 from coord.store.spans import high_of
 
 PAGE_FOLDERS = 512
-FOLDER_WORK = 8  # finding and counting a folder takes as long as scanning so many keys
+FOLDER_WORK = 8  # finding and counting a folder takes as long as scanning this many keys
 
 
 def read_folders(space: Keyspace, op: Range) -> FoldersReply:
@@ -34,6 +34,6 @@ def read_folders(space: Keyspace, op: Range) -> FoldersReply:
         low = end
         space.meter.spend(FOLDER_WORK)
     else:
-        low = b""
+        low = b""  # the range is exhausted, so there is no next page
     space.account.charge_keys(FOLDER_WORK * len(names))
     return FoldersReply(space.revision, tuple(names), tuple(counts), low)

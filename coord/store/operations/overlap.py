@@ -26,10 +26,10 @@ def find_duplicate(op: Txn) -> bytes | None:
     """Return a key that breaks the rule, None if there is none."""
     puts: list[bytes] = []
     deletes: list[bytes] = []
-    if _lists_keys(op, puts, deletes):
+    if _collect_keys(op, puts, deletes):
         # Large batches rarely use a key twice, and this is much faster than checking each branch.
-        once = set(puts)
-        if len(once) == len(puts) and once.isdisjoint(deletes):
+        distinct_puts = set(puts)
+        if len(distinct_puts) == len(puts) and distinct_puts.isdisjoint(deletes):
             return None
     op = expand_all(op)
     try:
@@ -40,7 +40,7 @@ def find_duplicate(op: Txn) -> bytes | None:
     return None
 
 
-def _lists_keys(op: Txn, puts: list[bytes], deletes: list[bytes]) -> bool:
+def _collect_keys(op: Txn, puts: list[bytes], deletes: list[bytes]) -> bool:
     """Add the keys of all branches to the lists; return False if a range is deleted."""
     for branch in (op.success, op.failure):
         for step in branch:
@@ -54,7 +54,7 @@ def _lists_keys(op: Txn, puts: list[bytes], deletes: list[bytes]) -> bool:
             elif type(step) is ForEach:
                 for column in step.columns:
                     (deletes if column.delete else puts).extend(_keys(column.prefix, step))
-            elif type(step) is Txn and not _lists_keys(step, puts, deletes):
+            elif type(step) is Txn and not _collect_keys(step, puts, deletes):
                 return False
     return True
 
@@ -78,28 +78,28 @@ class _Deletes:
     def add(self, op: DeleteRange) -> None:
         """Add one operation."""
         if op.range_end:
-            self._cover(op.key, high_of(op.range_end))
+            self._add_range(op.key, high_of(op.range_end))
         else:
             self._keys.add(op.key)
 
     def join(self, other: "_Deletes") -> None:
-        """Add what another one has."""
+        """Add the keys and ranges of `other`."""
         self._keys |= other._keys
         for low, high in zip(other._lows, other._highs, strict=True):
-            self._cover(low, high)
+            self._add_range(low, high)
 
-    def _cover(self, low: bytes, high: bytes | None) -> None:
+    def _add_range(self, low: bytes, high: bytes | None) -> None:
         """Add a range, and merge it with those that it touches."""
         lows = self._lows
         highs = self._highs
         first = bisect_right(lows, low)
-        if first and ((last := highs[first - 1]) is None or last >= low):
+        if first and ((existing_high := highs[first - 1]) is None or existing_high >= low):
             first -= 1
             low = lows[first]
         end = first
         while end < len(lows) and (high is None or lows[end] <= high):
-            last = highs[end]
-            high = None if last is None or high is None else max(last, high)
+            existing_high = highs[end]
+            high = None if existing_high is None or high is None else max(existing_high, high)
             end += 1
         lows[first:end] = [low]
         highs[first:end] = [high]
@@ -108,9 +108,9 @@ class _Deletes:
         """Raise if the key is deleted."""
         if key in self._keys:
             raise _Duplicate(key)
-        at = bisect_right(self._lows, key) - 1
-        if at >= 0:
-            high = self._highs[at]
+        index = bisect_right(self._lows, key) - 1
+        if index >= 0:
+            high = self._highs[index]
             if high is None or key < high:
                 raise _Duplicate(key)
 

@@ -38,7 +38,7 @@ class PartitionPosition:
         return PartitionState.SUCCEEDED in self.newer
 
     def is_superseded(self, attempt: int) -> bool:
-        """Tell whether `latest_wins` forbids an attempt, counted from 1."""
+        """Return whether `latest_wins` forbids an attempt, counted from 1."""
         runs_again = attempt > 1 or self.was_requeued
         return self.has_newer_success or (runs_again and bool(self.newer))
 
@@ -75,7 +75,7 @@ def superseded_text(job: Job) -> str:
 async def check_is_newest(client: KeyStore, places: Places, job_id: JobId, job: Job) -> None:
     """Check that `latest_wins` allows the retry of a dead job.
 
-    Its worker checks again. Rejecting the retry here tells the user, and keeps the job's error.
+    Its worker checks again. Rejecting the retry here informs the user, and keeps the job's error.
 
     Raises:
         NotReplayable: its partition has a newer job, or may have one.

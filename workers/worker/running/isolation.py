@@ -37,22 +37,22 @@ from coord.workers.worker.held_job import HeldJob, PutBack
 
 ALONE_EVERY = 5  # every fifth attempt of a job runs outside a batch
 NARROWING = 8  # each crash of a last attempt divides the number of suspects in a worker by this
-DEFER_MS = 1_000  # and a millisecond for each slot, because so many may wait
-REPEATED_CRASHES = 2  # one is usually the fault of the machine, and must delay nobody
+DEFER_MS = 1_000  # plus 1 ms per slot, because that many jobs may be waiting
+REPEATED_CRASHES = 2  # one crash is usually the machine's fault, and must delay no job
 SEPARATION_S = 30.0
 RETURN_S = 3 * DEFER_MS / 1000  # a deferred job that is not back by then has gone elsewhere
-FORGET_S = 600.0
+FORGET_S = 600.0  # a refused suspect that has not returned by then loses its deadline
 
 
 def runs_alone(held: HeldJob) -> bool:
-    """Tell whether a job gets a call of its own, so that no other job can fail this attempt."""
+    """Return whether a job gets a call of its own, so that no other job can fail this attempt."""
     if held.is_last_attempt:
         return held.attempt > 1 or attempts.crashes(held.job) > 0
     return held.attempt % ALONE_EVERY == 0 or _may_run_out_of_time(held)
 
 
 def _may_run_out_of_time(held: HeldJob) -> bool:
-    """Tell whether the total limit of a retried job may leave it no further attempt.
+    """Return whether the total limit of a retried job may leave it no further attempt.
 
     The next wait counts twice, to allow for the time until this attempt has failed.
     """
@@ -76,13 +76,13 @@ def spared(held: HeldJob, crash: Failed, worker: str, now_unix_ms: int) -> PutBa
     run = Attempt(held.attempt, cause, worker, held.started_unix_ms, now_unix_ms, crash.log, code)
     try:
         encode_job(held.job.with_run(run))
-    except Misuse:  # it has no room for the record, without which it would be spared for ever
+    except Misuse:  # it has no room for the record, without which it would be spared forever
         return None
     return PutBack(run)
 
 
 class Suspects:
-    """The suspects of one worker; there are never more than any of them allows."""
+    """The suspects of one worker. Each limits their number, and the lowest limit applies."""
 
     def __init__(self) -> None:
         self.waiting: deque[HeldJob] = deque()
@@ -94,7 +94,7 @@ class Suspects:
     def admit(self, held: HeldJob, slots: int) -> bool:
         """Let a suspect run if there is room for it; return whether it may."""
         if held not in self.admitted:
-            suspects_max = _most_suspects(held, slots)
+            suspects_max = _suspects_allowed(held, slots)
             if len(self.admitted) >= min(suspects_max, min(self._allowed, default=suspects_max)):
                 return False
             self.admitted[held] = suspects_max
@@ -112,7 +112,7 @@ class Suspects:
             self._allowed -= Counter({suspects_max: 1})
 
     def is_apart(self, held: HeldJob) -> bool:
-        """Tell whether a job is the only suspect for as long as it runs."""
+        """Return whether a job is the only suspect for as long as it runs."""
         return self.admitted.get(held) == 1
 
 
@@ -126,53 +126,55 @@ class SuspectSeparation:
     def __init__(self) -> None:
         self.waiting: deque[HeldJob] = deque()
         """The single attempts and suspects that may not start yet."""
-        self._singles: set[HeldJob] = set()
+        self._single_attempts: set[HeldJob] = set()
         """The single attempts that may run."""
-        self._until_s: dict[HeldJob, float] = {}
+        self._exclusive_until_s: dict[HeldJob, float] = {}
         """The suspects that may run, and until when each keeps others out; the latest is last."""
-        self._turn_s: dict[JobId, float] = {}
-        """When each suspect that was refused runs in any case; the earliest is first."""
+        self._deadlines_s: dict[JobId, float] = {}
+        """For each refused suspect, when it runs regardless of others; the earliest is first."""
         self._reserved_until_s = -math.inf
 
     def admit(self, held: HeldJob, now_s: float) -> bool:
         """Let a job run unless one of the other kind is in its way; return whether it may."""
-        if held in self._singles or held in self._until_s:
+        if held in self._single_attempts or held in self._exclusive_until_s:
             return True
         if _is_repeated_suspect(held):
             return self._admit_suspect(held, now_s)
         if held.job.attempts_max == 1:
-            if now_s < max(self._reserved_until_s, next(reversed(self._until_s.values()), now_s)):
+            if now_s < max(
+                self._reserved_until_s, next(reversed(self._exclusive_until_s.values()), now_s)
+            ):
                 return False
-            self._singles.add(held)
+            self._single_attempts.add(held)
         return True
 
     def _admit_suspect(self, held: HeldJob, now_s: float) -> bool:
         """Admit a suspect if no single attempt runs, or if it has waited for SEPARATION_S."""
-        turns = self._turn_s
-        for expired_id in list(takewhile(lambda job: turns[job] + FORGET_S < now_s, turns)):
-            del turns[expired_id]
-        if now_s < turns.setdefault(held.id, now_s + SEPARATION_S) and self._singles:
+        deadlines = self._deadlines_s
+        for expired_id in list(takewhile(lambda job: deadlines[job] + FORGET_S < now_s, deadlines)):
+            del deadlines[expired_id]
+        if now_s < deadlines.setdefault(held.id, now_s + SEPARATION_S) and self._single_attempts:
             self._reserved_until_s = now_s + RETURN_S
             return False
-        del turns[held.id]
+        del deadlines[held.id]
         self._reserved_until_s = -math.inf
-        self._until_s[held] = now_s + SEPARATION_S
+        self._exclusive_until_s[held] = now_s + SEPARATION_S
         return True
 
     def forget(self, jobs: Iterable[HeldJob]) -> None:
         """Stop tracking jobs whose outcomes are stored."""
-        if self._singles or self._until_s:
+        if self._single_attempts or self._exclusive_until_s:
             for held in jobs:
-                self._singles.discard(held)
-                self._until_s.pop(held, None)
+                self._single_attempts.discard(held)
+                self._exclusive_until_s.pop(held, None)
 
 
 def _is_repeated_suspect(held: HeldJob) -> bool:
-    """Tell whether so many runs of a job have crashed in a row that the next one may as well."""
+    """Return whether a job has crashed repeatedly, so that its next run is likely to crash too."""
     return attempts.crashes(held.job) >= REPEATED_CRASHES
 
 
-def _most_suspects(held: HeldJob, slots: int) -> float:
+def _suspects_allowed(held: HeldJob, slots: int) -> float:
     """Return how many suspects, including this job, may run in the worker with it."""
     if not (held.is_last_attempt and _is_repeated_suspect(held)):
         return math.inf

@@ -1,4 +1,4 @@
-"""Reads what `coord apply` is to apply from a file or from code, and finds what it changes."""
+"""Reads the definitions for `coord apply` from a file or from code, and computes their changes."""
 
 import asyncio
 import inspect
@@ -24,7 +24,7 @@ from coord.workers.reconcile.reconciler import collecting, source_name
 
 @frozen
 class Source:
-    """The checked definitions of a source, with those that have left it, and what they change."""
+    """A source's validated definitions, including removals, and the changes that they make."""
 
     name: str
     definitions: list[Definition[Any]]
@@ -53,9 +53,9 @@ async def read_sources(
     declared = dict(loaded.declared.sources)
     if file:  # on a thread, because it may use the blocking methods of its application
         declared = await asyncio.get_running_loop().run_in_executor(None, _declared_by, file)
-    own = [] if file else await of_application(store, loaded.app, options)
-    if own and not declared and name is None:
-        return own
+    application_sources = [] if file else await of_application(store, loaded.app, options)
+    if application_sources and not declared and name is None:
+        return application_sources
     if not declared and name is None:
         detail = (
             f"{path} declares no schedules, gates or limits; if this is intended, pass --source"
@@ -68,18 +68,18 @@ async def read_sources(
         raise click.UsageError(
             f"--source does not match the sources that {path} declares: {', '.join(declared)}"
         )
-    return own + [
-        await _compared(store, source_name, declared[source_name], {}, **options)
+    return application_sources + [
+        await _diff_source(store, source_name, declared[source_name], {}, **options)
         for source_name in declared
     ]
 
 
 async def of_application(store: ManifestStore, app: App, options: dict[str, Any]) -> list[Source]:
-    """Return the source of `periodic` and its like, unless the application has never had one."""
+    """Return the source for decorators such as `periodic`; none if they were never used."""
     release = Release(store.client, store.reconciler.places, *app._release)
     if not await release.has_work():
         return []
-    source = await _compared(store, release.source, await app._definitions(store), {}, **options)
+    source = await _diff_source(store, release.source, await app._definitions(store), {}, **options)
     return [evolve(source, release=release)]
 
 
@@ -87,9 +87,9 @@ async def _from_file(
     store: ManifestStore, path: str, name: str | None, options: dict[str, Any]
 ) -> Source:
     def pipeline(source: str) -> Pipeline:
-        beside = source if names_attribute(source) else str(Path(path).parent / source)
+        location = source if names_attribute(source) else str(Path(path).parent / source)
         try:
-            return find_pipeline(beside, store.schedules.catalog)
+            return find_pipeline(location, store.schedules.catalog)
         except (Misuse, click.BadParameter) as error:
             raise Misuse(f"pipeline {source!r}: {error}", ErrorCode.INVALID_OPTION) from None
 
@@ -102,33 +102,37 @@ async def _from_file(
             raise click.UsageError(
                 "when reading standard input, pass --source or set `source` in the input"
             )
-        places = {
-            (definition.kind.name, definition.name): at
-            for at, definition in manifest.definitions.items()
+        entry_paths = {
+            (definition.kind.name, definition.name): entry_path
+            for entry_path, definition in manifest.definitions.items()
         }
-        return await _compared(store, name, [*manifest.definitions.values()], places, **options)
+        return await _diff_source(
+            store, name, [*manifest.definitions.values()], entry_paths, **options
+        )
     except InvalidEntry as error:
-        fault = str(error)
-        line = file.line_of(fault.removeprefix(error.subject), error.path)
-        raise Misuse(f"{file.name}, line {line}: {fault}", ErrorCode.INVALID_OPTION) from None
+        message = str(error)
+        line = file.line_of(message.removeprefix(error.subject), error.path)
+        raise Misuse(f"{file.name}, line {line}: {message}", ErrorCode.INVALID_OPTION) from None
 
 
-async def _compared(
+async def _diff_source(
     store: ManifestStore,
     name: str,
     declared: list[Definition[Any]],
-    places: dict[tuple[str, str], tuple[str | int, ...]],
+    entry_paths: dict[tuple[str, str], tuple[str | int, ...]],
     prune: bool,
     **settings: Any,
 ) -> Source:
     name = source_name(name)
-    every = await store.with_removals(name, declared, **settings)
-    every = [definition for definition in every if prune or definition.value is not None]
+    definitions = await store.with_removals(name, declared, **settings)
+    definitions = [
+        definition for definition in definitions if prune or definition.value is not None
+    ]
     changes = []
-    for definition in every:
-        with locate_errors(places.get((definition.kind.name, definition.name), ())):
+    for definition in definitions:
+        with locate_errors(entry_paths.get((definition.kind.name, definition.name), ())):
             changes += await store.reconciler.diff(name, [definition])
-    return Source(name, every, changes)
+    return Source(name, definitions, changes)
 
 
 def _declared_by(function: str) -> dict[str, list[Definition[Any]]]:

@@ -1,4 +1,4 @@
-"""Runs in which a minority of the members has a lasting trouble, and the rest must go on.
+"""Runs in which a minority of the members has a lasting fault, and the rest must continue.
 
 Other runs check progress only after their faults have ended. Here nothing else goes wrong, so after
 a short time, clients must be served as if that minority were not there.
@@ -35,32 +35,32 @@ MINORITY = Swarm(
 
 
 def draw_minority_run(rng: Random) -> tuple[Swarm, tuple[Fault, ...]]:
-    """Draw a cluster, and troubles for one of its three members or two of its five."""
+    """Draw a cluster, and faults for one of its three members or two of its five."""
     nodes = rng.choice((3, 3, 5))
     swarm = attrs.evolve(MINORITY, nodes=nodes)
     targets = rng.sample((LEADER, LEADER, *range(nodes)), nodes // 2)
-    return swarm, tuple(Fault(BEGIN_MS, _trouble(rng, target)) for target in targets)
+    return swarm, tuple(Fault(BEGIN_MS, _draw_fault(rng, target)) for target in targets)
 
 
-def _trouble(rng: Random, target: int) -> FaultAction:
-    troubles: tuple[FaultAction, ...] = (
+def _draw_fault(rng: Random, target: int) -> FaultAction:
+    faults: tuple[FaultAction, ...] = (
         DiskFull(target, END_MS, suddenly=rng.random() < 0.5),
         SlowDisk(target, END_MS, rng.choice((300.0, 1_500.0))),
         Partition(rng.choice((Shape.DEAF, Shape.MUTE, Shape.ISOLATE)), target, END_MS, 0),
     )
-    return rng.choice(troubles)
+    return rng.choice(faults)
 
 
 def check_watches_move(watches: Iterable[WatchRecord], revision: int) -> None:
-    """Check at END_MS that the watches of SETTLED_MS have reached the revision of that time.
+    """Check at END_MS that the watches that existed at SETTLED_MS have reached its `revision`.
 
-    One that still gets batches may be behind: its application is slow, and its window is small.
+    A watch that still gets batches may be behind: its application is slow, and its window is small.
 
     Raises:
         Violation: one has stayed with a member that gets no entries.
     """
-    still = [watch for watch in watches if max(watch.told_ms, default=0) < END_MS - _CONSUMED_MS]
-    if any(watch.is_behind(revision) for watch in still):
+    stalled = [watch for watch in watches if max(watch.told_ms, default=0) < END_MS - _CONSUMED_MS]
+    if any(watch.is_behind(revision) for watch in stalled):
         raise Violation(f"availability: a watch stands still before revision {revision}")
 
 

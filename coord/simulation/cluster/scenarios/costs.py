@@ -20,8 +20,8 @@ REPLY_KEYS = 32
 _UNPACKED_KEYS_MAX = 6 * REPLY_KEYS  # held at once: a few answers, and blocks that are rewritten
 _WORK_MS = 0.25  # for a unit of the store's meter, which really is a microsecond
 THRESHOLDS = {
-    "node.clients.watch_history._CHANGES_MAX": 8,
-    "node.clients.watch_history._LOOK_UP_CHANGES": 1,
+    "node.clients.watch_history._WORK_MAX": 8,
+    "node.clients.watch_history._ARCHIVE_LOOKUP_WORK": 1,
     "protocol.limits.RANGE_LIMIT_MAX": REPLY_KEYS,
     "protocol.limits.SNAPSHOT_CHUNK_BYTES_MIN": 1_000,
     "store.mvcc.by_number.WALK_CHANGES": 8,

@@ -52,17 +52,17 @@ class HandWorker:
 
     async def take(self, queue: str = "default", limit: int = 1000) -> list[Held]:
         """Claim ready jobs; from a closed queue, only those that a gate has released."""
-        at = self._places.queue(queue)
-        claim = ops.claim(at.ready, at.held_by(self._name), self._lease, limit)
-        reply = await self._client.txn([ops.missing(at.shut, prefix=True)], [claim])
+        queue_keys = self._places.queue(queue)
+        claim = ops.claim(queue_keys.ready, queue_keys.held_by(self._name), self._lease, limit)
+        reply = await self._client.txn([ops.missing(queue_keys.shut, prefix=True)], [claim])
         if not reply.succeeded:
             access = await read_access(self._client, self._places, queue)
             claims = [
-                ops.claim(kv.key, claim.target + kv.key.removeprefix(at.ready), self._lease)
-                for kv in (await self._client.get(at.ready, prefix=True)).kvs
+                ops.claim(kv.key, claim.target + kv.key.removeprefix(queue_keys.ready), self._lease)
+                for kv in (await self._client.get(queue_keys.ready, prefix=True)).kvs
                 if access.lets_start(kv, decode_job(kv.value) or Job(""))
             ]
-            guard = unchanged_since(at.shut, access.revision)
+            guard = unchanged_since(queue_keys.shut, access.revision)
             reply = await self._client.txn([guard], claims[:limit])
         held = []
         for kv in (
@@ -82,13 +82,16 @@ class HandWorker:
         return await self.end(held, State.DONE, result=raw, more=more)
 
     async def complete_all(self, jobs: Sequence[Held]) -> bool:
-        """End jobs in one transaction; return whether that has passed slots of limits on."""
+        """End jobs in one transaction; return whether that passed limit slots to other jobs."""
         assert self._handover is not None, "see `passing_slots`"
-        txns = [self._ending(held, State.DONE) for held in jobs]
-        freed = [FreedSlots(h.id, h.job, txn.compare) for h, txn in zip(jobs, txns, strict=True)]
-        passing = await self._handover.prepare_handover(freed, {held.id for held in jobs})
-        reply = await self._client.txn(success=[*(txn.nested() for txn in txns), *passing.steps])
-        return passing.process_replies(reply.replies)
+        txns = [self._outcome_txn(held, State.DONE) for held in jobs]
+        freed = [
+            FreedSlots(claimed.id, claimed.job, txn.compare)
+            for claimed, txn in zip(jobs, txns, strict=True)
+        ]
+        handover = await self._handover.prepare_handover(freed, {held.id for held in jobs})
+        reply = await self._client.txn(success=[*(txn.nested() for txn in txns), *handover.steps])
+        return handover.process_replies(reply.replies)
 
     async def bury(self, held: Held, cause: str = "broken") -> bool:
         """End a job as dead; return False if the claim has ended."""
@@ -104,10 +107,10 @@ class HandWorker:
         more: tuple[TxnOp, ...] = (),
     ) -> bool:
         """End a job in any state; return False if the claim has ended."""
-        txn = self._ending(held, state, result, cause)
+        txn = self._outcome_txn(held, state, result, cause)
         return (await self._client.txn(txn.compare, (*txn.ops, *more))).succeeded
 
-    def _ending(
+    def _outcome_txn(
         self, held: Held, state: State, result: msgspec.Raw = _NOTHING, cause: str = ""
     ) -> PendingTxn:
         attempt = held.job.tries + held.kv.claims
@@ -121,7 +124,7 @@ class HandWorker:
         return end_held(self._places, held.id, job, self._name, outcome)
 
     async def is_asked_to_end(self, held: Held) -> bool:
-        """Tell whether the cancellation of a job was requested."""
+        """Return whether the cancellation of a job was requested."""
         return bool((await self._client.get(self._places.cancel(held.id))).kvs)
 
 

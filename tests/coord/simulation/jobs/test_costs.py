@@ -19,7 +19,7 @@ def test_a_fault_costs_no_more_than_it_may(scenario: Scenario) -> None:
 @pytest.mark.parametrize(
     ("name", "module", "attribute", "value", "breach"),
     [
-        ("kill", isolation, "_most_suspects", lambda held, slots: 1, "idle"),
+        ("kill", isolation, "_suspects_allowed", lambda held, slots: 1, "idle"),
         ("poison", isolation, "REPEATED_CRASHES", 99, "dead"),
         ("cut off at the end", reclaim, "_split_into_batches", lambda jobs: (), "discarded"),
         ("sick, own waits", CircuitBreaker, "on_failure", lambda self, held: None, "dead"),
