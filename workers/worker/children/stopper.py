@@ -306,7 +306,7 @@ class AttemptStopper:
             if (child := find_child(self._children, held)) is not None and held.run == run:
                 callback(child)
 
-        held.clocks.append(asyncio.get_running_loop().call_later(delay_s, if_still_running))
+        held.add_clock(asyncio.get_running_loop().call_later(delay_s, if_still_running))
 
 
 def _is_stuck(child: ChildProcess, jobs_to_kill: Sequence[HeldJob]) -> bool:
