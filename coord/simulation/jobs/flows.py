@@ -41,15 +41,15 @@ def _functions(actor: Actor) -> Functions:  # noqa: C901 - it declares several f
     app = App(timer=LoopTimer())
     rng = actor.rng
 
-    async def act(label: str) -> str:
+    async def act(what: str) -> str:
         actor.count("steps started")
         await actor.think(0.2)
         if rng.random() < 0.1:
             raise ValueError("on purpose")
-        return f"{label} {rng.getrandbits(48)}"
+        return f"{what} {rng.getrandbits(48)}"
 
-    async def chain(flow: AsyncFlow, label: str) -> list[str]:
-        first = await flow.step(act, label)
+    async def chain(flow: AsyncFlow, what: str) -> list[str]:
+        first = await flow.step(act, what)
         await flow.sleep(ms=flow.random.randrange(60))
         return [first, await flow.step(act, first)]
 
