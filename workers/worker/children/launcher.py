@@ -189,8 +189,8 @@ class Launcher:
         A job could delay the renewal of the release's lock, or may have changed the application.
         After an upgrade on disk, the child would import modules of another version of coord.
         """
-        if self._settings.child_memory_bytes_hard:  # jobs would lose a thread's address space
-            return None
+        if self._settings.child_memory_bytes_hard or self._settings.child_memory_bytes_kill:
+            return None  # the child keeps the modules that storing needs, so jobs would have less
         for child, packages in list(self._child_packages.items()):
             if child.application is application and child.is_unused and packages == package_times():
                 return await child.store_declarations(request)

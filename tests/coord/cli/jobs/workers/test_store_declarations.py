@@ -227,6 +227,7 @@ def test_the_login_certificate_and_codecs_of_the_application_are_used(tmp_path):
             id="a hook needs the main thread",
         ),
         pytest.param(["--child-memory-hard=4G"], {}, id="limited address space"),
+        pytest.param(["--child-memory-kill=1G"], {}, id="limited memory"),
     ],
 )  # fmt: skip
 def test_a_new_process_stores_them_if_no_child_can(site, options, parts):
