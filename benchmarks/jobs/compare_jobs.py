@@ -61,6 +61,8 @@ FLOORS = (
 
 A floor guards what is reached: it lies at least a sixth below the published ratio, for the noise.
 """
+WARM_UP_S = 1.0  # of round trips that are not counted, because a new worker still loads modules
+TRIPS = 300
 TRIPS_S = 3.0  # after that, no further round trip begins
 LOOK_S = 0.02
 PATIENCE_S = 300.0
@@ -97,7 +99,7 @@ def run(system: JobSystem, sizes: Sizes, folder: Path) -> Run:
     folder.mkdir()
     try:
         system.start(folder)
-        trips_ms = round_trips(system, sizes.trips)
+        trip_percentiles_ms = warm_trip_percentiles_ms(system, sizes.trips)
         enqueue_per_s = enqueue_singly(system, sizes.single)
         small_io_per_s, _ = end_to_end(system, "small_io", max(sizes.bulk // 40, 1))
         noop_per_s, bulk_per_s, cpu_us = in_bulk(system, "noop", sizes.bulk)
@@ -107,14 +109,47 @@ def run(system: JobSystem, sizes: Sizes, folder: Path) -> Run:
             bulk_per_s,
             noop_per_s,
             small_io_per_s,
-            statistics.median(trips_ms),
-            sorted(trips_ms)[int(len(trips_ms) * 0.99)],
+            *trip_percentiles_ms,
             sum(map(resident_bytes, pids.workers)) / MIB,
             sum(map(resident_bytes, pids.brokers)) / MIB,
             cpu_us,
         )
     finally:
         system.stop()
+
+
+def warm_trip_percentiles_ms(system: JobSystem, count: int) -> tuple[float, float]:
+    """Warm a system up for WARM_UP_S; return the median and p99 of the round trips after that."""
+    round_trips(system, 1)  # the workers may still be starting
+    end_s = time.monotonic() + WARM_UP_S
+    while time.monotonic() < end_s:
+        system.result(system.enqueue("noop", 0))
+    system.forget()
+    trips_ms = sorted(round_trips(system, count))
+    return statistics.median(trips_ms), trips_ms[int(len(trips_ms) * 0.99)]
+
+
+def print_round_trips(names: list[str], rounds: int) -> None:
+    """Measure only the round trips of these systems, in turns, and print the medians."""
+    runs: dict[str, list[tuple[float, float]]] = {name: [] for name in names}
+    for name in names * rounds:
+        system = create_system(name)
+        with tempfile.TemporaryDirectory(prefix="coord-bench-jobs-") as folder:
+            try:
+                system.start(Path(folder))
+                runs[name].append(warm_trip_percentiles_ms(system, TRIPS))
+            finally:
+                system.stop()
+    click.echo(f"{'system':10}{'trip p50':>10}{'trip p99':>10}")
+    for name, percentiles_ms in runs.items():
+        median_ms, p99_ms = map(statistics.median, zip(*percentiles_ms, strict=True))
+        click.echo(f"{name:10}{median_ms:>7.2f} ms{p99_ms:>7.2f} ms")
+
+
+def create_system(name: str) -> JobSystem:
+    """Import and create one of SYSTEMS."""
+    system: JobSystem = resolve_name(f"benchmarks.jobs.job_systems.{SYSTEMS[name]}")()
+    return system
 
 
 def round_trips(system: JobSystem, count: int) -> list[float]:
@@ -232,7 +267,8 @@ def told(name: str, one: Run) -> str:
 @click.option("--share", type=float, default=1.0, help="Length of the runs; 1.0 is full.")
 @click.option("--only", multiple=True, type=click.Choice(list(SYSTEMS)), help="Only these.")
 @click.option("-w", "form", type=click.Choice(["table", "json"]), default="table")
-def main(rounds: int, share: float, only: tuple[str, ...], form: str) -> None:
+@click.option("--trips", is_flag=True, help="Measure only the round trips. This has no floors.")
+def main(rounds: int, share: float, only: tuple[str, ...], form: str, *, trips: bool) -> None:
     """Compare coord's jobs with other Python queues on this machine."""
     names = []
     for name in dict.fromkeys(only or SYSTEMS):
@@ -240,13 +276,16 @@ def main(rounds: int, share: float, only: tuple[str, ...], form: str) -> None:
             click.echo(f"{name} is skipped: this machine has no {lacking}", err=True)
         else:
             names.append(name)
+    if trips:
+        print_round_trips(names, rounds)
+        return
     runs: dict[str, list[Run]] = {name: [] for name in names}
     folder = Path(tempfile.mkdtemp(prefix="coord-bench-jobs-"))
     try:
         for turn in range(rounds):
             for name in names:
-                system = resolve_name(f"benchmarks.jobs.job_systems.{SYSTEMS[name]}")()
-                full = (600, SHORTER_RUNS.get(name, LONG_RUN), 300)
+                system = create_system(name)
+                full = (600, SHORTER_RUNS.get(name, LONG_RUN), TRIPS)
                 sizes = Sizes(*(math.ceil(count * share) for count in full))
                 runs[name].append(run(system, sizes, folder / f"{name}-{turn}"))
     finally:

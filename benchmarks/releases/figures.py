@@ -121,7 +121,7 @@ def main(rounds: int, share: float) -> None:
         f"{os.cpu_count()} cores ({models[0] if models else platform.machine()}), as medians of "
         f"{rounds} runs in turns.\nPgQueuer uses PostgreSQL, and the other job queues Redis "
         f"{server_version('redis-server')}. All sync to disk before they answer, unless marked "
-        '"in memory".'
+        '"in memory". Each system warms up for a second.'
     )
     rates = ("operations per second", "per_second")
     write(
