@@ -1,9 +1,8 @@
 """What a Django worker with eight children takes, as the guide starts it, beside Celery's (Linux).
 
-The project has Django's admin, the REST framework, boto3 and requests, and coord's worker also runs
-the relay of the outbox. The start is the CPU time of all processes until the first task has
-run and they are at rest. Memory is their proportional share of anonymous pages after 300 tasks.
-The exit code is 1 if coord misses a floor.
+The project has Django's admin, the REST framework, boto3, requests and one periodic task. Both
+workers run the system checks. coord's also stores the schedule and relays the outbox; Celery runs
+without beat. Memory is the PSS of anonymous pages after 300 tasks. Exit code 1: a floor is missed.
 """
 
 import os
@@ -17,14 +16,18 @@ from pathlib import Path
 
 import click
 
-from benchmarks.workers.small_site import Site, anonymous_mib, cpu_ms_at_rest
+from benchmarks.workers.small_site import Site, anonymous_mib, cpu_ms_at_rest, cpu_ms_so_far
 
 TASKS = 300
-MEMORY, START = "memory, MiB", "start: CPU time, s"
-MOST_BESIDE_CELERY = {MEMORY: 0.55, START: 1.65}
+MEMORY = "memory, MiB"
+FIRST_TASK = "first task: CPU time, s"
+START = "whole start: CPU time, s"
+MOST_BESIDE_CELERY = {MEMORY: 0.7, FIRST_TASK: 1.0, START: 1.0}
+_DIRECT = "coord worker start -A coord.django.checked:default -Q * -c 8"
 COMMANDS = {
-    "coord": "manage coord_worker -- --preload -c 8",
-    "no preload": "manage coord_worker -- -c 8",
+    "coord": f"{_DIRECT} --preload",
+    "manage.py": "manage coord_worker -- --preload -c 8",
+    "no preload": _DIRECT,
     "celery": "celery -A project.queue worker -c 8 --without-gossip --without-mingle",
 }
 
@@ -51,12 +54,17 @@ _QUEUE = """import os
 from celery import Celery
 app = Celery(broker=os.environ["REDIS"], backend=os.environ["REDIS"])
 app.conf.update(task_acks_late=True, worker_prefetch_multiplier=1)
+app.conf.beat_schedule = {"sweep": {"task": "project.tasks.sweep", "schedule": 365 * 86400}}
 app.autodiscover_tasks()
 """
 _TASKS = """import boto3, requests
 from django.contrib.auth.models import User
 from rest_framework import serializers
 {head}
+{periodic}
+@task
+def sweep(): ...
+@task
 def note(number):
     User.objects.count()
     with open("ran", "a") as file:
@@ -64,7 +72,7 @@ def note(number):
 """
 _OF_COORD = """try: from django.tasks import task
 except ImportError: from django_tasks import task
-@task"""
+from coord.django import periodic"""
 _SHOP = "import django; django.setup()\nfrom project.tasks import note\nsend = note.{}"
 
 
@@ -75,13 +83,14 @@ class Project(Site):
         super().__init__(Path(sys.executable), folder, system)
         self._command, is_celery = COMMANDS[system], system == "celery"
         self._environment["DJANGO_SETTINGS_MODULE"] = "project.settings"
-        head = "from project.queue import app\n@app.task" if is_celery else _OF_COORD
+        head = "from project.queue import app\ntask = app.task" if is_celery else _OF_COORD
+        periodic = "" if is_celery else '@periodic("365d")'
         files = {
             "project/__init__": "",
             "project/settings": _SETTINGS + ("" if is_celery else _FOR_COORD),
             "project/urls": _URLS,
             "project/queue": _QUEUE,
-            "project/tasks": _TASKS.format(head=head),
+            "project/tasks": _TASKS.format(head=head, periodic=periodic),
             "manage": _MANAGE,
             "shop": _SHOP.format("delay" if is_celery else "enqueue"),
         }
@@ -96,10 +105,15 @@ class Project(Site):
         self.send(1)
         with self._process(self._command) as pid:
             self.wait_for_jobs()
-            used_ms = cpu_ms_at_rest(pid)
+            first_task_ms = cpu_ms_so_far(pid)
+            start_ms = cpu_ms_at_rest(pid)
             self.send(TASKS)
             self.wait_for_jobs()
-            return {MEMORY: anonymous_mib(pid), START: used_ms / 1000}
+            return {
+                MEMORY: anonymous_mib(pid),
+                FIRST_TASK: first_task_ms / 1000,
+                START: start_ms / 1000,
+            }
 
 
 @click.command(help=__doc__)

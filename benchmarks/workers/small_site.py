@@ -203,6 +203,11 @@ class Site:
                 process.terminate()
 
 
+def cpu_ms_so_far(pid: int) -> float:
+    """Return the CPU time of a process and its descendants."""
+    return _used(pid)[IDLE_MS]
+
+
 def cpu_ms_at_rest(pid: int) -> float:
     """Wait until a process and its descendants are idle, and return their CPU time."""
     used_ms = _used(pid)[IDLE_MS]

@@ -81,7 +81,18 @@ RUNS = (
     Run(
         "jobs.compare_jobs --rounds 1 --share 0.001 --only realistic --only huey",
         "realistic # # # # # ms .* huey # # # # # ms",
-        needs=("import huey", "import redis", "redis-server"), judges_speed=True,
+        {"WARM_UP_S": 0.05}, ("import huey", "import redis", "redis-server"), judges_speed=True,
+    ),
+    Run(
+        "jobs.compare_jobs --trips --rounds 1 --only embedded", "embedded # ms # ms",
+        {"WARM_UP_S": 0.05, "TRIPS": 3},
+    ),
+    Run(
+        "workers.footprint auto plain --rounds 1",
+        "auto coord burst has begun after, ms #.* plain celery idle, MiB #",
+        {"JOBS": 2, "SLOTS": 2, "SETTLE_S": 0},
+        (*CELERY, "import redis", "redis-server", "import sqlalchemy", "import uvicorn"),
+        judges_speed=True,
     ),
     Run(
         f"recipes.compare_recipes {ONCE} --only 'complete, 1' --base-port PORT",
