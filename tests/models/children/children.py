@@ -3,6 +3,7 @@
 import asyncio
 
 from coord.process.echo import Echo
+from coord.simulation.cluster.virtual_loop import pause
 from coord.workers.child_protocol import Failed, Finished, Loaded, Recall, Recalled, RunJob, Started
 from coord.workers.errors import AppNotLoaded
 from coord.workers.jobs.fleet.functions import Batching, Parameters
@@ -43,7 +44,7 @@ class Machine:
         return child
 
     async def check_import(self):
-        await asyncio.sleep(IMPORT_S)
+        await pause(IMPORT_S)
         if self.world.is_release_broken:
             raise AppNotLoaded(MISSING_MODULE)
 

@@ -1,10 +1,9 @@
 """A child on trial, as in a reload. It stays outside the pool until it has started successfully."""
 
-import asyncio
 from contextlib import AbstractContextManager
 from typing import Protocol
 
-from attrs import Factory, define
+from attrs import define
 
 from coord.client.concurrency.shield import outlasting
 from coord.workers.child_protocol import Loaded
@@ -68,28 +67,3 @@ class Candidate:
             await outlasting(self.server.over)
         if self.child is not None:
             await self.child.over()
-
-
-@define
-class ReplacementRequest:
-    """A reload's request to start its candidate instead of the next replacement of a child.
-
-    Attributes:
-        concurrent: resolves to the kind of that replacement, as soon as it could start.
-        is_coming: whether a child is already exiting to make room.
-        is_filled: whether the candidate was accepted. Otherwise, the replacement starts after all.
-        closed: set when the reload has ended.
-    """
-
-    concurrent: asyncio.Future[bool] = Factory(asyncio.Future)
-    is_coming: bool = False
-    is_filled: bool = False
-    closed: asyncio.Event = Factory(asyncio.Event)
-
-    async def offer(self, *, concurrent: bool) -> bool:
-        """Offer the place of a child that is about to start; return whether it was taken."""
-        if self.concurrent.done():
-            return False
-        self.concurrent.set_result(concurrent)
-        await self.closed.wait()
-        return self.is_filled
