@@ -11,7 +11,7 @@ import model
 from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
-from coord.workers import App, AsyncFlow, Limit, NoRetry, Outbox
+from coord.workers import App, AsyncFlow, Limit, NoRetry, Outbox, Retry
 
 TURNS_MAX = 5
 
@@ -66,7 +66,7 @@ async def stream_reply(flow: AsyncFlow, history: list[str]) -> Reply:
     flow.emit("")  # clears an earlier attempt, even if this one has no text
     async for part in model.complete(history):
         if flow.cancelled:
-            break
+            raise Retry("stopped")  # a returned reply would count as complete
         if isinstance(part, str):
             flow.emit(part)
             reply.text += part

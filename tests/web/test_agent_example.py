@@ -169,6 +169,23 @@ def test_a_cancellation_stops_the_model_call_or_the_question(site):
         (site.folder / "ramble").touch()
 
 
+@pytest.mark.parametrize("cancelled_job", ["agent", "model call"])
+def test_a_cancelled_model_call_does_not_return_its_partial_reply(site, endpoints, cancelled_job):
+    (site.folder / "ramble").touch()
+    site.start_worker()
+    chat = site.start_chat()
+    with closing(site.follow(chat)) as stream, App(endpoints) as app:
+        assert render([next(stream), next(stream)]) == ["um "]
+        (agent,) = app.flows.find("support")
+        model_call = app.handle(next(app.handle(agent.id).stream()).value["call_id"])
+        if cancelled_job == "agent":
+            site.post(f"{chat}/cancel")
+        else:
+            model_call.cancel()
+        assert model_call.wait(TIMEOUT_S).state is State.CANCELLED
+        assert list(stream)[-1] == {"end": "cancelled" if cancelled_job == "agent" else "dead"}
+
+
 def test_a_chat_that_is_cancelled_in_the_outbox_never_calls_the_model(site, endpoints):
     chat = site.start_chat()
     site.post(f"{chat}/cancel")
