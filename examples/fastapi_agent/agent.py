@@ -56,7 +56,7 @@ app.declare_limit("model.*", Limit(concurrency=2, rate=60, period="1m"))
 
 
 # The tokens must be kept for as long as their chat, which may wait a day in each turn.
-@app.job(limits="model.{customer}", retry_for="10m", result_ttl="7d")
+@app.job(limits="model.{customer}", retry_for="10m", progress_timeout=120, result_ttl="7d")
 async def ask_model(flow: AsyncFlow, customer: str, history: list[str]) -> Reply:
     return await flow.step(stream_reply, flow, history)
 

@@ -4,9 +4,9 @@ Silence is counted in ticks. After each tick in which a job was silent, the work
 answer from the cluster. No ticks pass during an outage, in which jobs may be waiting for it too.
 
 The timer restarts with the attempt, a checkpoint, a report with a new number or message, and when a
-durable step starts or is recorded. It is off in `handle.result()`, `handle.wait()`, `app.results()`
-and durable waits, and restarts afterwards. Any other wait counts, such as for a lock, a pipeline, a
-stream or room in a quota.
+durable step starts, emits or is recorded. It is off in `handle.result()`, `handle.wait()`,
+`app.results()` and durable waits, and restarts afterwards. Any other wait counts, such as for a
+lock, a pipeline, a stream or room in a quota.
 
 The worker notices a timeout up to a second late, or three seconds for a durable function. It then
 raises `WorkerStopping` in a `child` function, cancels a coroutine, or sets `ctx.cancelled` for a

@@ -61,6 +61,17 @@ async def order(flow: AsyncFlow, hangs: bool) -> None:
         await flow.step(take, 4)
 
 
+async def emit_tokens(flow: AsyncFlow, pause_s: float) -> None:
+    for _ in range(10):
+        flow.emit("token")
+        await take(pause_s)
+
+
+@app.job(progress_timeout=5)
+async def answer(flow: AsyncFlow, pause_s: float) -> None:
+    await flow.step(emit_tokens, flow, pause_s)
+
+
 @dataclass
 class Page:
     ctx: Context
@@ -131,6 +142,8 @@ async def working(cluster, **settings):
         ("bundle", {"how": "hang after a result", "times": [2, 40]}, True),
         ("order", {"hangs": True}, True),
         ("order", {"hangs": False}, False),
+        ("answer", {"pause_s": 4}, False),
+        ("answer", {"pause_s": 60}, True),
     ],
 )
 @on_virtual_clock
