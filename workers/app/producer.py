@@ -350,6 +350,8 @@ class Producer(AppBase):
         You can also pass the ID of an outbox row or of a Django task. If the relay has not enqueued
         that row yet, this call waits for up to 3 s.
 
+        The handle's `result` is plain data, such as a dict for a dataclass or a Pydantic model.
+
         Raises:
             NotRelayed: the job is still waiting in its outbox. This is a kind of UnknownJob.
             UnknownJob: the ID is malformed, or belongs to an outbox row that cannot be found.
@@ -368,6 +370,8 @@ class Producer(AppBase):
 
         You can also pass the ID of an outbox row or of a Django task. If the relay has not enqueued
         that row yet, this call waits for up to 3 s.
+
+        The handle's `result` is plain data, such as a dict for a dataclass or a Pydantic model.
 
         Raises:
             NotRelayed: the job is still waiting in its outbox. This is a kind of UnknownJob.
