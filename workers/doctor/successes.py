@@ -1,4 +1,4 @@
-"""The successes by which backlogs are judged, from the statistics of workers."""
+"""Reads workers' statistics of successful jobs, to detect stalled queues."""
 
 from collections import defaultdict
 from collections.abc import Mapping, Set
@@ -11,11 +11,15 @@ from coord.workers.statistics.counts import PERIOD_MS, Counts, LastSuccess, buck
 from coord.workers.statistics.reader import PeriodCache, read_periods
 from coord.workers.statistics.writer import OTHERS
 
-SLOWER = 4  # a job may take so many times as long as the longest before it
+SLOWER = 4  # a job may run or wait this many times as long as earlier jobs of its function
 
 
 class Successes:
-    """The recent successes of a space. `read` must load a window before it is queried.
+    """The recent successful jobs of a job space, by queue and function.
+
+    Call `read` first, to load the counts of a time window. Workers count jobs in periods of
+    PERIOD_MS. If a period has too many functions, the rest are counted together under the name
+    OTHERS, so a success under that name may belong to any function.
 
     Attributes:
         last: the last success of each function.
@@ -41,22 +45,27 @@ class Successes:
         return self._counts.keys()
 
     def usual_ms(self, name: str) -> int:
-        """Return for how long a job of a function may run without a sign of progress."""
+        """Return how long a function's job may run without progress before it looks stalled."""
         return max(HOUR_MS, SLOWER * self.last[name].longest_ms if name in self.last else 0)
 
     def usual_wait_ms(self, name: str) -> int:
-        """Return for how long a function may wait behind others, judged by its last success."""
+        """Return the longest normal wait for a function's job, based on its last success."""
         waited_ms = self.last[name].waited_ms if name in self.last else None
         return DAY_MS if waited_ms is None else min(DAY_MS, SLOWER * waited_ms)
 
     def last_unix_ms(self, queue: str, name: str) -> int:
         """Return when a function last succeeded in a queue; 0 if not in the time that was read."""
-        ends = [
+        period_ends = [
             start + PERIOD_MS
             for start, counts in self._counts.get(queue, ())
             if counts.done and counts.name in (name, OTHERS)
         ]
-        return min(max(ends), self.last[name].unix_ms) if ends and name in self.last else 0
+        # `last` has the exact time, but for all queues. The counts have this queue's period.
+        return (
+            min(max(period_ends), self.last[name].unix_ms)
+            if period_ends and name in self.last
+            else 0
+        )
 
     def new_failures_since(self, queue: str, name: str, unix_ms: int) -> list[int]:
         """Return the first time since `unix_ms` at which new jobs failed, for each period."""
@@ -84,16 +93,18 @@ class Successes:
         """Return the successes per millisecond within a window that is already loaded.
 
         Args:
-            queue, name: whose successes count; "" for any function.
-            window_ms: how far back they count.
-            within_ms: if there was none for so long, the result is 0.
-            waiting_unix_ms: since when a job waits. Those that have waited less than half as long
-                have overtaken it, and do not count.
+            queue, name: the queue and function to count; the name "" counts all functions.
+            window_ms: how far back to count.
+            within_ms: the result is 0 if the last success is older than this.
+            waiting_unix_ms: when the job of interest began to wait; 0 to count all successes. Jobs
+                that waited less than half as long are assumed to have overtaken it. They do not
+                bring it closer to running, so they are not counted.
         """
         now = self._now_unix_ms
         done_by_period = dict[int, int]()
         for start, counts in self._counts.get(queue, ()):
             if start + PERIOD_MS > now - window_ms and (not name or counts.name in (name, OTHERS)):
+                # `counts.waits` is a histogram of how long the jobs waited before they ran.
                 min_bucket = bucket_of((start - waiting_unix_ms) // 2) if waiting_unix_ms else 0
                 overtaking = sum(
                     count for bucket, count in counts.waits.items() if bucket < min_bucket

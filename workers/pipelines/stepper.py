@@ -116,7 +116,7 @@ class Stepper:
         self._decoded_runs: dict[str, tuple[bytes, Run]] = {}
         """Each pipeline's last run with its encoded form, to avoid decoding it again."""
         self.looks: dict[str, int] = {}
-        """When time alone may advance a pipeline, in Unix milliseconds."""
+        """When to step each pipeline again even if no key changes, in Unix milliseconds."""
 
     async def step(self, pipeline: str) -> None:
         """Advance a pipeline by one transaction; its own changes then cause the next step.
@@ -147,7 +147,12 @@ class Stepper:
         self._cancel_requested.pop(pipeline, None)
 
     async def _step(self, snapshot: _Snapshot) -> None:
-        """Read a pipeline's counts and gates, plan its next state, and perform one step."""
+        """Read a pipeline's counts and gates, plan its next state, and perform one step.
+
+        `advance` is a pure function from the stored run to the next one. Some of its inputs are
+        expensive to read, so they are read only if the plan depends on them. `advance` is then
+        called again, and its result replaces the earlier plan.
+        """
         spec = await self._view.spec(snapshot.id, snapshot.run)
         if spec is None:
             # A repair may also have replaced the definition before the cache has seen the new run.
@@ -161,6 +166,7 @@ class Stepper:
             snapshot.id, spec, snapshot.run, snapshot.kv.mod_revision, now_unix_ms
         )
         snapshot = evolve(snapshot, observed=observations)
+        # A stage is "reviving" while its failed jobs are being returned to their queues.
         reviving_revisions = dict.fromkeys(reviving_stages(snapshot.run), snapshot.kv.mod_revision)
         facts = self._view.facts(snapshot.id, spec, tallies, now_unix_ms)
         facts = evolve(facts, reviving=reviving_revisions, observed=observations)
@@ -168,6 +174,7 @@ class Stepper:
         if opens_without_approval(spec, snapshot.run, new_run, facts) and await is_replaced(
             self._job_space, snapshot.id, snapshot.run
         ):
+            # Plan again: a run that a later run has replaced must not skip an approval.
             facts = evolve(facts, is_replaced=True)
             new_run = advance(spec, snapshot.run, facts)
         done_waiting = _find_stages_done_waiting(snapshot, new_run)
@@ -185,8 +192,11 @@ class Stepper:
             new_run = advance(spec, snapshot.run, facts)
         ends_early = find_unchanged_stage(new_run) and not find_unchanged_stage(snapshot.run)
         if ends_early and not await is_baseline_valid(self._job_space, snapshot.id, new_run):
+            # The run would reuse the output of an earlier run, its baseline, because the data is
+            # unchanged. That output is no longer valid, so plan again without the baseline.
             new_run = advance(spec, msgspec.structs.replace(snapshot.run, _baseline=None), facts)
         if new_run != snapshot.run and _is_new(snapshot):
+            # Record the functions' declared options, so that a repair can tell what has changed.
             new_run = msgspec.structs.replace(new_run, declared=await self._view.declared(spec))
         if not stopped_stages(snapshot.run, facts):
             # Forget the cancel requests from before a retry, because those jobs may run again.
@@ -267,9 +277,11 @@ class Stepper:
                 except Misuse as error:
                     await self._fail_stage(snapshot, run, name, str(error))
                     return
+                # A stage stays open if not all of its jobs fit, so the transaction is full.
                 if batches[name].stage.state is StageState.OPEN:
                     break
-            if not await self._commit_batches(snapshot, run, batches):
+            must_rebuild = await self._commit_batches(snapshot, run, batches)
+            if not must_rebuild:
                 return
 
     async def _build_batch(
@@ -432,6 +444,7 @@ class Stepper:
         gate_guards = dict.fromkeys(
             guard for observation in opened_gates for guard in observation.guards
         )
+        # With `fail_fast`, each newly failed stage gets a notice that stops the pipeline's jobs.
         known_stops = failed_stages(snapshot.id, snapshot.run)
         stops = [] if new_run.state in RUN_ENDED else failed_stages(snapshot.id, new_run)
         notices = [stop.notice(self._places) for stop in stops if stop not in known_stops]
@@ -443,7 +456,7 @@ class Stepper:
         ]
         extra_guards, extra_ops = self._with_openings(snapshot, new_run, extra_guards, extra_ops)
         new_run, events = await self._announce_failures(snapshot.id, new_run)
-        run_ops = noting(self._places, snapshot.id, new_run)
+        run_ops = noting(self._places, snapshot.id, new_run)  # stores or finalises the run
         run_ops += await self._build_repaired_failure_ops(snapshot.id, new_run)
         reply = await self._job_space.client.txn(
             [*self._build_guards(snapshot), *no_open_jobs, *gate_guards, *extra_guards],
@@ -472,7 +485,7 @@ class Stepper:
     def _with_openings(
         self, snapshot: _Snapshot, new_run: Run, guards: Sequence[Compare], txn_ops: Sequence[TxnOp]
     ) -> tuple[Sequence[Compare], Sequence[TxnOp]]:
-        """Extend a scheduled run's guards and operations with its stages' opening records.
+        """Add the guards and operations that record how a scheduled run's gates stopped waiting.
 
         If a stage ends, this also writes the key that wakes downstream runs waiting for that stage.
         """
@@ -565,7 +578,7 @@ def _is_new(snapshot: _Snapshot) -> bool:
 
 
 def open_jobs(places: PipelinePlaces, pipeline: str, stage: str) -> Compare:
-    """Return the condition that no job of a stage is open."""
+    """Return the condition that a stage has no open (unfinished) job."""
     return ops.missing(places.groups(pipeline) + stage.encode() + b"/open/", prefix=True)
 
 

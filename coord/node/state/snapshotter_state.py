@@ -18,7 +18,12 @@ from coord.store.state_machine import Store
 
 
 class Format(IntEnum):
-    """The snapshot formats, oldest first; see `coord.store.snapshots.blocks`."""
+    """The snapshot formats, oldest first; see `coord.store.snapshots.blocks`.
+
+    PLAIN has every key as a row. PACKED also has idle keys in compressed ("packed") blocks. From
+    INCREMENTAL on, keys and history are in separate "part files", which later snapshots reuse. LEAN
+    changes how history is archived, and LARGE stores large values separately.
+    """
 
     PLAIN = 1
     PACKED = 2
@@ -34,7 +39,8 @@ class DiskSpace:
     Attributes:
         free_bytes: the free space.
         is_nearly_full: if so, a snapshot is due whenever it frees space.
-        is_full: if so, the reserve may be used to empty part files.
+        is_full: if so, the disk space kept in reserve may be used to copy the live data out of
+            part files, so that they can be deleted.
         insufficient_bytes: the space into which a snapshot did not fit. The snapshotter sets it,
             and the node reports it and resets it to 0.
     """
@@ -51,7 +57,7 @@ class MemoryPressure:
 
     Attributes:
         near_limit_bytes: the limit for data, while the store is close to it and has nothing left
-            to pack; otherwise 0.
+            to compress; otherwise 0.
         needs_large_format: whether the large values on disk would not fit into memory.
         is_recalling: whether a snapshot in an older format waits for large values to return to
             memory. The snapshotter sets it.
@@ -98,16 +104,21 @@ class DurableSnapshot:
 class CurrentSnapshot:
     """The snapshot that is being written, or else the last one that was started.
 
+    The store produces a snapshot in small chunks, called slices, so that requests can be served
+    between them.
+
     Attributes:
         meta: None once the snapshot is durable, has failed or was abandoned.
-        increment: for an incremental snapshot, the store and what it adopts afterwards.
+        increment: for an incremental snapshot, the store and the snapshot. Once the snapshot is
+            durable, the store reads from its files and frees memory; see `Store.adopt`.
         copies_parts: whether the snapshot copies data in order to empty part files.
         slices: the remaining slices; None once the store has returned all of them.
         held_slice: the slice that waits until it is known whether it is the last one.
         written_bytes: the size of the slices so far.
         keys_bytes: the estimated size of the keys that the snapshot saves.
         room_bytes: the space that was available at the start.
-        slack_bytes: `Snapshotter._slack_bytes` at the start.
+        slack_bytes: the available space minus the store's estimated needs, at the start; see
+            `Snapshotter._slack_bytes`.
         disk_bytes: the store's estimated size on disk at the start.
         compact_revision: the revision up to which the store was compacted at the start.
     """
@@ -165,7 +176,8 @@ class Deletes:
 
     Attributes:
         peak_disk_bytes: the store's greatest estimated size on disk since then.
-        reserve_asked_at_bytes: how much had been deleted when the log's reserve was last requested.
+        reserve_asked_at_bytes: how much had been deleted when the snapshotter last asked for the
+            disk space that the log keeps in a reserve file.
     """
 
     peak_disk_bytes: int = 0
@@ -177,7 +189,7 @@ class Failure:
     """A snapshot for which there was no space.
 
     Attributes:
-        slack_bytes: `Snapshotter._slack_bytes` when the snapshot started.
+        slack_bytes: as in `CurrentSnapshot`, when the failed snapshot started.
         outgrown_bytes: the snapshot needed more than this; 0 if unknown.
         pause_ms: how long to wait before the next attempt.
         at_ms: when the snapshot failed.

@@ -13,10 +13,15 @@ from coord.workers.flows.source import OURS
 
 @frozen
 class Handlers:
-    """The code that an error would pass through.
+    """The stack frames that an error would pass through, used to find its `except` clauses.
+
+    An error counts as caught only if an `except` clause names a specific class of it. Broad
+    handlers, such as `except Exception` and context managers, do not count. An uncaught error can
+    suspend the job for a fix, so the replay needs the answer before it raises the error.
 
     Attributes:
-        places: the frames of the error's task, each with the offset at which the error arrives.
+        places: the frames of the error's asyncio task, innermost first. Each has the bytecode
+            offset at which the error would be raised in it.
         outer_frames: the frames in which the task's ancestors wait.
         is_subtask: whether the task was started by the function.
         is_gathered: whether `gather(..., return_exceptions=True)` collects the task's error.
@@ -36,7 +41,7 @@ class Handlers:
         return evolve(self, places=[(trace.tb_frame, trace.tb_lasti), *outer])
 
     def catch(self, classes: Iterable[type], *, also_later: bool) -> bool:
-        """Tell whether an `except` clause refers to one of some classes.
+        """Tell whether an enclosing `except` clause names one of `classes`.
 
         With `also_later`, all clauses of the ancestors count, as they may await the task later.
         """
@@ -45,7 +50,11 @@ class Handlers:
         return not set(classes).isdisjoint(caught)
 
     def may_catch_unnoticed(self, *, is_mistake: bool) -> bool:
-        """Tell whether the code might catch an error in a way that does not count."""
+        """Tell whether a broad handler, or code that awaits the task, might catch the error.
+
+        If so, the message for the user explains why the error still counts as uncaught.
+        `is_mistake` means that the error is a bug in the code, and not, for example, an outage.
+        """
         outer = [(frame, frame.f_lasti) for frame in self.outer_frames]
         is_collected = self.is_gathered if is_mistake else self.is_subtask
         return is_collected or any(may_catch_any(*place) for place in (*self.places, *outer))
@@ -56,14 +65,17 @@ def running_places(outermost: CodeType | None) -> list[tuple[FrameType, int]]:
     places = []
     frame: FrameType | None = sys._getframe(1)
     while frame is not None and frame.f_code is not outermost:
-        if not frame.f_code.co_filename.startswith(OURS):
+        if not frame.f_code.co_filename.startswith(OURS):  # skip coord's own frames
             places.append((frame, frame.f_lasti))
         frame = frame.f_back
     return places if frame is not None else []
 
 
 def find_arrival(handled: BaseException, error: BaseException) -> TracebackType | None:
-    """Return the traceback with which a handled exception, or its leaf `error`, has arrived."""
+    """Return the traceback that shows where an exception entered the frame that handles it.
+
+    `handled` is the exception being handled. `error` is that exception, or a member of its group.
+    """
     trace = handled.__traceback__
     # `except*` wraps a single error in a new group, whose traceback is missing or starts there.
     if (

@@ -194,6 +194,17 @@ async def run(
 async def _decide_run(context: EditContext, name: str, options: RunOptions) -> _RunDecision:
     """Read a schedule and decide how to carry out a run request. Nothing is written.
 
+    A request names its time in one of three ways:
+
+    - Not at all: the run is for now; see `_decide_for_now`.
+    - By `due`: the run is for the interval that ends at that scheduled time. An interval is the
+      time from one scheduled time to the next.
+    - By `occurrence_unix_ms`: the run is for an occurrence, which is one planned run that keeps its
+      identity when its time is moved. An occurrence is "sent" when its run is started.
+
+    In the last two cases, the interval's last run decides what happens. An unfinished run is
+    repaired in place, or blocks the request. Otherwise a failed run continues, or a new run starts.
+
     Raises:
         Refused: the run is not allowed, for example because it would repeat work.
         Misuse: the options are invalid.
@@ -218,7 +229,10 @@ async def _decide_run(context: EditContext, name: str, options: RunOptions) -> _
     may_overlap = overlap or schedule.overlap is Overlap.ALLOW
     removed = stage_names(options.removed)
     rerun = Rerun(params, options.again, removed, options.stage, may_overlap=may_overlap)
+    # A hole is an interval whose run failed or is missing. It is covered if its occurrence runs at
+    # another time, so running the interval too would repeat the work.
     covered_holes = CoveredHoles(job_space, series, rerun)
+    # Find the record of the interval's last run.
     if options.due is None:
         due = options.occurrence_unix_ms
         if due > series.now_unix_ms or not series.exists(due):
@@ -229,7 +243,8 @@ async def _decide_run(context: EditContext, name: str, options: RunOptions) -> _
         starts = (await read_timeline(context, schedule, firings)).interval_starts(due - 1, due, 1)
         start = starts.get(due) or interval_start(schedule.rule, due)
         last_record = await _read_interval(context, snapshot, firings, start, due)
-        if last_record.state == "owed":  # the steward does not settle skipped times
+        # "owed" means that the steward has yet to start the run. A skipped time stays "owed".
+        if last_record.state == "owed":
             last_record = evolve(last_record, state="missing")
     else:
         start, due = await _find_only_interval(context, schedule, firings, options.due, now)
@@ -249,6 +264,7 @@ async def _decide_run(context: EditContext, name: str, options: RunOptions) -> _
             )
         if decision is RerunDecision.UNDER_WAY:
             raise NotEnded(name, str(last_record.id), is_same_due=True)
+    # Plan the next run of the interval, which may continue a failed pipeline.
     repairs = Repairs(job_space, snapshot, firings, context.codecs, rerun)
     interval = covered_holes.with_occurrence(await repairs.next_run(last_record, Cause.RUN))
     if interval.stands_for_unix_ms and is_in_backfill(snapshot, interval.stands_for_unix_ms):
@@ -258,6 +274,8 @@ async def _decide_run(context: EditContext, name: str, options: RunOptions) -> _
     if interval.continues:
         with nullcontext() if interval.stage else if_permitted():
             retry = await prepare_continuation(job_space, schedule, interval)
+    # `standing` is the schedule's unfinished run. If it waits for the run that is repaired here,
+    # it must not block the repair.
     overlap = overlap or (bool(snapshot.standing) and waits_for_itself(schedule))
     warnings = await repairs.warnings([interval])
     children = retry.old_children if retry else repairs.old_children
@@ -381,10 +399,12 @@ async def _start(
     reply = None
     interval = await with_period(job_space, snapshot.schedule, interval)
     leftover_children = await find_leftover_children(job_space, name, interval)
+    # `if_permitted` skips the block on a permission error, and the steward is then asked to start
+    # the run. That fallback is not used for a single stage, or to continue recorded steps.
     needs_own_rights = interval.stage or (interval.continues and not interval.without_steps)
     with nullcontext() if needs_own_rights else if_permitted():
         if decision.retry or not interval.continues:
-            move = run_now(
+            start_txn = run_now(
                 context.places,
                 snapshot,
                 now,
@@ -392,7 +412,7 @@ async def _start(
                 interval=interval,
                 retry=decision.retry,
             )
-            purge = (
+            supersede_ops = (
                 await build_supersede_ops(job_space, name, interval) if interval.replaces else []
             )
             is_additional = interval.is_for_now and not interval.stands_for_unix_ms
@@ -401,8 +421,13 @@ async def _start(
             stopping = await build_stop_children_txn(job_space, decision.old_children)
             # The guards fail if the steward, another request, a new backfill or a retry of the dead
             # job gets there first. Any of those could run the same occurrence twice.
-            guards = [*move.compare, *backfill_guards, *decision.guards, *conditions_of(purge)]
-            steps = [*move.ops, *stopping.ops, *purge, *(decision.takeover_ops or ())]
+            guards = [
+                *start_txn.compare,
+                *backfill_guards,
+                *decision.guards,
+                *conditions_of(supersede_ops),
+            ]
+            steps = [*start_txn.ops, *stopping.ops, *supersede_ops, *(decision.takeover_ops or ())]
             reply = await context.client.txn([*guards, *stopping.compare], steps, [read_active_run])
     if reply is None:  # the role may edit the schedule, but not write to its queues
         _check_no_active_run(snapshot, overlap=overlap)
@@ -415,13 +440,13 @@ async def _start(
             job_space, snapshot, interval, overlap=overlap, conditions=decision.guards
         )
     answer = reply.replies[0]
-    if isinstance(answer, PutReply):
+    if isinstance(answer, PutReply):  # the transaction succeeded
         await cancel_leftover_children(job_space, leftover_children)
         new_id = interval.continues or answer.key.rpartition(b"/")[2].decode()
         return (
             JobId(snapshot.schedule.queue, new_id) if snapshot.schedule.pipeline is None else new_id
         )
-    assert isinstance(answer, RangeReply)
+    assert isinstance(answer, RangeReply)  # a guard failed, so this answers `read_active_run`
     active_kv = only(answer)
     job_id = None if active_kv is None else active_job(context.places, name, active_kv)
     if job_id is not None and not overlap:

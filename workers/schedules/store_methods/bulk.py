@@ -33,7 +33,12 @@ from coord.workers.schedules.store_methods.reads import ScheduleReads
 
 
 class BulkActions(ScheduleReads):
-    """The part of `ScheduleStore` that acts on many schedules at once."""
+    """The part of `ScheduleStore` that acts on many schedules at once.
+
+    Each bulk action is recorded under an ID, with which it can be undone. The methods build a
+    function, `decide`, that plans the change of one schedule. The `plan_*` methods only return
+    what would change.
+    """
 
     async def act_on_many(
         self,
@@ -48,15 +53,18 @@ class BulkActions(ScheduleReads):
     ) -> ActionResult:
         """Pause, resume, skip, remove or run many schedules, as one action with one undo.
 
-        A failure for one schedule does not stop the others. Resuming several schedules ends one
-        pause: the one that best matches the names, or else the newest. A schedule that also has
-        another pause stays paused, and is listed in `left`.
+        A failure for one schedule does not stop the others.
+
+        A schedule can have several pauses. Resuming several schedules ends only one pause: the one
+        that best matches the names, or else the newest. A schedule that also has another pause
+        stays paused, and is listed in the result's `left`.
 
         Args:
             action: "pause", "resume", "skip", "remove" or "run".
             names: up to 50,000 schedules.
             until, stop_runs, by, why: as for `pause`.
-            idempotency_key: for 24 hours, a repetition acts only on those that were not changed.
+            idempotency_key: if you repeat the call with this key within 24 hours, it skips the
+                schedules that it has already changed.
 
         Raises:
             Misuse: the action is unknown, there are too many names, or `until` is not for a pause.
@@ -92,13 +100,14 @@ class BulkActions(ScheduleReads):
     ) -> ActionResult:
         """Create, change and remove many schedules, all or none, as one action with one undo.
 
-        It may pause a schedule, but ends no pause or skip. All changes are first checked, and then
-        made one by one; a changed schedule that falls due waits for the end of the action. After
-        a failure or a crash, the changes that were made are rolled back.
+        A change can pause a schedule, but cannot resume it or cancel a skip. All changes are first
+        checked, and then made one by one. A changed schedule that becomes due waits until the
+        action ends. After a failure or a crash, the changes that were made are rolled back.
 
         Args:
             changes: for up to 50,000 names, a function from the current schedule to the wanted
-                one; None stands for none. It is called again after a concurrent edit.
+                one. It gets None if the schedule does not exist, and returns None to remove it. It
+                is called again after a concurrent edit.
             what: the name of the action in its record, such as "import".
             by, why, next_period: as for `edit`.
             revisions: the expected revisions of some schedules, as from `plan_many`.
@@ -142,8 +151,10 @@ class BulkActions(ScheduleReads):
         """Revert the bulk action with this ID, and keep all changes that were made since.
 
         A schedule is left alone if somebody has since changed the same setting, or has paused it
-        too. Only the undo of a pause or skip ends one. The undo of "run" stops the runs that have
-        not ended; any other undo is itself an action. If it fails for some schedules, repeat it.
+        too. A pause or skip ends only if you undo that pause or skip. Undoing "run" stops its
+        unfinished runs. Any other undo is recorded as a new action. If an undo fails for some
+        schedules, repeat it.
+
         The arguments are as for `update_many`; `stop_runs` also applies to reverted schedules.
 
         Raises:
@@ -198,30 +209,31 @@ class BulkActions(ScheduleReads):
     ) -> ChangePlan:
         """Return what a CSV or .xlsx file would create and change; nothing is changed.
 
-        A row changes only what differs from its last import, or from the export that its `revision`
-        names. If somebody has edited the same setting since, the edit stays, and the row is listed
-        in `conflicts`. First, an import whose process has died is rolled back.
+        Each row is compared with its last import, or with the export that its `revision` names.
+        Only the settings that differ are changed. If somebody has edited the same setting since,
+        the edit stays, and the row is listed in the plan's `conflicts`. If the process of an
+        earlier import has died, that import is rolled back first.
 
         Args:
             data: the file, with up to 50,000 rows.
             zone: for new schedules whose rows name none.
             encoding: needed unless it is UTF-8, UTF-16, or clearly Windows-1252 or GB 18030.
             dates: "dmy" or "mdy"; needed if dates such as 01/02/2027 do not show their order.
-            sheet: the sheet of a workbook; needed if several have the heading "name".
+            sheet: the tab of an .xlsx workbook; needed if several have the heading "name".
             choices: "file" or "current" by name, for rows in `conflicts` and `kept_edits`.
             overwrite: let every row without a choice replace all edits and removals.
-            source: a name for the sheet, which stays the same for all versions of the file. Each
-                sheet owns its rows and pauses. All imports without a name count as one sheet.
+            source: a name for the file, which stays the same for all its versions. Each source owns
+                its rows and pauses. All imports without a name count as one source.
             remove: the schedules to remove, from `absent` of an earlier plan. No other schedule is
                 ever removed.
-            partial: the file is an export of some schedules, and no version of a sheet. Its rows
-                stay in their sheets, and `absent` is empty. It excludes `source` and `remove`.
+            partial: the file is an export of some schedules, not a new version of a source. Its
+                rows keep their sources, and `absent` is empty. Not with `source` or `remove`.
             by, next_period: as for `edit`.
             progress: gets the number of checked rows, and the total.
 
         Raises:
             Misuse: the file as a whole cannot be read, or `remove` names a schedule that is not
-                absent from this sheet. The message names the cause.
+                absent from this source. The message names the cause.
         """
         planner = await self._sheet_planner(next_period, progress, by)
         options = ImportOptions(

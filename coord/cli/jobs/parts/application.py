@@ -84,7 +84,7 @@ def named_codecs() -> Codecs | None:
 async def using_catalog(
     client: KeyStore, places: Places, *, checks: bool = True
 ) -> AsyncIterator[Catalog]:
-    """Yield the declarations for the running command; afterwards, warn of those it has missed."""
+    """Yield the declarations for the running command; afterwards, print their warnings."""
     from coord.workers.functions.catalog import read_catalog
 
     loaded = named_app()
@@ -97,15 +97,16 @@ async def using_catalog(
 def job_space_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add `-A` and `--space`, passed as `places`, and as `app` if the command has that parameter.
 
-    The command connects as `load_for` says.
+    See `load_for` for the connection settings that the command then uses.
     """
-    takes = inspect.signature(command).parameters
+    parameters = inspect.signature(command).parameters
 
     @functools.wraps(command)
     def run(*args: Any, app: str | None, space: str | None, **given: Any) -> Any:
-        loaded, given["endpoints"] = load_for(app, given, is_needed="checks" in takes)
-        given |= {"app": app} if "app" in takes else {}
-        places = places_for(space, loaded and app)
+        # A command with `--check` needs the application, to check the arguments of its jobs.
+        loaded, given["endpoints"] = load_for(app, given, is_needed="checks" in parameters)
+        given |= {"app": app} if "app" in parameters else {}
+        places = places_for(space, loaded and app)  # the path, only if it was imported
         is_embedded = given["endpoints"] is None and not os.getenv(ENDPOINTS_VARIABLE, "").strip()
         if loaded and space is None and is_embedded and not is_helper():
             _warn_if_shared(loaded.app)
@@ -115,6 +116,7 @@ def job_space_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _warn_if_shared(app: App) -> None:
+    """Claim the embedded store's default job space, and warn if another project has it."""
     if warning := claim_space(app.places.space, app._declared_in):
         click.echo(f"coord: {warning}", err=True)
 
@@ -124,13 +126,19 @@ def load_for(
 ) -> tuple[LoadedApp | None, str | None]:
     """Import the application in `-A`, if any; return it, and the addresses for the command.
 
-    What the command's options and variables leave open, `access()` then has from the application.
+    The command's options and environment variables take precedence. The application supplies the
+    remaining connection settings, and `access()` uses the combined settings from then on.
+
+    Args:
+        path: the value of `-A` or COORD_APP.
+        options: the command's parsed options.
+        is_needed: raise an import error even if the path came from COORD_APP, instead of warning.
     """
-    own = own_connection(options)  # before the import can load a .env file
+    of_command = own_connection(options)  # before the import can load a .env file
     loaded = click.get_current_context().meta[_LOADED] = _load_named(path, is_needed)
     if loaded is None:
         return None, options["endpoints"]
-    use_connection(connection := own.or_else(of_app := loaded.app._connection))
+    use_connection(connection := of_command.or_else(of_app := loaded.app._connection))
     origin = click.get_current_context().get_parameter_source("endpoints")
     if origin is ParameterSource.ENVIRONMENT and (warning := split_warning(connection, of_app)):
         click.echo(f"coord: {warning}", err=True)
@@ -138,7 +146,7 @@ def load_for(
 
 
 def _load_named(path: str | None, is_needed: bool) -> LoadedApp | None:
-    """Import the application in `-A`; one in COORD_APP may be missing here, unless it is needed."""
+    """Import the application. If the one in COORD_APP fails and is not needed, only warn."""
     try:
         return load(path) if path else None
     except Exception as error:  # importing runs the user's code
@@ -167,7 +175,7 @@ def app_flag(command: Callable[..., Any], *, required: bool = False) -> Callable
 def app_option(*, required: bool) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     """Add `-A/--app`, passed as `app`. Modules in the current folder can be imported.
 
-    The command connects as `load_for` says.
+    See `load_for` for the connection settings that the command then uses.
     """
 
     def add(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -193,22 +201,25 @@ def space_option(command: Callable[..., Any]) -> Callable[..., Any]:
 def places_for(space: str | None, app: object) -> Places:
     """Return the keys of the given space, else of the application's, else of COORD_SPACE.
 
+    `app` is the application's import path. Any value that is not a string means no application.
+
     Raises:
         AppNotFound: there is no such application.
     """
     if space is not None:
         return Places(key_bytes(space))
-    named = key_bytes(os.environ.get("COORD_SPACE", "").strip() or SPACE_DEFAULT)
-    places = import_app(app).places if isinstance(app, str) else Places(named)
-    if named not in (SPACE_DEFAULT, places.space):
-        own = places.space.decode(errors="replace")
+    env_space = key_bytes(os.environ.get("COORD_SPACE", "").strip() or SPACE_DEFAULT)
+    places = import_app(app).places if isinstance(app, str) else Places(env_space)
+    if env_space not in (SPACE_DEFAULT, places.space):
+        app_space = places.space.decode(errors="replace")
         raise click.UsageError(
-            f"COORD_SPACE differs from {own}, the space of {app}; choose one with --space"
+            f"COORD_SPACE differs from {app_space}, the space of {app}; choose one with --space"
         )
     return places
 
 
 def _findable(context: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
+    """Check the value of `-A`, and make modules in the current folder importable."""
     if value is not None and "" not in sys.path:
         sys.path.insert(0, "")  # as `python -m` does
     return checked_app_name(context, parameter, value)
