@@ -51,6 +51,7 @@ class Monitor:
     ) -> None:
         self._settings = settings
         self._channels = [_Channel(places, receiver, settings) for receiver in receivers]
+        self._period_s = settings.interval_ms / 1000  # from the last check to the next one
 
     async def run(self, connect: Callable[[], AbstractAsyncContextManager[JobStore]]) -> NoReturn:
         """Check and notify until cancelled."""
@@ -82,12 +83,13 @@ class Monitor:
         """Check until the store does not answer, and return the loop's time for the next check."""
         now_s = asyncio.get_running_loop().time
         interval_s = self._settings.interval_ms / 1000
-        period_s = interval_s
         while True:
             started_s = now_s()
             check = await run_check(store, with_approvals=self._settings.with_approvals)
-            check = evolve(check, intervals=round(period_s / interval_s))
-            period_s = max(interval_s, (now_s() - started_s) / BUSY_SHARE_MAX)
+            check = evolve(check, intervals=round(self._period_s / interval_s))
+            # A check that only waits for its timeouts is no load on the cluster.
+            busy_share = BUSY_SHARE_MAX if check.is_complete else 1
+            self._period_s = max(interval_s, (now_s() - started_s) / busy_share)
             notifying = asyncio.create_task(self.notify(store, check))
             try:
                 await asyncio.shield(notifying)
@@ -95,8 +97,8 @@ class Monitor:
                 await notifying  # the next process would repeat a message that was not recorded
                 raise
             if not check.is_complete:
-                return started_s + interval_s
-            await asyncio.sleep(started_s + period_s - now_s())
+                return started_s + self._period_s
+            await asyncio.sleep(started_s + self._period_s - now_s())
 
 
 class _Channel:

@@ -233,13 +233,14 @@ async def test_two_slow_checks_confirm_a_change_but_one_does_not():
     assert await installation.see(checks=1, intervals=6) == [{"resolved": 1}]
 
 
+@pytest.mark.parametrize("finding", [DEAD, DOWN], ids=["large space", "outage"])
 @in_loop
-async def test_slow_checks_do_not_multiply_the_delay():
+async def test_slow_checks_do_not_multiply_the_delay(finding):
     installation = Installation()
 
     async def check_slowly(store, with_approvals):
         await asyncio.sleep(0.02)
-        return Check(build_alerts([DEAD]))
+        return Check(build_alerts([finding]), is_complete=finding is not DOWN)
 
     with (
         mock.patch.object(installation.inbox, "send", side_effect=lambda message: running.cancel()),
