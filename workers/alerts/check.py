@@ -13,12 +13,13 @@ from coord.workers.alerts.blind_spots import BlindSpots
 from coord.workers.alerts.dead_flows import combine_dead_flows, read_dead_flows
 from coord.workers.alerts.errors import Error, find_errors, hash_of, with_errors
 from coord.workers.doctor.acknowledgements import problem_name
-from coord.workers.doctor.approvals import APPROVAL, find_approval_findings
+from coord.workers.doctor.approvals import APPROVAL
 from coord.workers.doctor.backlog import SEE
 from coord.workers.doctor.dead_functions import split_dead_jobs
 from coord.workers.doctor.facts import build_outage_facts, find_facts, with_failures
 from coord.workers.doctor.findings import findings
 from coord.workers.doctor.isolation import CHECK_FAILED, Isolation
+from coord.workers.doctor.problems import find_approval_findings
 from coord.workers.formatting.redaction import redacted
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.store import JobStore

@@ -8,8 +8,6 @@ from attrs import evolve, frozen
 
 from coord.doctor.finding import Finding, warning
 from coord.errors import Misuse
-from coord.workers.doctor.acknowledgements import as_acknowledged
-from coord.workers.doctor.facts import Facts
 from coord.workers.doctor.run_health import RunHealth
 from coord.workers.errors import UnknownPipeline
 from coord.workers.gates.conditions import Condition, Signal, approval_names_of, holds_if
@@ -41,20 +39,17 @@ class WaitingApproval:
     round: int
     title: str = ""
 
+    @property
+    def text(self) -> str:
+        """What follows the subject in a message: the signal, and the command that sends it."""
+        command = shlex.join(("coord", self.kind, "signal", self.name, self.signal))
+        return f"is waiting for {self.signal}; to approve: {command}"
+
     def finding(self) -> Finding:
         """Return the waiting approval as a problem that can be acknowledged."""
-        command = shlex.join(("coord", self.kind, "signal", self.name, self.signal))
-        text = f"{self.title} is waiting for {self.signal}; to approve: {command}".lstrip()
+        text = f"{self.title} {self.text}".lstrip()
         finding = warning(f"{self.kind} {self.name}", text).named(APPROVAL, self.round)
         return evolve(finding, scope=self.signal)
-
-
-async def find_approval_findings(job_space: JobSpace, facts: Facts) -> list[Finding]:
-    """Return a finding for each waiting approval. Alerts report these, but the doctor does not."""
-    return [
-        as_acknowledged(approval.finding(), facts.acknowledgements, facts.unix_ms)
-        for approval in await read_required_approvals(job_space, facts.runs)
-    ]
 
 
 async def read_required_approvals(job_space: JobSpace, runs: RunHealth) -> list[WaitingApproval]:
@@ -73,7 +68,7 @@ async def read_required_approvals(job_space: JobSpace, runs: RunHealth) -> list[
     pipelines = PipelineStore(job_space.client, job_space.places, job_space.timer)
     unfinished = [(pipeline, run) for pipeline, run in runs.living if run.state not in RUN_ENDED]
     for pipeline_approvals in await with_each(
-        unfinished, lambda id_and_run: _read_pipeline_approvals(pipelines, *id_and_run)
+        unfinished, lambda id_and_run: read_pipeline_approvals(pipelines, *id_and_run)
     ):
         approvals += pipeline_approvals
     return approvals
@@ -86,7 +81,7 @@ async def read_awaited_signals(job_space: JobSpace, ids: Sequence[str]) -> dict[
     async def read_signals(pipeline: str) -> list[str]:
         with suppress(UnknownPipeline), if_permitted():
             run = await pipelines.status(pipeline)
-            approvals = await _read_pipeline_approvals(pipelines, pipeline, run)
+            approvals = await read_pipeline_approvals(pipelines, pipeline, run)
             return sorted({approval.signal for approval in approvals})
         return []
 
@@ -105,7 +100,7 @@ async def describe_awaited_signals(
     }
 
 
-async def _read_pipeline_approvals(
+async def read_pipeline_approvals(
     pipelines: PipelineStore, pipeline: str, run: Run
 ) -> list[WaitingApproval]:
     """Return the approvals and required signals that one pipeline is waiting for now."""

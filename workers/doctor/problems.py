@@ -13,20 +13,30 @@ from coord.protocol.requests import TxnOp
 from coord.workers.doctor.acknowledgements import (
     ACKNOWLEDGED_MS_MAX,
     Acknowledgement,
+    as_acknowledged,
     name_of,
     names_of,
 )
-from coord.workers.doctor.approvals import find_approval_findings
-from coord.workers.doctor.facts import find_facts
+from coord.workers.doctor.approvals import read_required_approvals
+from coord.workers.doctor.facts import Facts, find_facts
 from coord.workers.doctor.findings import findings
 from coord.workers.jobs.activity import DETAIL_CHARS_MAX
 from coord.workers.jobs.interfaces import user_of
 from coord.workers.jobs.job import DAY_MS
+from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.store import JobStore
 
 WRITTEN_AT_ONCE = 200
 EVENTS = frozenset({"dead", "failed", "missed", "expired", "outdated", "missed_correction"})
 """Problems about past events. Their extent distinguishes a new event from an acknowledged one."""
+
+
+async def find_approval_findings(job_space: JobSpace, facts: Facts) -> list[Finding]:
+    """Return a finding for each waiting approval. Alerts report these, but the doctor does not."""
+    return [
+        as_acknowledged(approval.finding(), facts.acknowledgements, facts.unix_ms)
+        for approval in await read_required_approvals(job_space, facts.runs)
+    ]
 
 
 class ProblemStore:

@@ -10,6 +10,7 @@ from coord.client import ops
 from coord.errors import Misuse
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.paging import read_each
+from coord.workers.doctor.approvals import read_pipeline_approvals
 from coord.workers.doctor.backlog import FIX, HOUR_MS, PATIENCE_MS, SEE, Backlog, waiting_text
 from coord.workers.doctor.incomplete_runs import awaited_sources_text
 from coord.workers.doctor.run_health import RunHealth
@@ -21,6 +22,7 @@ from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.events import LifecycleEvent
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.pipelines.keys import group_of
 from coord.workers.pipelines.plan import find_stages_at_gates, next_check_unix_ms
 from coord.workers.pipelines.replacement import is_replaced
@@ -191,9 +193,11 @@ async def read_stage_backlogs(
             for failed_id, other in runs.failed
             if other.schedule in awaited and _may_depend_on(run, other)
         )
-        advice = f"{SEE}pipeline show {pipeline}"
+        # In alerts, this finding takes the place of the reminders about the approvals.
+        advice = await _describe_approvals(pipelines, pipeline, run)
+        advice += f"{SEE}pipeline show {pipeline}"
         if run.schedule:
-            advice += f"; after a release, coord pipeline retry {pipeline} updates its stages"
+            advice += f"; after a deployment, coord pipeline retry {pipeline} updates its stages"
         missing = await awaited_sources_text(job_space, spec, run)
         has_rejections = any(stopped.schedule in awaited for stopped in runs.stopped)
         rejected = await _describe_rejected_input(job_space, spec, run) if has_rejections else ""
@@ -208,6 +212,14 @@ async def read_stage_backlogs(
         id_and_run for id_and_run in runs.living if now - advanced_unix_ms(id_and_run[1]) >= DAY_MS
     ]
     return list(filter(None, await with_each(idle_runs, read_backlog)))
+
+
+async def _describe_approvals(pipelines: PipelineStore, pipeline: str, run: Run) -> str:
+    """Name the approvals that a pipeline is waiting for, as advice; "" if there are none."""
+    with if_permitted():
+        approvals = await read_pipeline_approvals(pipelines, pipeline, run)
+        return "".join(f"; it {approval.text}" for approval in approvals)
+    return ""
 
 
 def _find_awaited_schedules(spec: Pipeline, run: Run) -> set[str]:

@@ -14,6 +14,7 @@ from coord.workers import (
     AllOf,
     AnyOf,
     App,
+    Approval,
     AsyncKit,
     Flow,
     Gate,
@@ -345,3 +346,16 @@ async def test_a_failed_run_does_not_hide_other_dead_jobs_of_its_function():
         await shop.send.enqueue_async()
         await shop.kit.run()
         assert not (await run_check(shop.store)).alerts["queue/mail/dead/send"].cause
+
+
+@in_loop
+async def test_a_run_that_has_waited_for_a_day_still_names_its_approval():
+    shop = Shop()
+    async with shop.kit:
+        stage = Stage("publish", listed(shop.send.call(1)), gate=Approval("release"))
+        pipeline = await shop.kit.pipelines.start(Pipeline("report", (stage,)))
+        await shop.kit.advance(days=2)
+        alerts = (await run_check(shop.store)).alerts.values()
+        (stall,) = (alert for alert in alerts if alert.problem == "stalled")
+        command = f"coord pipeline signal {pipeline} release"
+        assert f"it is waiting for release; to approve: {command}" in stall.text
