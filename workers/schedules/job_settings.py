@@ -59,6 +59,7 @@ def with_job(schedule: Schedule, settings: Mapping[str, Any], catalog: Catalog) 
     """
     old_job = schedule.job
     name = settings.get("job", old_job.name)
+    # Choose the options: the old ones that stay, overridden by the given settings.
     declared_options = catalog.options(old_job.name) or JobOptions()
     kept_options = job_options_of(schedule) | _recover_limit_templates(
         old_job, declared_options, catalog
@@ -87,6 +88,7 @@ def with_job(schedule: Schedule, settings: Mapping[str, Any], catalog: Catalog) 
     if retry_for_ms and "attempts_max" not in settings:
         changes.pop("attempts_max", None)
         changes["retry_for_ms"] = retry_for_ms
+    # Validate and encode the arguments only if they or the function change.
     given_args = settings.get("args", old_job.args)
     args, unreadable_names = readable_args(old_job.name or name, given_args, catalog)
     if name == old_job.name and "args" not in settings:
@@ -98,6 +100,7 @@ def with_job(schedule: Schedule, settings: Mapping[str, Any], catalog: Catalog) 
         stored_args = _encode_args(old_job, name, given_args, catalog)
         job = replace(old_job, name=name, args=stored_args, checked=call.checked)
         options = call.options
+    # Build a job as an enqueue would, and copy the fields that follow from its options.
     rebuilt_job = new_job(
         name, attrs.evolve(options, unique=None, delay_ms=0, at=None), args, 0
     ).job

@@ -50,6 +50,7 @@ async def stop_runs(context: EditContext, wanted: Wanted, by: str) -> dict[str, 
     reason = f"{author.by or author.user} has stopped the runs of its schedule"
 
     async def pause_backfill(name: str) -> None:
+        # Values up to ALL_RUNS select several runs; see `runs_up_to`.
         if wanted[name] <= ALL_RUNS and await _is_backfilling(context, name):
             with suppress(NoBackfill, UnknownSchedule):
                 await set_backfill_paused(context, name, paused=True)

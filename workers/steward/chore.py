@@ -27,9 +27,9 @@ from coord.workers.jobs.role_fallback import send
 TXNS_MAX = 32  # per transaction, whose cost grows faster than their number
 MERGED_MAX = 48  # per merged step
 TXNS_BYTES = 256 * 1024  # per transaction; one more step always fits
-ON_THEIR_WAY = 16
+ON_THEIR_WAY = 16  # requests that one call of `commit_txns` has in flight
 _KEY_BYTES = 150  # assumed for each condition and operation
-LONG_AGO = 0
+LONG_AGO = 0  # a time in Unix milliseconds that is always due
 
 
 class Office(Protocol):

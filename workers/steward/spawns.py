@@ -71,6 +71,7 @@ class SpawnChore:
             outcomes = await _sweep(tenure, job_space)
             if not outcomes:
                 await watch.sleep(None, self._timer)
+            # No spawn was carried out: each lost a race (False) or waits for a holder (None).
             elif True not in outcomes:
                 pause_ms = STUCK_PAUSE_MS if False in outcomes else CANCEL_PAUSE_MS
                 await watch.sleep(self._timer.now_unix_ms() + pause_ms, self._timer)
@@ -135,7 +136,7 @@ async def _enqueue_next_spawn(
     index, *later_indexes = effective_jobs
     origin = spawns[index].origin
     policy = effective_jobs[index].when_taken
-    covered = (
+    replaced_origins = (
         spawn.origin
         for number, spawn in enumerate(spawns[: later_indexes[0] if later_indexes else None])
         if number != index and spawn.new.when_taken is policy
@@ -144,8 +145,8 @@ async def _enqueue_next_spawn(
     await commit_txns(
         tenure,
         [
-            PendingTxn((*origin.compare, *covered_origin.compare), covered_origin.ops)
-            for covered_origin in covered
+            PendingTxn((*origin.compare, *replaced_origin.compare), replaced_origin.ops)
+            for replaced_origin in replaced_origins
         ],
     )
     new_job = replace(

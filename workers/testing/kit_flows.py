@@ -115,7 +115,12 @@ class FlowInspector:
                     self._faults[f"{name} loops over a set at {line}; use sorted()"] = None
 
     def _check_step(self, name: str, frame: FrameType) -> None:
-        """Note what a step has changed, and a replay whose object lacks that change."""
+        """Note what a step has changed, and a replay whose object lacks that change.
+
+        This is called before and after each step, and compares the state that its function has
+        captured. A replay skips the step and creates those objects again, so a changed state with a
+        different owner means that the change was lost.
+        """
         call = frame.f_locals["call"]
         step = frame.f_locals["step"]
         run = frame.f_locals["self"]._run

@@ -79,7 +79,7 @@ class KitOutboxes:
     """The outboxes of one kit.
 
     Attributes:
-        has_news: whether rows were added since the last look.
+        has_news: whether rows were added or committed since the last `take`.
     """
 
     def __init__(

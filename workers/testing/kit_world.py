@@ -115,7 +115,10 @@ class KitWorld:
         self._place = place
         self._host = host
         self._test_activity = asyncio.Event()
-        """Set when the test writes or advances the clock. Not by runs: two waits would loop."""
+        """Set when the test writes or advances the clock.
+
+        Writes during a run do not set it, or two waiting tasks would keep waking each other.
+        """
         self._run_over: asyncio.Future[None] | None = None
         """Exists while `run` or `advance` is at work."""
         self._patience_s = patience_s
@@ -160,6 +163,7 @@ class KitWorld:
         try:
             has_run = False
             await self._yield_until_blocked(until=work_task)
+            # The work is waiting. Try each thing that could unblock it, and raise if none is left.
             while not work_task.done():
                 if self._run_over is not None and not is_for_job:
                     either = (work_task, self._run_over)
@@ -305,7 +309,11 @@ class KitWorld:
             self._worker = self._worker_task = self._pool = None
 
     async def _run_until_idle(self, depth: int) -> None:
-        """Return when nothing happens any more and at most `depth` jobs are running."""
+        """Return when nothing happens any more and at most `depth` jobs are running.
+
+        `depth` is the value of `nested` in the caller: the number of jobs that are waiting for this
+        call, and so cannot end before it returns.
+        """
         while True:
             await self._yield_until_blocked()
             assert self._worker_task is not None

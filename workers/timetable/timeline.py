@@ -54,6 +54,7 @@ class Timeline:
         unpaused_versions = [
             version._replace(rule=unpaused(version.rule)) for version in _with_late_skips(history)
         ]
+        # Each rule with the time at which it was replaced, oldest first.
         self._rules = [
             *_find_former_rules(unpaused_versions, firings),
             (unpaused(rule), UNIX_MS_MAX),
@@ -172,6 +173,8 @@ def _iter_times_run_late(
     for fired in runs:
         run = fired.firing
         due = run.due_unix_ms if run.is_decisive else run.stands_for_unix_ms
-        is_foreign = 0 < due < early_versions[-1].at_unix_ms and not is_due(first_used_rule, due)
-        if is_foreign and any(is_due(rule, due) for rule in replaced_rules):
+        is_outside_first_rule = 0 < due < early_versions[-1].at_unix_ms and not is_due(
+            first_used_rule, due
+        )
+        if is_outside_first_rule and any(is_due(rule, due) for rule in replaced_rules):
             yield due

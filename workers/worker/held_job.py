@@ -516,6 +516,7 @@ def decide_next_step(
         return interrupted(held, worker, now_unix_ms, outcome.log)
     if held.flow is not None and (sleep := held.flow.left.sleep) and not held.stop.is_overdue:
         return SnoozeUntil(_end_of_sleep(held, sleep.due_unix_ms or UNIX_MS_MAX, now_unix_ms))
+    # The job has snoozed or failed. Decide when it would run next.
     decision: SnoozeUntil | RetryLater
     if isinstance(outcome, Snoozed):
         decision = SnoozeUntil(now_unix_ms + max(0, outcome.after_ms))
@@ -528,6 +529,7 @@ def decide_next_step(
             not outcome.again or held.attempt >= held.job.attempts_max
         ):
             return _build_dead_decision(held, attempt)
+        # A negative delay means that the job has not asked for one.
         if after_ms < 0:
             after_ms = wait_ms(held.job.backoff, held.attempt, draw)
         else:

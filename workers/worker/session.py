@@ -1,6 +1,6 @@
 """The work of a worker during one session, from the first claim to the last stored outcome.
 
-    intake -> runner -> child pool -> outcomes -> verdicts
+    intake -> runner -> child pool -> outcomes -> decision writer
     claims    starts    runs          judges      stores
 
 Jobs pass from part to part in batches, as they were claimed or answered; one job is a batch of one.

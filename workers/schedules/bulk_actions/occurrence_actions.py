@@ -149,7 +149,11 @@ class OccurrenceRequest:
 
 
 class OccurrenceWork:
-    """Carries out one `OccurrenceRequest`, and collects the outcome for each occurrence."""
+    """Carries out one `OccurrenceRequest`, and collects the outcome for each occurrence.
+
+    To "send" an occurrence is to start its run now. Within a schedule, an occurrence is known by
+    its "identity", the time at which it was first scheduled.
+    """
 
     def __init__(self, actions: Actions, request: OccurrenceRequest, ids: Iterable[str]) -> None:
         self._actions = evolve(actions, affected_runs=self._affected_runs)
@@ -330,6 +334,7 @@ class OccurrenceWork:
         due = series.now_unix_ms
         if count_due_times(rule, series.state.settled_unix_ms, due):
             raise Refused("an earlier occurrence of its schedule is still waiting for a worker")
+        # Two occurrences cannot share a time, so find the latest unused millisecond.
         while series.exists(due) or series.runs_of(due) or is_due(without_stops(rule), due):
             due -= 1
         editor = OccurrenceEditor(series)

@@ -157,13 +157,13 @@ class EditContext:
             is_same = new is old or bool(new and old and new.says_the_same(old))
             if is_same and not (old and await self._must_record_no_op(name, signed)):
                 return current_revision
-            move = await self._build_edit_txn(
+            edit_txn = await self._build_edit_txn(
                 name, signed, (spec, state), old, old if is_same else new
             )
             if self.action:
-                move = await self._bind_to_action(move, spec, old)
+                edit_txn = await self._bind_to_action(edit_txn, spec, old)
             with as_editor(name):
-                reply = await self.client.txn((*move.compare, *signed.guards), move.ops)
+                reply = await self.client.txn((*edit_txn.compare, *signed.guards), edit_txn.ops)
             if reply.succeeded:
                 return reply.revision
             # The caller decided under these guards, so it has to decide again.
@@ -363,6 +363,7 @@ class EditContext:
         places = self.places
         now = self.timer.now_unix_ms()
         spec, state_kv = stored_kvs
+        # Work out the schedule and the state after the edit, and validate them.
         old_state = decode_state(state_kv.value, old.rule if old else None) if state_kv else None
         occurrences: tuple[Occurrence, ...] = ()
         if new is not None and old_state is not None:
@@ -388,6 +389,7 @@ class EditContext:
             _check_skip_in_time(old, new, state)
         if new is not None:
             _check_still_due(author.what, old, new, (old_state, state), now)
+        # Build the history entry. It stores an imported row only if that differs from the result.
         is_as_imported = new and author.imported and new.says_the_same(author.imported)
         edit = Edit(
             what=author.what,
@@ -411,6 +413,7 @@ class EditContext:
             ops.put(places.history(name), encode(edit), sequence=True),
             ops.put(places.state(name), encode_state(state)),
         ]
+        # Report the scheduled times that the edit drops, as far as the role may write that.
         if old and old_state and (event := edit_skip_event(old, old_state, state, now)):
             steps += await self._build_event_ops(event)
         if old and old_state and state.missed > old_state.missed:

@@ -101,6 +101,7 @@ def version_before(history: Sequence[Version]) -> int:
     if current_number == 0:
         raise NothingToUndo("there is no version before the first")
     number = 0
+    # Find the version before the current one. If that was an undo, use the version it restored.
     if earlier_versions := [version for version in versions if version.number <= current_number][
         :-1
     ]:
@@ -152,7 +153,8 @@ def resolve_undo(
 def pauses_in_force(history: Sequence[Version], now_unix_ms: int) -> list[Pause]:
     """Return the pauses that have neither ended nor been withdrawn, oldest first.
 
-    Any edit that extends the schedule's pause counts. None lasts longer than the stored pause.
+    Any edit that extends the schedule's pause counts as a pause of its own. No returned pause ends
+    later than the pause that is stored in the schedule.
     """
     pauses: list[Pause] = []
     for version in history:

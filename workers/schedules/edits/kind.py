@@ -26,7 +26,7 @@ from coord.workers.schedules.pauses.stops import with_pause
 from coord.workers.schedules.schedule import FOR_GOOD, Schedule, decode, encode
 from coord.workers.schedules.settings import MAPPINGS, WHEN, settings_of, with_settings
 
-# This field is not a setting. Only a call sets it, and it applies while the attempts match it.
+# A field that is merged like a setting, but is not one: `build` applies it to the job separately.
 _RETRY_FOR = "retry_for_ms"
 _NOTE_FIELD = f"headers.{NOTE_HEADER}"
 

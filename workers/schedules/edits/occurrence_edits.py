@@ -16,7 +16,11 @@ from coord.workers.timetable.times import is_due, is_in_pause, iso, late_skips, 
 
 
 class OccurrenceEditor:
-    """Applies changes of occurrences to its `schedule`. A method that raises changes nothing."""
+    """Applies changes of occurrences to its `schedule`. A method that raises changes nothing.
+
+    Skips and moves are stored as gaps in the schedule's rule; see `Gap`. An occurrence's slot is
+    the time that the rule names for it, and `due` is its time after any move.
+    """
 
     def __init__(self, series: Series) -> None:
         self._series = series
@@ -84,7 +88,7 @@ class OccurrenceEditor:
         self.place(occurrence, to_unix_ms)
 
     def place(self, occurrence: Occurrence, to_unix_ms: int) -> None:
-        """Give an occurrence any time. At a time in the past, it does not run by itself."""
+        """Move an occurrence to any time. If that is in the past, no run starts automatically."""
         rule = self.schedule.rule
         slot = occurrence.slot_unix_ms
         due = occurrence.due_unix_ms
@@ -99,6 +103,7 @@ class OccurrenceEditor:
             raise Refused(f"its schedule has another occurrence at {iso(to_unix_ms, rule.zone)}")
         if self._series.of_slot(slot).id != occurrence.id:
             raise Refused("an edit has given its place to another occurrence")
+        # Remove the skips at both times and the previous move, and then add the new move.
         schedule = gaps.without_skip(self.schedule, due, self._now)
         schedule = gaps.without_skip(schedule, to_unix_ms, self._now)
         other_gaps = (gap for gap in gaps.gaps_of(schedule.rule) if gap != Gap.move(slot, due))
@@ -108,7 +113,7 @@ class OccurrenceEditor:
         self._validate_and_set(schedule)
 
     def undo(self, edits: Sequence[Edit]) -> list[str]:
-        """Undo the skips and moves of the last of some edits; return why any move must stay."""
+        """Undo the skips and moves of `edits[-1]`; return a reason for each that must stay."""
         series = self._series
         last_edit = edits[-1]
         stopped_before = _stopped_identities(edits[:-1], last_edit.at_unix_ms)

@@ -65,6 +65,7 @@ async def find_retry_objection(
     note = current.note and f" ({current.note})"
     if is_paused(current, now):
         return f"its schedule {name} is paused{note}", []
+    # Compare the schedule with the version from which the run was started.
     fired = only(await job_space.client.get(places.firing(name, run.number), prefix=True, limit=1))
     start_revision = (
         fired.create_revision if fired else enqueued_revision(job_status.id.item.encode())
@@ -84,6 +85,7 @@ async def find_retry_objection(
     )
     if at_start and not at_start.starts_the_same(current):
         return f"its schedule {name} was corrected{note}, and it has the old arguments", []
+    # Check whether the occurrence has moved, or has had another run since.
     own_run = decode_fired(places.firings(name), fired) if fired else None
     replaced_due = own_run.firing.stands_for_unix_ms if own_run else 0
     due = replaced_due or run.due_unix_ms

@@ -54,13 +54,13 @@ class CoveredHoles:
         self._complete_since = complete_since(series.firings)
 
     def with_occurrence(self, run: Interval) -> Interval:
-        """Record in a requested run which occurrence it sends, if that has another time."""
+        """Return `run` with `stands_for_unix_ms` set if its occurrence was due at another time."""
         due = run.due_unix_ms
         if not run.is_decisive or self._series.moved_to(due):
             return run
         occurrence_time = self._occurrence_time(due)
-        is_other = due != occurrence_time <= self._series.now_unix_ms
-        return replace(run, stands_for_unix_ms=occurrence_time) if is_other else run
+        was_due_at_other_time = due != occurrence_time <= self._series.now_unix_ms
+        return replace(run, stands_for_unix_ms=occurrence_time) if was_due_at_other_time else run
 
     async def check(self, hole: IntervalRecord) -> Sequence[Compare]:
         """Check that a hole may be run, and return the conditions for that transaction.
@@ -92,27 +92,29 @@ class CoveredHoles:
         warnings: list[str] = []
         repeat_reasons: list[str] = []
         conflicts: list[str] = []
-        taken_times = {record.due_unix_ms for record in records}
+        selected_times = {record.due_unix_ms for record in records}
         for record in records:
             due = record.due_unix_ms
             occurrence_time = self._occurrence_time(due) if record.is_hole else due
-            why = await self._why_covered(due, occurrence_time) if record.is_hole else ""
-            if occurrence_time != due and occurrence_time in taken_times:
-                why = (
-                    why
+            covered_reason = await self._why_covered(due, occurrence_time) if record.is_hole else ""
+            if occurrence_time != due and occurrence_time in selected_times:
+                covered_reason = (
+                    covered_reason
                     or f"{self._describe_occurrence(due)} is the same as "
                     f"{self._describe_occurrence(occurrence_time)}"
                 )
-            decision = self._decide(record, occurrence_time) if why else RerunDecision.START
+            decision = (
+                self._decide(record, occurrence_time) if covered_reason else RerunDecision.START
+            )
             if decision is RerunDecision.REPEAT:
-                repeat_reasons.append(why)
+                repeat_reasons.append(covered_reason)
             if decision in (RerunDecision.START, RerunDecision.REPEAT):
                 runnable.append(record)
-                taken_times.add(occurrence_time)
+                selected_times.add(occurrence_time)
             elif decision is RerunDecision.REPLACED:
-                warnings.append(f"{why}, so the backfill skips it. {_AGAIN_HINT}")
+                warnings.append(f"{covered_reason}, so the backfill skips it. {_AGAIN_HINT}")
             else:
-                conflicts.append(why)
+                conflicts.append(covered_reason)
         if conflicts:
             name = self._series.schedule.name
             raise Refused(

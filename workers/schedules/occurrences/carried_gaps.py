@@ -32,6 +32,8 @@ def carry_gaps(
 ) -> Schedule:
     """Return `new` with skips and moves transferred to the new slots of their occurrences.
 
+    A slot is a time that a rule names. A gap is a skip, move or pause that is stored in a rule.
+
     An occurrence that has already started gets a move from its new slot back to the time of its
     run, which prevents a second run. See `reschedule` for the exceptions and for `next_period`.
     """
@@ -43,6 +45,7 @@ def carry_gaps(
     move_targets = set(gaps.moves_of(new.rule).values())
     obsolete_gaps: set[Gap] = set()
     added_gaps: list[Gap] = []
+    # For each occurrence whose slot changes, collect the gaps to remove and the gaps to add.
     for occurrence, slot in paired:
         if occurrence is None or slot is None or slot == occurrence.slot_unix_ms:
             continue
@@ -71,6 +74,7 @@ def carry_gaps(
             added_gaps.append(Gap.move(slot, new_due))
         if is_skipped:
             added_gaps.append(Gap.skip(new_due))
+    # Rebuild the gaps: the old ones that still apply, those of the edit, and the transferred ones.
     shared_gaps = gaps.gaps_of(gaps.with_exact_skips(rule_with_shared_gaps, now))
     gaps_from_edit = [
         gap for gap in gaps.gaps_of(new.rule) if gap not in gaps.gaps_of(rule_with_shared_gaps)

@@ -92,6 +92,7 @@ def pair_occurrences(series: Series, schedule: Schedule) -> list[Pair]:
         occurrence.id: occurrence
         for occurrence in _find_marked_occurrences(series, new_rule, since)
     }
+    # Collect the candidates: the occurrences near the present, and around each marked one.
     spans = [(since, until)]
     for occurrence in marked_by_id.values():
         spans += [(time, time) for time in {occurrence.slot_unix_ms, occurrence.due_unix_ms}]
@@ -297,7 +298,7 @@ class _Matcher:
 def _find_marked_occurrences(
     series: Series, new_rule: Rule, since_unix_ms: int
 ) -> Iterator[Occurrence]:
-    """Yield the occurrences with a skip, a move or a record, however far ahead they are."""
+    """Yield the "marked" occurrences: those with a skip, a move or a record, however far ahead."""
     old_rule = series.schedule.rule
     for record in series.ledger.by_due.values():
         is_current = max(record.slot_unix_ms, record.due_unix_ms) > since_unix_ms

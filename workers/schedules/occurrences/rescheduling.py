@@ -115,7 +115,10 @@ def reschedule(series: Series, new: Schedule, *, next_period: bool | None) -> Re
 
 
 class _Comparison:
-    """Compares a series with the schedule that replaces it."""
+    """Compares a series with the schedule that replaces it.
+
+    A "record" is an `Occurrence` as it is after the edit. The history stores the changed ones.
+    """
 
     def __init__(self, series: Series, new: Schedule) -> None:
         self._series = series
@@ -185,6 +188,7 @@ class _Comparison:
             ran_unix_ms=run_time,
             status=occurrence.status,
         )
+        # Find its time under the new rule: a move's target, or else its slot. None means no time.
         due = self._moves.get(record.slot_unix_ms)
         if (
             slot is None
@@ -202,6 +206,7 @@ class _Comparison:
             return replace(record, due_unix_ms=due, status="scheduled")
         if old_due <= self._now:
             return record
+        # It was upcoming and has no future time now. It has run, is dropped, or has passed.
         if run_time and record.slot_unix_ms not in self._moves:  # its further run is withdrawn
             due = run_time
         if due is None:

@@ -19,6 +19,9 @@ from coord.workers.timetable.times import dues, is_due, is_in_pause, previous_du
 class Series:
     """A snapshot of a schedule's occurrences and runs. All times are in Unix milliseconds.
 
+    A "slot" is a time that the rule names, and `due` is the time at which an occurrence is
+    scheduled after any move. The "ledger" has the occurrences that edits have recorded.
+
     Attributes:
         now_unix_ms: the current time, or that of the steward if its clock is ahead.
         moves: the scheduled time of each moved occurrence, by its time under the rule.
@@ -54,7 +57,7 @@ class Series:
 
     @property
     def is_load(self) -> bool:
-        """Whether the schedule needs every interval, as pipelines and queue_all do."""
+        """Whether it is a data load, which needs every interval: a pipeline or queue_all."""
         return self.schedule.overlap is Overlap.QUEUE_ALL or self.schedule.pipeline is not None
 
     def at(self, due: int) -> Occurrence:
@@ -71,7 +74,7 @@ class Series:
 
     @cached_property
     def spent_gaps(self) -> dict[Gap, int]:
-        """The gaps at upcoming slots whose occurrences have run, with the times of the runs.
+        """The gaps that keep an upcoming slot from repeating a run, with that run's time.
 
         These are moves into the past. Edits below format level 4 wrote skips instead.
         """

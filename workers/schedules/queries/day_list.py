@@ -185,7 +185,11 @@ class DayPage:
 
 
 class DayList:
-    """Builds day lists. It caches each schedule, and reads it again only after a change."""
+    """Builds day lists. It caches each schedule, and reads it again only after a change.
+
+    A "past" is the cached `ScheduleHistory` of one schedule. Lines are collected as `Entry`
+    objects, and only those that are shown are converted to `DueTime`.
+    """
 
     def __init__(self, job_space: JobSpace) -> None:
         self._job_space = job_space
@@ -222,6 +226,7 @@ class DayList:
             await self._refresh()
             past_by_name = self._past_by_name
         pasts = [past for past in past_by_name.values() if name in ("", past.name)]
+        # Collect, filter and count the lines of each day.
         matching: list[Entry] = []
         frequent: set[str] = set()
         forgotten: set[str] = set()
@@ -258,6 +263,7 @@ class DayList:
                 for line in lines
                 if not wanted_outcomes or line.counted_outcome in wanted_outcomes
             ]
+        # Select the page. Unless all outcomes were needed above, read only those that it shows.
         rows, groups = _fold(matching) if fold else (matching, {})
         remaining_rows = [row for row in rows if _sort_key(row) > cursor] if after else rows
         page_rows = nsmallest(limit, remaining_rows, key=_sort_key)

@@ -40,6 +40,7 @@ async def read_runs(job_space: JobSpace, pasts: Sequence[ScheduleHistory], perio
     if after_unix_ms >= now_unix_ms - RECENT_MS:
         period = Period(after_unix_ms, UNIX_MS_MAX)
     count = max(now_unix_ms - after_unix_ms, 0) // DAY_MS + 2  # enough for a daily schedule
+    # Read four times as many runs in each round, until they reach back to before the period.
     while unread:
         incomplete = []
         for offset in range(0, len(unread), READS_MAX):
@@ -80,7 +81,7 @@ def _try_store_runs(
     Return False, and change nothing, if older records must be read too.
     """
     after_unix_ms, until_unix_ms = period
-    runs = list[Started]()
+    runs_in_period = list[Started]()
     oldest_kv = None
     oldest_unix_ms = past.state.settled_unix_ms
     for kv in reversed(kvs):
@@ -95,9 +96,12 @@ def _try_store_runs(
             <= until_unix_ms
         ):
             _, number, run_id = kv.key.rsplit(b"/", 2)
-            runs.append(Started(int(number, 16), run_id.decode(), kv.create_revision, interval))
+            runs_in_period.append(
+                Started(int(number, 16), run_id.decode(), kv.create_revision, interval)
+            )
         elif oldest_unix_ms <= after_unix_ms - AHEAD_MS_MAX:
             break
+    # If the records do not reach the start of the period, older ones are unread or were deleted.
     is_history_trimmed = False
     if oldest_kv is None or oldest_unix_ms > after_unix_ms:
         first_number = max(past.state.firings - count + 1, 1)
@@ -107,6 +111,6 @@ def _try_store_runs(
         if first_number > 1 and not is_history_trimmed:
             return False
     past.read = period
-    past.runs = runs
+    past.runs = runs_in_period
     past.forgotten_unix_ms = oldest_unix_ms if is_history_trimmed else 0
     return True

@@ -224,7 +224,10 @@ class DueTimeCache(dict[Rule, tuple[int, ...] | None]):
 
 
 def due_times(past: ScheduleHistory, cache: DueTimeCache) -> dict[int, Settings] | None:
-    """Map a schedule's times in a period to the version that applies; None if too many."""
+    """Map a schedule's times in a period to the version that applies; None if too many.
+
+    Each version applies from its own edit until the next one.
+    """
     version_by_due: dict[int, Settings] = {}
     (after_unix_ms, end_unix_ms) = cache.period
     until_unix_ms = UNIX_MS_MAX
@@ -268,6 +271,7 @@ def entries(past: ScheduleHistory, period: Period, times: dict[int, Settings]) -
             )
             if stands_for or run.interval.is_decisive:
                 last_number_by_due[due] = max(run.number, last_number_by_due.get(due, 0))
+    # Mark the runs whose scheduled time has a later run. If each time has one line, there are none.
     for line in lines if len(lines) > len(last_number_by_due) else ():
         if line.due_unix_ms:
             line.is_followed = line.number < last_number_by_due[line.due_unix_ms]
@@ -302,6 +306,7 @@ def _with_records(past: ScheduleHistory, period: Period, lines: list[Entry]) -> 
     records = [(version, record) for version in past.versions for record in version.occurrences]
     latest_by_identity = {record.id: (version, record) for version, record in records}
     listed_times = {entry.due_unix_ms for entry in lines}
+    # Add a line for each occurrence that an edit has dropped or moved into the past.
     for version, record in latest_by_identity.values():
         due = record.due_unix_ms
         if record.status == "scheduled" or not period.has(due) or due in listed_times:
@@ -345,6 +350,7 @@ def _with_records(past: ScheduleHistory, period: Period, lines: list[Entry]) -> 
                     note=_PASSED,
                 )
             )
+    # Show each moved occurrence at its former time too.
     current_times = {record.due_unix_ms for _, record in latest_by_identity.values()}
     for version, record in records:
         former_due = record.was_unix_ms

@@ -96,7 +96,11 @@ class ScheduleChore:
 
 
 class _Scheduler:
-    """The state of the chore during one tenure."""
+    """The state of the chore during one tenure.
+
+    The "agenda" has the next time at which to check each schedule. A "step" is one transaction that
+    advances a schedule; see `plan`.
+    """
 
     def __init__(self, tenure: Tenure, timer: Timer) -> None:
         self._tenure = tenure
@@ -174,10 +178,12 @@ class _Scheduler:
         next_snapshots: list[ScheduleSnapshot] = []
         txns: list[PendingTxn] = []
         queues = {name: self._cache.queue_of(name) for name in names}
+        # Postpone the schedules that still wait for their Celery beat.
         postponed = await without_beat(self._tenure.client, self._tenure.places, queues)
         for name in postponed:
             self._agenda.put_by(name, self._timer.now_unix_ms() + RECHECK_MS)
         names = [name for name in names if name not in postponed]
+        # Decide the next step of each schedule, and then commit all steps together.
         actions_before_read = self._cache.undecided
         for initial_snapshot in await self._load_snapshots(names):
             await self._register_awaited_input(initial_snapshot)
@@ -293,12 +299,13 @@ class _Scheduler:
             and snapshot.backfill
             and await self._waits_for_children(snapshot.schedule.name, planned)
         ):
-            regular = plan(snapshot.schedule, state, active_run, None, now)
-            planned = evolve(regular, backfill=snapshot.backfill) if regular else None
+            regular_plan = plan(snapshot.schedule, state, active_run, None, now)
+            planned = evolve(regular_plan, backfill=snapshot.backfill) if regular_plan else None
         if planned is None:
             if snapshot.state is not None:
                 return None
             planned = Plan(state, backfill=snapshot.backfill)
+        # Turn the plan into a transaction, and add its events and cancellations.
         planned, retries, refusals = await self._prepare_runs(snapshot.schedule, planned, now)
         try:
             txn, state = take(self._places, snapshot, planned, now, retries)

@@ -247,7 +247,7 @@ def take(
     state = plan.state
     retry_by_pipeline = {retry.pipeline: retry for retry in retries}
     for interval in plan.fires:
-        move, state = _build_run_txn(
+        run_txn, state = _build_run_txn(
             places=places,
             snapshot=known,
             state=state,
@@ -255,8 +255,8 @@ def take(
             now_unix_ms=now_unix_ms,
             retry=retry_by_pipeline.get(interval.continues),
         )
-        compare += (condition for condition in move.compare if condition not in compare)
-        steps += move.ops
+        compare += (condition for condition in run_txn.compare if condition not in compare)
+        steps += run_txn.ops
     steps += _build_trim_history_ops(places, schedule, state) if plan.fires else []
     steps += build_catch_up_ops(places, schedule.name, plan.fires)
     steps += build_miss_ops(places, schedule, known.state or state, plan)
@@ -387,7 +387,7 @@ def run_now(
     """
     assert known.state is not None
     interval = interval or Interval(now_unix_ms, Cause.RUN)
-    move, state = _build_run_txn(
+    run_txn, state = _build_run_txn(
         places=places,
         snapshot=known,
         state=known.state,
@@ -398,9 +398,9 @@ def run_now(
         baseline=baseline,
     )
     return PendingTxn(
-        (*unchanged(places, known), *move.compare),
+        (*unchanged(places, known), *run_txn.compare),
         (
-            *move.ops,
+            *run_txn.ops,
             *_build_trim_history_ops(places, known.schedule, state),
             *build_catch_up_ops(places, known.schedule.name, [interval]),
             ops.put(places.state(known.schedule.name), encode_state(state)),
@@ -540,24 +540,26 @@ def _build_run_txn(
     """
     schedule = snapshot.schedule
     unique_prefix = places.standing(snapshot.schedule.name)
+    # An overlapping run does not take the unique key, which marks the schedule as having a run.
     is_backfill = interval.cause is Cause.BACKFILL
     if is_backfill:
         overlap = snapshot.backfill is None or not snapshot.backfill.max_running
     elif schedule.overlap is Overlap.ALLOW:
         overlap = True
     info = _build_run_info(snapshot, state.firings + 1, interval)
+    # Enqueue the job, start a new pipeline, or continue a failed one.
     job_id_prefix = b""
     if schedule.pipeline is None:
         job = job_of(snapshot, interval, now_unix_ms, overlap=overlap)
         job = msgspec.structs.replace(job, headers=job.headers | run_headers(info))
-        move = enqueue(places.space, schedule.queue, schedule.priority, job, now_unix_ms)
+        start_txn = enqueue(places.space, schedule.queue, schedule.priority, job, now_unix_ms)
         job_id_prefix = f"{schedule.queue}:{9 - schedule.priority}".encode()
     elif retry is None:
-        move = _start(places, schedule, interval, info, now_unix_ms, baseline)
+        start_txn = _start(places, schedule, interval, info, now_unix_ms, baseline)
     else:
-        move = _build_continue_txn(places, retry, info)
-    compare = move.compare
-    steps = move.ops
+        start_txn = _build_continue_txn(places, retry, info)
+    compare = start_txn.compare
+    steps = start_txn.ops
     # A pipeline takes the unique key as a job does, so that two runs cannot both start.
     if schedule.pipeline is not None and not overlap:
         compare += (ops.missing(unique_prefix, prefix=True),)
@@ -565,6 +567,7 @@ def _build_run_txn(
     # The concurrent runs of a backfill share the unique key.
     if is_backfill and snapshot.standing is not None:
         compare = tuple(condition for condition in compare if condition.key != unique_prefix)
+    # Record the run in the schedule's history.
     has_params = interval.is_requested and (schedule.params or interval.params)
     params = (interval.params or {}) if has_params else None
     record = msgspec.structs.replace(interval, fired_unix_ms=now_unix_ms, params=params)

@@ -28,7 +28,10 @@ def interval_of(state: ScheduleState, rule: Rule, due_unix_ms: int, cause: Cause
 def with_owed(
     state: ScheduleState, rule: Rule, first_unix_ms: int, last_unix_ms: int
 ) -> ScheduleState:
-    """Return the state with an inclusive range of times appended to the waiting runs."""
+    """Return the state with an inclusive range of times appended to the waiting runs.
+
+    Waiting runs are called "owed". Each `Owed` record is a "span" of consecutive times.
+    """
     first_interval = interval_of(state, rule, first_unix_ms, Cause.BUFFERED)
     earlier_spans = state.owed
     # Extend the last span only if the new times follow it directly. If the rule was replaced for a

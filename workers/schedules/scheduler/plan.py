@@ -201,6 +201,7 @@ def after_edit(
         and was_active == will_be_active
     ):
         return state
+    # The old rule's undecided times up to now will never run.
     if old is not None and (was_active or old.overlap is Overlap.QUEUE_ALL):
         missed += count_due_times(old.rule, state.settled_unix_ms, now_unix_ms)
     # Never go back: if the editor's clock is behind the steward's, runs would start twice.
@@ -392,7 +393,10 @@ def _decide_ready_times(
 
 
 def _is_delayed_by_past_run(schedule: Schedule, state: ScheduleState, due_unix_ms: int) -> bool:
-    """Tell whether only runs for the past keep a scheduled time from starting."""
+    """Tell whether only runs for the past keep a scheduled time from starting.
+
+    A "run for the past" is one that was requested for an earlier time, as by a backfill.
+    """
     holder = state.holder
     if holder is None or schedule.overlap is Overlap.CANCEL_OLD or len(state.owed) >= SPANS_MAX:
         return False

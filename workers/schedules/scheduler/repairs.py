@@ -79,6 +79,8 @@ class _RecordedSteps:
 class Repairs:
     """Plans the reruns of one request, and collects their warnings. Nothing is written.
 
+    "Steps" are the recorded steps of durable functions, which a new run would repeat.
+
     In its methods, `last` describes an interval together with its last run.
     """
 

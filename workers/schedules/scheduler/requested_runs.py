@@ -250,6 +250,7 @@ async def _answer_all(tenure: Tenure, job_space: JobSpace, written_kvs: Sequence
             runs.append((name, kv))
         elif stop and stop.answer is None and await _is_from_editor(job_space, name, kv):
             stops.append((name, kv, stop))
+    # Stop runs in rounds, because one search takes only one request per schedule.
     while stops:
         batch = {pending_stop[0]: pending_stop for pending_stop in stops}  # one for each schedule
         stops = [
@@ -310,7 +311,7 @@ async def _start_requested_run(
         else None
     )
     now_unix_ms = job_space.timer.now_unix_ms()
-    move = run_now(
+    run_txn = run_now(
         places, snapshot, now_unix_ms, overlap=request.overlap, interval=interval, retry=retry
     )
     purge = await _build_requested_purge(job_space, snapshot, interval) if interval.replaces else []
@@ -328,10 +329,10 @@ async def _start_requested_run(
     )
     stopping = await build_stop_children_txn(job_space, children)
     guards += stopping.compare
-    steps = [*move.ops, *stopping.ops, *purge]
+    steps = [*run_txn.ops, *stopping.ops, *purge]
     receipt = await Receipts(job_space, scope, prefix).once(
         places.firings(name),
-        lambda client: client.txn([tenure.guard(), *guards, *move.compare], steps),
+        lambda client: client.txn([tenure.guard(), *guards, *run_txn.compare], steps),
     )
     # A request that comes twice finds the first one's receipt, and has started nothing.
     if receipt is not None and receipt.mod_revision > kv.mod_revision:

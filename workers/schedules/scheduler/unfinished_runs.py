@@ -41,7 +41,10 @@ Wanted: TypeAlias = Mapping[str, int]
 
 
 def runs_up_to(number: int) -> int:
-    """Return the value of `Wanted` for a run and all earlier ones; like ALL_RUNS, it is below 1."""
+    """Return the value of `Wanted` that selects a run and all earlier ones.
+
+    The result is negative, which distinguishes it from the number of one run and from ALL_RUNS.
+    """
     return -1 - number
 
 

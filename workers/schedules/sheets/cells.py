@@ -223,6 +223,7 @@ def read_number(cell: str, decimal_mark: str) -> str:
     both are rejected.
     """
     text = _normalize(cell).replace("\u2212", "-")
+    # Try each convention: a separator of thousands, followed by its decimal mark.
     for group, mark in (",.", ".,", " .", " ,", "'."):
         whole, has_fraction, fraction = text.partition(mark)
         if re.fullmatch(_GROUPED % re.escape(group), whole) and (fraction or "0").isdecimal():

@@ -281,6 +281,7 @@ class SheetPlanner:
                 raise _invalid_option_error(
                     f"there is a choice for {name!r:.100}, but no row has that name"
                 )
+        # Merge each row with its stored schedule. A planned name without a row is a removal.
         dates = options.dates or date_order_of(rows.values())
         author = await self.actions.context.with_user(self.actions.author)
         importer = RowImporter(
@@ -312,6 +313,7 @@ class SheetPlanner:
         removed = [row.name for row in absent if row.is_removed]
         plan = await self._plan(request, [*rows, *removed], decide)
         plan = self._with_conflicts(plan, results, request.rows)
+        # Add the warnings and counts that concern the file as a whole.
         kept_rows = (row for row in (*plan.conflicts, *plan.kept_edits) if row.choice == "current")
         if any(rows[row.name].get(REVISION) == "" for row in kept_rows):
             plan = evolve(plan, warnings=(*plan.warnings, _EMPTY_REVISION))

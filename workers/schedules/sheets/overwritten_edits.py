@@ -38,7 +38,10 @@ class _Change:
 
 @define
 class _Setting:
-    """The changes of a setting that are in effect, and the values that imports offered in vain."""
+    """The history of one setting: the changes that were not undone, oldest first.
+
+    `declined_values` are values that imported rows had, but that their imports did not store.
+    """
 
     changes: list[_Change] = Factory(list)
     declined_values: list[object] = Factory(list)
@@ -122,6 +125,7 @@ class EditGuard:
     def _is_disputed(
         self, name: str, setting: _Setting, new_value: object, merged: MergedRow
     ) -> bool:
+        """Tell whether a new value would replace a change that may be somebody else's."""
         if not setting.changes:
             return False
         edit = setting.changes[-1].version.edit
@@ -133,6 +137,7 @@ class EditGuard:
         return merged.default == "current" or setting.has_had(new_value)
 
     def _protect_removal(self, removal: Version, merged: MergedRow) -> MergedRow:
+        """Make it a conflict if a row would re-create a schedule that others may have removed."""
         edit = removal.edit
         is_trusted = self.importer is Importer.KNOWN_PERSON or edit.what == "undo"
         if removal.rolled_back_action or (is_trusted and (edit.by, edit.user) == self.author):

@@ -70,7 +70,12 @@ class RowResult:
 
 @frozen
 class RowImporter:
-    """Imports the rows of one file; see `plan_import` for `choices`, `overwrite` and `source`."""
+    """Imports the rows of one file; see `plan_import` for `choices`, `overwrite` and `source`.
+
+    Each row is a three-way merge with the stored schedule. Its "base" is the version that the row
+    was exported from, or else what the row said at its last import. A "sheet" is a source of
+    imports, named by `source`; several sheets can have a row for the same schedule.
+    """
 
     kind: ScheduleKind
     rows: Mapping[str, Mapping[str, str]]

@@ -163,6 +163,7 @@ def with_cells(
     Raises:
         Misuse: a cell is invalid, or they do not fit together; the message names the column.
     """
+    # Find the cells that differ from an export of the stored schedule.
     stored_cells = cells_of(old, catalog, style.decimal_mark or ".") if old else {}
     stored_cells = {column: _normalize_whitespace(cell) for column, cell in stored_cells.items()}
     given_cells = {}
@@ -179,6 +180,7 @@ def with_cells(
     }
     if old and not changed_cells:
         return old
+    # Convert those cells to settings and apply them. Emptied cells are reset afterwards.
     settings = _parse_settings(changed_cells, style)
     if (
         old is None
@@ -201,6 +203,7 @@ def with_cells(
     if RETRY_FOR in emptied_columns and not changed_cells.get("max_attempts"):
         emptied_columns.append("max_attempts")
     new = _with_defaults(new, emptied_columns, catalog)
+    # `retry_for` comes last, because its number of attempts depends on the final backoff.
     if not given_cells.get(RETRY_FOR):
         return new
     with _in_column(RETRY_FOR):

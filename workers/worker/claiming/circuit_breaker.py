@@ -73,7 +73,11 @@ class _Streak:
 
 
 class CircuitBreaker:
-    """The functions that fail in one session."""
+    """Tracks the functions that fail in one session, and passes their jobs to other workers.
+
+    A job is "offered" by putting it back in its queue once, for any worker that has room now. A job
+    that is "left" is parked until a worker that wants it claims it; see `unrunnable_jobs`.
+    """
 
     def __init__(
         self, client: KeyStore, places: Places, worker: str, on_change: Callable[[], None]
@@ -162,8 +166,10 @@ class CircuitBreaker:
         """Return whether a job should run on another worker, even if it must wait for that."""
         if held.is_probe or (streak := self.streaks.get((held.id.queue, held.job.name))) is None:
             return False
-        is_at_stake = held.is_last_attempt and (streak.is_failing or self._has_failed_here(held))
-        if not (streak.is_sick or is_at_stake):
+        risks_last_attempt = held.is_last_attempt and (
+            streak.is_failing or self._has_failed_here(held)
+        )
+        if not (streak.is_sick or risks_last_attempt):
             return False
         return self._is_awaiting_registry(streak) or any(self._find_other_workers(held))
 

@@ -87,7 +87,13 @@ class ClaimerOwner(Protocol):
 
 
 class JobClaimer:
-    """All queues of one worker in one session."""
+    """Claims jobs from all queues of one worker, during one session.
+
+    The "demand" is the number of jobs that the claim asks for. A queue's "rank" is its position in
+    the worker's order of preference. To "linger" is to delay the next claim briefly, so that it is
+    sent together with outcomes. "Left" jobs are those that other workers could not run; see
+    `unrunnable_jobs`.
+    """
 
     def __init__(
         self, client: KeyStore, session: KeptLease, settings: WorkerSettings, owner: ClaimerOwner
@@ -103,7 +109,7 @@ class JobClaimer:
         self._target = f"held/{settings.name}/".encode()
         self._claim = open_claim(client, self._sources, session.lease, self._target)
         self._backlogs: Collection[str] | None = None
-        """The queues in which the last claim has left jobs; None until a claim has looked."""
+        """The queues that still had jobs after the last claim; None before the first answer."""
         self._recent_queues: dict[str, None] = {}
         self._claim_max = CLAIM_MAX
         self._is_open = self._is_scheduled = False
@@ -112,7 +118,7 @@ class JobClaimer:
         self._linger_timer: asyncio.TimerHandle | None = None
         self._settled: asyncio.Future[None] | None = None
         self._expected: set[bytes] = set()  # keys of left jobs that are being claimed
-        self._seen: set[Claim] | None = None  # all claims since a look-up began
+        self._seen: set[Claim] | None = None  # all claims since `_recover_lost_claim` began
         self._announcements = Announcements(
             client,
             session,

@@ -32,7 +32,12 @@ from coord.workers.worker.session_context import SessionContext
 
 
 class Intake:
-    """Claims jobs, counts their lost attempts, and either runs or settles them."""
+    """Claims jobs, counts their lost attempts, and either runs or settles them.
+
+    Before a job reaches the dispatcher, it passes these stages in order: counting the attempts lost
+    with other workers, adding the period of its run, the check for a newer job of its partition,
+    the check for a stopped pipeline, and `queue`. Most jobs need only the last one.
+    """
 
     def __init__(
         self,

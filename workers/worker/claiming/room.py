@@ -32,7 +32,11 @@ SUSPECTS_MAX = 1_000
 
 
 class FreeCapacity:
-    """Computes the free capacity of one session; implements `ClaimerOwner`."""
+    """Computes the free capacity of one session; implements `ClaimerOwner`.
+
+    "Room" is a number of jobs that may be claimed. A "record" stores the start of a job before it
+    runs; see `claim_records`. A "call" is one call of a batch function, whose jobs share a slot.
+    """
 
     def __init__(
         self,
@@ -162,7 +166,11 @@ class FreeCapacity:
 
     @property
     def _free_slots(self) -> int:
-        """The number of unused slots; negative if jobs were claimed ahead of time."""
+        """The number of unused slots; negative if jobs were claimed ahead of time.
+
+        Some held jobs need no slot: those whose outcomes are being stored, those that wait for a
+        batch to fill, waiting suspects (see `isolation`), and all but one job of each call.
+        """
         free_slots = (
             self._pool.slots
             - len(self._held.by_claim)

@@ -127,7 +127,12 @@ class UnrunnableJobs:
 
 
 class LeftJobs:
-    """Claims jobs left by other workers, for one worker and queue in one session."""
+    """Claims jobs left by other workers, for one worker and queue in one session.
+
+    Each kind of left job is "announced" by a key, and each job has an "entry" under its kind. A
+    worker first claims the entry, and then the job that it names. "Released" jobs are those that
+    may pass a closed gate; they have the special kind RELEASED.
+    """
 
     def __init__(
         self,

@@ -77,7 +77,7 @@ from coord.workers.worker.held_job import (
 # The second transaction travels while the first is answered, which hides a round trip. More would
 # only split the same outcomes into smaller transactions, as the second does in a busy worker.
 IN_FLIGHT_MAX = 2
-FULL_IN_FLIGHT_MAX = 4  # of full ones: so many keep the node busy while the worker reads replies
+FULL_IN_FLIGHT_MAX = 4  # for full transactions; keeps the node busy while replies are read
 SETTLEMENTS_MAX = 128  # in one transaction
 BATCH_BYTES_MAX = 512 * 1024
 KEPT_ADMISSION_MS = 1_000  # how long a left job may occupy its limits
@@ -116,7 +116,7 @@ class _Entry(msgspec.Struct, eq=False):
     drafts: int | None = None
     """How many pages of its result are known to be written; None if none was sent."""
     is_fenced_out: bool = False
-    """Whether it has failed as a row of a bulk step. Only a step of its own finds out why."""
+    """Whether it failed in a bulk operation, which gives no reason. It is then sent separately."""
 
 
 @define(eq=False)
@@ -261,6 +261,8 @@ class Committer:
         Outcomes that do not fit, or that must see the effect of an earlier one, are queued again.
         """
         now_unix_ms = self._timer.now_unix_ms()
+        # Plain successes become "rows" of bulk operations. Each other outcome is a "single", which
+        # gets a nested transaction of its own.
         bulks = await self._build_bulk_ops(batch.entries)
         rows = {entry: record for _, bulk_rows in bulks for entry, record in bulk_rows.items()}
         singles = [entry for entry in batch.entries if entry not in rows]

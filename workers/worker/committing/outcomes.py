@@ -156,11 +156,14 @@ class Outcomes:
             self._recorder.end_steps(held, outcome.cause, is_shared=outcome.is_shared)
         if held.flow is not None and held.flow.left.cancelled is not None:
             held.cancel(held.flow.left.cancelled, cause_codes.OTHER)
-        is_crash = isinstance(outcome, Failed) and outcome.is_shared
+        # The crash of a shared process makes the job a suspect; see `isolation`.
+        is_shared_crash = isinstance(outcome, Failed) and outcome.is_shared
         if not isinstance(outcome, Stopped):
-            held.update_job(attempts.crashed(held.job) if is_crash else attempts.ended(held.job))
+            held.update_job(
+                attempts.crashed(held.job) if is_shared_crash else attempts.ended(held.job)
+            )
         decision = decide_next_step(held, outcome, self._name, now_unix_ms, self._draw)
-        if isinstance(outcome, Failed) and is_crash:
+        if isinstance(outcome, Failed) and is_shared_crash:
             decision = spared(held, outcome, self._name, now_unix_ms) or decision
         job = self._context.with_retry_time(held.job)
         if isinstance(outcome, Failed) and isinstance(decision, RetryLater) and job.retry_for_ms:

@@ -96,6 +96,7 @@ def build_storable_txn(
                 )
             cause = f"the result cannot be kept: {error}"
             decision = dead_letter(held, cause, worker, now_unix_ms)
+    # It is too large. Try ever smaller versions of the job.
     without_history = msgspec.structs.replace(held.job, history=())
     without_progress = msgspec.structs.replace(
         attempts.ended(without_history), position="", started_unix_ms=0, progress=None
@@ -108,6 +109,7 @@ def build_storable_txn(
             )
         except Misuse:
             continue
+    # As a last resort, store the job as dead, without its arguments.
     without_arguments = msgspec.structs.replace(held.job, history=(), args={}, tags=())
     cause = "the job's arguments are too large to store with its result"
     reduced_held = HeldJob(held.id, held.kv, without_arguments, held.attempt)

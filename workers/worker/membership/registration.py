@@ -159,6 +159,8 @@ class Registration:
                         read_holds,
                     ],
                 )
+            # If the transaction failed, the entry shows why: there is none (so the space is held),
+            # it is our own, or another worker has the name.
             existing_entry = None if reply.succeeded else reply.replies[0]
             assert existing_entry is None or isinstance(existing_entry, RangeReply)
             if existing_entry is not None and not existing_entry.kvs:

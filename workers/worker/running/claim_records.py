@@ -63,7 +63,10 @@ class ClaimRecords:
         self._answered = asyncio.Event()
 
     def add(self, held: HeldJob, *, in_company: bool) -> None:
-        """Record that a job starts or runs, with its last checkpoint."""
+        """Record that a job starts or runs, with its last checkpoint.
+
+        `in_company` means that other jobs could be the cause if it crashes; see `isolation`.
+        """
         job = attempts.started(held.job, held.kv.claims, held.attempt, in_company=in_company)
         held.note_record(job, asyncio.get_running_loop().time())
         if held.position and held.position != job.position:  # as in `HeldJob.record_progress`

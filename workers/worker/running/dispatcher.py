@@ -38,7 +38,12 @@ BACKLOG_WAIT_S = 0.25  # how long a claimed job may wait for a child
 
 
 class Dispatcher:
-    """The jobs of one session that may start, and have no child yet."""
+    """The jobs of one session that may start, and have no child yet.
+
+    A "call" is one call of a batch function; see `gatherer`. A "record" stores the start of a job
+    before it runs; see `claim_records`. A "suspect" is a job that was running during a crash; see
+    `isolation`.
+    """
 
     def __init__(
         self,
@@ -250,7 +255,7 @@ class Dispatcher:
         return count == len(waiting_calls)
 
     def _record_starts(self, waiting: Iterable[HeldJob]) -> None:
-        """Record the starts of the first jobs or calls, as far as slots are free for them.
+        """Record the starts of the first waiting jobs or calls, at most one per free slot.
 
         A record is sent with the outcome of the slot's previous job, and never further ahead.
         """

@@ -38,7 +38,7 @@ from coord.workers.worker.held_job import HeldJob
 from coord.workers.worker.running.isolation import runs_alone
 from coord.workers.worker.running.pending_batches import PendingBatch, PendingBatches
 
-FRESH_MS = 250  # for so long, a claim shows that its queue is not paused, as for prefetched jobs
+FRESH_MS = 250  # a batch older than this checks that its queue is not paused before it starts
 SIZES_MAX = 4096  # queues; a worker for a pattern meets any number of them
 
 log = structlog.get_logger("workers")
@@ -222,6 +222,7 @@ class Gatherer:
 
     async def _close_due_batches(self, now_unix_ms: int) -> None:
         """Turn the due batches into calls, or put their jobs back if the queue is paused."""
+        # First read what tells whether each batch can still get more jobs.
         batches_expecting_more = set()
         try:
             for batch in list(self._pending_batches.open.values()):
@@ -243,13 +244,13 @@ class Gatherer:
             )
 
         if due_batches := self._pending_batches.due(now_unix_ms, is_drained):
-            stale_queues = {
+            queues_to_check = {
                 batch.queue
                 for batch in due_batches
                 if now_unix_ms - batch.opened_unix_ms > FRESH_MS
             }
             paused_queues = (
-                await self._read_paused_queues(sorted(stale_queues)) if stale_queues else ()
+                await self._read_paused_queues(sorted(queues_to_check)) if queues_to_check else ()
             )
             for batch in due_batches:
                 jobs = self._pending_batches.close(batch)

@@ -261,16 +261,19 @@ class _Tracker:
         try:
             need = await runs.find_need(due)
             pending.is_confirmed = True
+            # A run that was recomputed too often is dropped until its backoff ends.
             if need and need.not_before_unix_ms > now_unix_ms:
                 if need.not_before_unix_ms not in self._backoff_ends:
                     log.warning("recomputation is delayed: the input keeps changing", **log_fields)
                 self._backoff_ends.add(need.not_before_unix_ms)
                 del self.pending[due]
                 return False
+            # While jobs still produce its input, the run stays pending.
             if need and need.is_input_running:
                 may_open_soon = need.is_blocked and not is_quiet
                 if may_open_soon or not is_overdue:
                     return False
+            # Drop a run that is up to date or cannot start. A blocked one is checked again later.
             if need is None or need.is_blocked:
                 self._blocked.update([due] if need else [])
                 del self.pending[due]

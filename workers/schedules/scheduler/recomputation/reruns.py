@@ -150,6 +150,7 @@ class RecentRuns:
         decision = decide(_AUTOMATIC, facts)
         if decision is RerunDecision.NOT_SELECTED:
             return None
+        # Check whether the gates of the affected stages would let a rerun through.
         stages = [
             stage for stage in self._pipeline.stages if stage.name in {*changed_input, *timed_out}
         ]
@@ -205,7 +206,7 @@ class RecentRuns:
             fired for fired in self._firings if fired.firing.due_unix_ms == run.due_unix_ms
         ]
         baseline = await read_baseline(job_space, snapshot.schedule.name, earlier_runs)
-        move = run_now(
+        run_txn = run_now(
             places,
             snapshot,
             job_space.timer.now_unix_ms(),
@@ -214,8 +215,8 @@ class RecentRuns:
             retry=retry,
             baseline=baseline,
         )
-        guards = (*move.compare, need.guard, no_new_backfill(places, snapshot))
-        (has_started,) = await commit_txns(tenure, [PendingTxn(guards, move.ops)])
+        guards = (*run_txn.compare, need.guard, no_new_backfill(places, snapshot))
+        (has_started,) = await commit_txns(tenure, [PendingTxn(guards, run_txn.ops)])
         return has_started
 
     def _backoff_end(self, due: int, run: Run | None) -> int:
