@@ -21,6 +21,9 @@ Limits = tuple[str, ...]
 class Backlog:
     """All parked jobs that wait for limits.
 
+    A ticket is the compact form of a job's ID. A queue's access is a cutoff revision: only jobs
+    enqueued before it may start. A line lists the jobs of one order key or debounce key.
+
     Attributes:
         lanes: the jobs that could start.
         unknown: queues whose jobs are withheld until `set_access` is called for them.
@@ -36,9 +39,11 @@ class Backlog:
         self._lines: dict[str, list[bytes]] = {}
         """The numbers of the jobs of each order key, sorted."""
         self._behind: dict[bytes, tuple[Ticket, Limits]] = {}
+        """The jobs that wait for their turn in a line, by number."""
         self._debounced: dict[str, dict[bytes, None]] = {}
         """For each debounce key with a line, the numbers of the jobs that it has held back."""
         self._departed: set[Ticket] | None = None
+        """The jobs removed during `choosing`; None outside that block."""
         self._unsorted: list[Ticket] = []
         """Jobs whose queue has opened or closed; the last is moved first."""
 

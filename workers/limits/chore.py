@@ -120,7 +120,12 @@ async def _establish_fence(tenure: Tenure, *, is_restart: bool) -> tuple[Compare
 
 
 class _Admission:
-    """The admission loop, which runs for as long as its mirror can be kept up to date."""
+    """The admission loop, which runs for as long as its mirror can be kept up to date.
+
+    The fence is a condition that stops the transactions of an earlier start of this loop; see
+    `_establish_fence`. A bucket holds the tokens of a rate limit, and its ledger records the tokens
+    that producers have taken. A limit's room is how many more jobs or cost units it admits.
+    """
 
     def __init__(self, tenure: Tenure, timer: Timer, mirror: LimitMirror, fence: Compare) -> None:
         self._tenure = tenure
@@ -340,7 +345,7 @@ class _Round:
         self._used_by_cost: dict[str, None] = {}
         self._costs: dict[Ticket, dict[str, int]] = {}
         self._saving: set[str] = set()
-        """The limits that a job was too costly for; no later one overtakes it."""
+        """The limits that save their room for a costly job, so that no later job overtakes it."""
         self.served: dict[LaneKey, None] = {}
         """The lanes from which jobs were chosen."""
         self.missed: dict[LaneKey, None] = {}
@@ -348,6 +353,7 @@ class _Round:
 
     async def run(self, refilled: list[str]) -> bool:
         """Admit the next jobs; return False if the copy has turned out to be stale."""
+        # Choose jobs from the mirror, and read them.
         for name in refilled:
             self._looked_at[name] = None
             self._lanes.wake(name)
@@ -366,6 +372,7 @@ class _Round:
         commit = commit_txns_after if bucket_txns else commit_likely_txns
         successes = await commit(self._tenure, [*bucket_txns, *repairs], list(txns.values()))
         failed_tickets = [*_select_failed(txns, successes), *await self._admit_in_bulk(jobs)]
+        # Put back the jobs whose admission failed.
         key_releases = []
         for ticket in failed_tickets:
             _, job = jobs[ticket]
@@ -378,6 +385,7 @@ class _Round:
         self.missed = {
             (ticket[0], chosen[ticket]): None for ticket in (*missing_tickets, *failed_tickets)
         }
+        # Let the next round use any room that was planned for, but not used.
         planned_counts = Counter(itertools.chain.from_iterable(chosen.values()))
         underused_limits = [
             name for name, count in planned_counts.items() if count > self._used.get(name, 0)

@@ -141,9 +141,8 @@ class Handover:
         }
         freed_by_lane: dict[tuple[str, tuple[str, ...]], list[FreedSlots]] = {}
         for freed_job in freed:
-            if freed_job.job.is_durable and is_debounced(
-                freed_job.job
-            ):  # it may only have begun to wait
+            # Such a job may only have begun to wait, and then still holds back its debounce key.
+            if freed_job.job.is_durable and is_debounced(freed_job.job):
                 continue
             freed_by_lane.setdefault((freed_job.id.queue, freed_job.job.limits), []).append(
                 freed_job

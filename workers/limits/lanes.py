@@ -49,8 +49,8 @@ class _Lane:
     tickets: list[Ticket] = field(factory=list)  # a heap; may contain jobs that have left
     size: int = 0
     queues: dict[bytes, int] = field(factory=dict)  # number of jobs in each
-    streak: int = 0
-    rank: _Rank = (0, 0)
+    streak: int = 0  # jobs chosen since the lane was last empty
+    rank: _Rank = (0, 0)  # the lowest goes first
     group: "_Group | None" = None  # None before its first turn
 
     def count(self, ticket: Ticket, change: int) -> None:
@@ -121,6 +121,9 @@ class _RemainingCapacity(dict[str, int]):
 
 class Lanes:
     """The parked jobs that could start, grouped in lanes that take turns at their limits.
+
+    A ticket is the compact form of a job's ID. Tickets sort by priority, and then by age. A limit
+    is "woken" when it may have room for its first waiting lane; `choose` looks only at those.
 
     Attributes:
         touched: the limits with a new job, or whose room has changed; cleared by the reader.
@@ -253,6 +256,8 @@ class Lanes:
                 continue
             if woken_limit.is_full_for(lane, remaining_room[name]):
                 continue
+            # The lane admits jobs if its other limits have room too. Otherwise it waits at the
+            # first full one.
             count = min(ALONE_JOBS_MAX, lane.size, count_max - len(chosen))
             for limit in lane.limits:
                 if limit is not woken_limit and limit.is_full_for(lane, remaining_room[limit.name]):

@@ -48,10 +48,11 @@ class LimitMirror:
         self.terms = lru_cache(REMEMBERED_MAX)(partial(terms_of, places, self.usage))
         self.revision = self._first_revision = revision
         self._in_ledger: set[str] = set()
-        """The limits whose bucket said SEE_LEDGER; any other includes the keys of its ledger."""
+        """The limits whose bucket key said SEE_LEDGER. Other buckets already count their ledger."""
         self._client = client
         self._prefix = places.limits
         self._tails: deque[tuple[bytes, bytes]] = deque()
+        """The key ranges of waiting jobs that `read_heads` has skipped, for `read_more`."""
 
     @property
     def is_complete(self) -> bool:
@@ -93,7 +94,7 @@ class LimitMirror:
         start = len(self._prefix)
         for event in events:
             is_put = event.kind is put
-            if entry := ENTRY.fullmatch(event.kv.key, start):  # four events of each job
+            if entry := ENTRY.fullmatch(event.kv.key, start):  # the common case: four per job
                 limit, is_admitted, queue, item = entry.groups()
                 ticket = item + queue
                 if is_admitted:
@@ -107,7 +108,7 @@ class LimitMirror:
                     self.backlog.remove(ticket)
                 continue
             name, part, job = self._split_key(event.kv.key)
-            if part == b"admitted":  # not that of a job, but producers count it too
+            if part == b"admitted":  # the key names no job, but producers count it too
                 self._update_admitted(name, job, event.kv if is_put else None)
                 (filled_limits if is_put else limits_to_wake)[name] = None
             elif part in (b"pause", b"rule"):

@@ -40,9 +40,9 @@ log = structlog.get_logger("steward")
 
 
 class _Competitor(IntEnum):
-    """What waits for a limit of an admitted job; of several, the greatest counts."""
+    """The kind of waiting job that an admitted job blocks. If several apply, the last counts."""
 
-    RELEASED = auto()  #: a job that passes their gate, which this one may not once it has returned
+    RELEASED = auto()  #: one that passes the gate, which a returned admitted job may not
     HIGHER_PRIORITY = auto()
     OTHER_QUEUE = auto()
 
@@ -115,7 +115,7 @@ class Revoker:
         """
         touched = self._lanes.touched
         self._lanes.touched = {}
-        for name in touched:  # the others are as they were, however many there are
+        for name in touched:  # other limits have not changed, and may be many
             for ticket in self._find_blockers(name):
                 self._contended.setdefault(queue_in(ticket), OrderedDict())[name] = None
         since_ms = self._unclaimed_since_ms

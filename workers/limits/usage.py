@@ -73,7 +73,12 @@ def bucket_of(
 
 
 class Usage:
-    """The rules, admitted jobs and buckets of all limits."""
+    """The rules, admitted jobs and buckets of all limits.
+
+    A ticket is the compact form of a job's ID. A bucket holds the tokens of a rate limit. Its
+    ledger is a stored balance, followed by an entry for the tokens that each producer has taken
+    since. A metered job is "pending" from its admission until its worker reports the start.
+    """
 
     def __init__(self) -> None:
         self._rules: dict[str, StoredRule] = {}

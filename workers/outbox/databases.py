@@ -277,9 +277,8 @@ def _to_tuples(rows: Sequence[Any]) -> list[Sequence[Any]]:
 def _convert_placeholders(statement: str, connection: Any) -> str:
     """Replace each ? in a statement with the placeholder style of the connection's driver."""
     cursor_types = getattr(getattr(connection, "cursor_factory", None), "__mro__", ())
-    is_raw = any(
-        cursor_type.__name__.endswith("RawCursor") for cursor_type in cursor_types
-    )  # of psycopg
+    # The raw cursors of psycopg take PostgreSQL's own placeholders.
+    is_raw = any(cursor_type.__name__.endswith("RawCursor") for cursor_type in cursor_types)
     placeholder = "${}" if is_raw else _PLACEHOLDERS.get(library_of(connection), "%s")
     numbers = itertools.count(1)
     return re.sub(r"\?", lambda _: placeholder.format(next(numbers)), statement)
@@ -298,9 +297,9 @@ def connector(database: Any) -> Connect:
     Raises:
         Misuse: it names no database, or the library for it is not installed.
     """
-    if hasattr(database, "sync_engine"):
+    if hasattr(database, "sync_engine"):  # an async engine of SQLAlchemy
         return partial(_BlockingConnection, database)
-    if hasattr(database, "raw_connection"):
+    if hasattr(database, "raw_connection"):  # a blocking engine
         connect: Connect = database.connect
         return connect
     if callable(database):

@@ -353,6 +353,7 @@ class Relay:
         if retry_ids:
             connection.execute(table.postpone(len(retry_ids)), [0, *retry_ids])
         sizes = self._lock_oldest_rows(connection, dialect, now_us)
+        # Take rows until they add up to BATCH_BYTES, but always at least one.
         offsets = accumulate((size for _, size in sizes), initial=0)
         ids = [
             row_id
@@ -410,6 +411,7 @@ class Relay:
         keyed_ids = [row.id for row in rows if row.keys]
         if not keyed_ids:
             return rows
+        # For each unique or order key: the (creation time, retry time) of the rows that block it.
         predecessors: defaultdict[str, list[tuple[int, int]]] = defaultdict(list)
         values = [rows[-1].time_us, self._space, *keyed_ids]
         for keys, time_us, retry_us in connection.execute(

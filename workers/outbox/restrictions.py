@@ -41,7 +41,12 @@ def check_and_encode_row(app: App, row: str, new: NewJob) -> str:
 
 
 def refusal(app: App, row: str, new: NewJob) -> str:
-    """Return why the application's `outbox_queues` forbid a row, or "" if it is allowed."""
+    """Return why the application's `outbox_queues` forbid a row, or "" if it is allowed.
+
+    Anyone who can write to the table can add a row. So a row must not use a name that is shared
+    with other queues, such as a unique key; see `shared_name`. If `outbox_queues` was not set
+    explicitly, the names that the job's function declares are allowed.
+    """
     if (queues := app.outbox_queues) is None:
         return ""
     if not is_row_id(row):  # it becomes part of a key
@@ -101,6 +106,8 @@ def _iter_argument_forms(
     """
     yield args
     function = app._jobs.get(name)
+    # Candidates for each argument: as annotated; with tuples at all levels, at only the first, or
+    # at only the second; and as stored.
     forms = [
         (
             to_plain(function.signature.typed(parameter, value)) if function else value,
@@ -110,6 +117,7 @@ def _iter_argument_forms(
         for parameter, value in args.items()
     ]
     distinct = ({repr(form): form for form in candidates}.values() for candidates in forms)
+    # Try the same conversion for all arguments first, and then every combination.
     for values in islice(chain(zip(*forms, strict=True), product(*distinct)), FORMS_MAX):
         yield dict(zip(args, values, strict=True))
 

@@ -4,9 +4,9 @@ One transaction deletes the pipeline itself, which is then unknown. The data of 
 large, and is deleted in slices, because a large delete blocks all other requests. The entry that
 schedules the deletion is deleted last, so that a new steward continues where the last one stopped.
 
-A schedule's failed run is kept one day at a time, for as long as it awaits a repair. The same
-applies to any unacknowledged failed pipeline, and to results that can stand for those of an
-unchanged recomputation, unless the pipeline's retention is shorter than the default.
+A schedule's failed run is kept one day at a time, for as long as it awaits a repair. Unless its
+retention is shorter than the default, a pipeline is also kept while its failure is unacknowledged,
+or while its results can stand for those of an unchanged recomputation.
 
 A failed run is kept for at most 400 days, until its day is repaired, rerun, marked as done or
 dropped from the history. If another run for that day has succeeded, the pipeline's dead jobs are

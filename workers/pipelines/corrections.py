@@ -96,6 +96,8 @@ def adapt_definition(
     rerun_stages = redone(replace(new, stages=tuple(stages.values())), name_map)
     # A definition without notes may be from 0.10.0, which did not record classes.
     has_notes = any(notes_in_headers(call.headers) for stage in old.stages for call in stage.calls)
+    # Decide for each stage that has opened whether it gets the new jobs (changed), or keeps its old
+    # jobs although the definition differs (outworn).
     changed_stages = []
     outworn_stages = []
     for old_stage in (stage for stage in old.stages if run.stages[stage.name].opened_unix_ms):
@@ -123,6 +125,7 @@ def adapt_definition(
             raise _build_refusal(f"stage {name} has run, and now feeds other stages")
         else:
             changed_stages.append(name)
+    # Add an empty stage for each name that a kept stage still refers to.
     for name in [
         linked_name for stage in stages.values() for linked_name in (*stage.needs, *stage.feeds)
     ]:

@@ -90,7 +90,8 @@ async def with_downstream(job_space: JobSpace, schedule: str) -> list[str]:
     def find_followers(name: str) -> set[str]:
         return reachable([name], lambda upstream: _find_direct_dependents(waiters, upstream))
 
-    # A schedule has more followers than any that waits for it, unless they wait for each other.
+    # Sorting by the number of followers gives that order: a schedule has more followers than any
+    # schedule that waits for it, unless the two wait for each other.
     downstream_names = sorted(
         find_followers(schedule) - {schedule}, key=lambda name: (-len(find_followers(name)), name)
     )

@@ -109,6 +109,7 @@ async def retry_job(
     extra_txn = PendingTxn(run_guards, extra_ops)
     # If the stage is not open, the steward revives the job once the stage's input is ready.
     if stage_run.state is StageState.OPEN:
+        # Revive only this job. With `fail_fast`, the steward also revives those that were stopped.
         was_reviving = retry.run.stages[stage].reviving or retry.run.fail_fast
         retry = retry.with_stage(stage, replace(stage_run, reviving=was_reviving))
         revive_txn = await build_revive_txn(

@@ -92,8 +92,9 @@ class Facts:
         signals: the given signals, by name.
         cancel: why all its stages are to be cancelled; None if that was not requested.
         now_unix_ms: the current time.
-        reviving: for each stage that is stored as reviving, the revision of that run.
-        soft_cancel: like `cancel`, but except for the stages with when="always".
+        reviving: for each stage whose failed jobs are being requeued (`StageRun.reviving`), the
+            revision at which that run was stored.
+        soft_cancel: like `cancel`, but spares the stages with when="always".
         observed: by stage, what its gate waits for outside of the pipeline, if that was read.
         is_replaced: whether a later run has replaced it; see `opens_without_approval`.
     """
@@ -207,6 +208,7 @@ def newly_ended(before: Run, after: Run) -> tuple[str, ...]:
         for name in changed_stages(before, after)
         if (state := after.stages[name].state) is not before.stages[name].state
     }
+    # A stage that opens while the run stops, such as a cleanup, must not overlap with other jobs.
     if after.state is RunState.STOPPING and _ACTIVE_STATES.intersection(new_states.values()):
         return tuple(
             name for name, stage_run in after.stages.items() if stage_run.state in STAGE_ENDED
@@ -563,7 +565,10 @@ def _complete_stage(stage_run: StageRun, tally: Tally) -> StageRun:
 
 
 def _advance_waiting_stage(stage: Stage, stage_run: StageRun, run: Run, facts: Facts) -> StageRun:
-    """Return the next state of a waiting stage once all stages before it have ended."""
+    """Return the next state of a waiting stage once all stages before it have ended.
+
+    A waiting stage with `opened_unix_ms` has opened before, and continues after a repair.
+    """
     awaited_states = {name: run.stages[name].state for name in stage.awaits}
     if stage.when == "failure" and all(
         state in STAGE_ENDED_WELL or run.stages[name].is_stopped_by_rejection

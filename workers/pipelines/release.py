@@ -48,7 +48,7 @@ COLLECTED_MAX = 100_000
 CAUSES_BYTES_MAX = 128 * 1024
 # Results up to this size are stored in the job. Larger ones are read when the job starts.
 INLINE_BYTES_MAX = 768 * 1024
-BY_NUMBER = "f"
+BY_NUMBER = "f"  # prefix of the pages that are in enqueue order; see `StagePages`
 PAGES_AT_ONCE = 4
 OPS_MAX = 900  # per transaction; each job needs two, and one per limit
 VALUES_BYTES_MAX = 768 * 1024
@@ -70,7 +70,7 @@ class StagePages:
         s...            jobs added by jobs of earlier stages
 
     A cursor (the last complete page, and a number of items of the next one) thus says exactly which
-    jobs are enqueued. `causes` are those of the pipeline's run, and `passes` those of the stage.
+    jobs are enqueued. For `causes`, see `Run.causes`, and for `passes`, see `StageRun.passes`.
     Results that do not fit into a job are left for it to read.
     """
 

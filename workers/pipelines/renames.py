@@ -62,6 +62,8 @@ def detect_renames(
                 return True
         return False
 
+    # Prefer matches by function to matches by position. Start over after each match, because a
+    # rename can make the inputs of later stages equal.
     while match_next(by_place=False) or match_next(by_place=True):
         pass
     return renames

@@ -280,6 +280,7 @@ async def prepare_retry(
         if has_explicit_definition or restarted_stages <= stages_to_rerun:
             break
         stages_to_rerun |= restarted_stages
+    # Plan once more, now that it is known which restarted stages have recorded durable steps.
     spec = correction.spec
     is_corrected = has_explicit_definition or correction.spec != stored_definition
     durable_stages = [
@@ -290,6 +291,7 @@ async def prepare_retry(
         correction,
     )
     now_unix_ms = job_space.timer.now_unix_ms()
+    # Build the new run, and the warnings and operations that go with it.
     new_run = apply_retry_plan(spec, correction.run, plan, now_unix_ms, revision)
     new_run = _with_decision(new_run, request, now_unix_ms)
     new_run = _with_baseline(new_run, run, request)

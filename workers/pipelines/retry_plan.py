@@ -147,10 +147,12 @@ def plan_retry(
         Refused: the result could be wrong; the message names the stage and how to proceed.
     """
     stages = {stage.name: run.stages.get(stage.name, StageRun()) for stage in spec.stages}
+    # `again` without a stage only allows jobs that lost their journals to restart.
     may_restart = bool(job_counts.lost) and request.again and not request.stage
     if may_restart:
         request = evolve(request, again=False)
     _check_request(spec, run, request)
+    # First, the stages that the request itself continues or restarts.
     continued_stages = _select_stages_to_continue(spec, run, stages, request, job_counts)
     continued_stages -= _find_standing_rejections(spec, run, request)
     requested_stages = _get_requested_restarts(spec, request)
@@ -172,6 +174,7 @@ def plan_retry(
     ):
         raise _build_nothing_to_retry_error(run, request)
 
+    # Then add the stages that those changes affect, until no rule adds any more.
     given_up_stages = {request.given_up[0]} if request.given_up else set()
     given_up_stages |= {name for name, stage_run in stages.items() if stage_run.given_up}
     unchanged_stages = {name for name in given_up_stages if not job_counts.failures.get(name)}
@@ -190,6 +193,7 @@ def plan_retry(
     changes = propagate_changes(request)
     restart_reasons = changes.restarted
     opened_stages = {name for name, stage_run in stages.items() if stage_run.opened_unix_ms}
+    # Refuse a plan that would lose jobs, lack input, or repeat recorded steps.
     _check_feeds(spec, opened_stages, restart_reasons)
     _check_unchanged_sources(spec, stages, changes)
     for name in sorted(

@@ -409,7 +409,10 @@ def changed_stages(before: Run, after: Run) -> list[str]:
 
 
 class _Wrapped(msgspec.Struct, frozen=True):
-    """A repaired run, which 0.5.0 must not read: its retry would drop what the repair has noted."""
+    """The stored form of a repaired or partial run, which 0.5.0 cannot decode.
+
+    That is intended, because a retry by that release would drop the fields that it does not know.
+    """
 
     name: str
     newer: Run

@@ -88,6 +88,9 @@ def plan(
 ) -> Plan[T]:
     """Return what a declaration changes, given the stored definition and the last declaration.
 
+    A "switch" is a setting that several parties may turn on, such as a pause. The `record` holds
+    the last declaration, which is the base of the three-way merge.
+
     If the declaration restores the version `removed`, that version's pause and skips are kept. For
     `held_by_others`, see `Kind`.
     """
@@ -192,7 +195,10 @@ def _merge_definition(
 
 
 def _overwrite_stored(definition: Definition[T], stored: T | None) -> T | None:
-    """Return the declared value with stored unstated fields and, unless overwriting, switches."""
+    """Return the declared value, but with the stored values of the fields that it does not state.
+
+    Unless the definition overwrites, switches that are turned on also stay on.
+    """
     kind = definition.kind
     declared = definition.value
     if stored is None or declared is None:

@@ -41,7 +41,12 @@ WITHDRAW_S = 1.0
 
 
 class QueueFetcher:
-    """One queue of one worker in one session."""
+    """Claims jobs from one queue, for one worker in one session.
+
+    A job arrives in one of three ways: the worker claims it, perhaps after waiting in the line of
+    idle workers; it is handed over to a slot that the worker has offered (`offers`); or another
+    worker could not run it, and has left it (`left`).
+    """
 
     def __init__(
         self,
@@ -89,7 +94,7 @@ class QueueFetcher:
         )
 
     async def _put_back(self, kv: KeyValue) -> None:
-        """Return a job to the queue whose claim was cancelled; no attempt is counted."""
+        """Requeue a job that a cancelled call has claimed; no attempt is counted."""
         job = decode_job(kv.value)
         if job is None:
             await self._client.give_back(kv.key, kv.create_revision)
@@ -231,7 +236,7 @@ def _is_all(kvs: Sequence[KeyValue], limit: int) -> bool:
 
 
 class Fetcher:
-    """All queues of one worker in one session."""
+    """Claims jobs from all queues of one worker in one session, with a `QueueFetcher` for each."""
 
     def __init__(
         self,
@@ -424,5 +429,5 @@ def shares(room: int, queues: int, turn: int, *, fair: bool) -> list[int]:
         return []
     if not fair:
         return [room] + [0] * (queues - 1)
-    each, left = divmod(room, queues)
-    return [each + ((place - turn) % queues < left) for place in range(queues)]
+    share, remainder = divmod(room, queues)
+    return [share + ((index - turn) % queues < remainder) for index in range(queues)]

@@ -98,9 +98,8 @@ def enqueuer(
             *_grant_prefixes("write", write_prefixes),
             _grant_pattern(layout.builds, b"*/servers/*"),
         )
-    write_permissions = [
-        _grant_pattern(layout.activity, b"")
-    ]  # only sequenced puts: it appends, and changes nothing
+    # This pattern allows only sequenced puts, so the role can append but not change entries.
+    write_permissions = [_grant_pattern(layout.activity, b"")]
     for name in queues:
         write_permissions += [
             *_enqueue_permissions(layout, name),
@@ -215,9 +214,8 @@ def _enqueue_permissions(layout: Places, name: str) -> Iterator[Permission]:
     )
     yield _grant_pattern(layout.outbox, b"*/" + id_prefix + b"*")
     yield _grant_pattern(layout.due, b"*/*/" + id_prefix + b"*")
-    yield _grant_pattern(
-        layout.groups, b"*/open/" + id_prefix + b"*", "read"
-    )  # tested when a job is cancelled
+    # Cancelling a job has a condition on this key.
+    yield _grant_pattern(layout.groups, b"*/open/" + id_prefix + b"*", "read")
 
 
 def _key_and_group_permissions(
@@ -241,9 +239,8 @@ def _key_and_group_permissions(
         )
         for low, high in _ranges_without(index + scope, excluded_prefixes):
             yield permission("write", low, range_end=high, pattern=index + entry)
-    yield permission(
-        "write", layout.outbox_marks + scope, prefix=True
-    )  # they are deleted as ranges
+    # No pattern here, because these keys are deleted as ranges.
+    yield permission("write", layout.outbox_marks + scope, prefix=True)
     kind = ISOLATED_START.encode() if isolated else b""
     yield _grant_pattern(layout.starts + id_prefix, b"*/" + id_prefix + kind + b"*")
 

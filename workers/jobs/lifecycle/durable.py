@@ -115,7 +115,11 @@ def mark_restarted(job: Job) -> Job:
 
 
 def origins_under(parent_id: str, parent: Job) -> tuple[str, ...]:
-    """Return the ancestors of a job's children; "" replaces the middle of a long chain."""
+    """Return the ancestors of a job's children; "" replaces the middle of a long chain.
+
+    The ancestors are listed outermost first. For a job of a pipeline, the first is its stage's
+    group.
+    """
     ancestors = (*((parent.group,) if parent.is_staged else parent.origins), str(parent_id))
     return (
         ancestors
@@ -305,6 +309,7 @@ class FlowKeys:
         is_dead = is_stopped or outcome.state is State.DEAD
         # A group can replay a job that has not succeeded, which then must find no journal.
         is_kept = job.result_ttl_ms and (is_done or job.has_parent or not job.group)
+        # Its unread signals must stay until they are resent; see `operations.signals`.
         is_forwarding = is_done and job.unique and outcome.unconsumed_signals
         operations: list[TxnOp]
         if is_dead:  # its next run then knows that it was replayed

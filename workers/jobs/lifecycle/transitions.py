@@ -428,7 +428,7 @@ def admit_if(
     encoded_id = job_id.encode()
     value = kv.value
     costs = costs or {}
-    if kv.claims:  # it was left and then lost, which the store counts only for the old key
+    if kv.claims:  # a worker was lost with it, which the store counts only for the old key
         with suppress(Misuse):  # a job of the maximum size has no room for the count
             counted_job = attempts.parked(job, kv)
             value = encode_job(counted_job)
@@ -459,7 +459,7 @@ def report_start(places: Places, job_id: JobId, held: KeyValue, job: Job) -> Pen
     for limit in job.limits:
         key = places.admitted(limit) + job_id.encode()
         entry = admission_entry(job.costs, limit)
-        was_left = ops.leased(key, "!=", 0)
+        was_left = ops.leased(key, "!=", 0)  # see `leave`; such an entry keeps its lease
         updates.append(
             ops.txn([was_left], [ops.put(key, entry, ignore_lease=True)], [ops.put(key, entry)])
         )
@@ -621,7 +621,7 @@ def unchanged_since(prefix: bytes, revision: int) -> Compare:
 AGAIN_MS_MIN = 1_000
 AGAIN_MS_MAX = 60_000
 AGAIN_SHARE = 10  # the wait is a tenth of the job's age
-LIMITED = b"limited"  # marks a left job that needs an admission before it runs
+LIMITED = b"limited"  # marks a left job (see `leave`) that needs an admission before it runs
 IN_READY = b"ready"  # marks the entry of a job that is ready, in a queue that is closed to others
 
 
@@ -828,7 +828,7 @@ def put_back(
 
 
 def _remove_lease(admission_key: bytes) -> TxnOp:
-    """Return the operation that makes the admission of a job permanent if it was left before."""
+    """Return the operation that detaches a job's admission from the lease that `leave` gave it."""
     return ops.txn(
         [ops.leased(admission_key, "!=", 0)], [ops.put(admission_key, ignore_value=True)]
     )
@@ -883,6 +883,9 @@ def put_off(
 
 
 # Leaving a job to workers that can run it, and taking a job that was left.
+#
+# A "left" job is one that a worker has claimed, but cannot run. Its "kind" identifies what a worker
+# needs to run it; see `fleet.functions.Wanted`.
 #
 # A left job is parked, so that it is found like any other waiting job. An entry under
 # ``left/KIND/jobs/`` stands for it, and workers that can run the kind claim that entry. If such a

@@ -157,7 +157,10 @@ def _prepare_job(job_space: JobSpace, index: int, new_job: NewJob) -> _PreparedJ
 
 
 def _place_like(model: _PreparedJob, index: int, new_job: NewJob) -> _PreparedJob | None:
-    """Prepare a job by reusing `model`'s transaction; None unless only arguments differ."""
+    """Prepare a job by reusing `model`'s transaction; None unless only arguments differ.
+
+    `model` is an earlier job of the batch, whose options have already been validated.
+    """
     if new_job.job.unique or new_job.note or new_job.receipts:
         return None
     # The model's options are stored, as an equal number may be of a type that was not checked.
@@ -347,6 +350,7 @@ class _Batch:
             collision(self._job_space, new_job, entries[new_job.job.unique]) for new_job in new_jobs
         ]
         holders = {conflict.new.job.unique: conflict.holder for conflict in conflicts}
+        # First, the calls that give way to the key's holder: each is dropped, rejected or retried.
         yielding_calls = [
             conflict for conflict in conflicts if not conflict.new.when_taken.prefers_later
         ]
@@ -366,6 +370,7 @@ class _Batch:
         await record_dropped(self._job_space, dropped)
         if refusal is not None:
             raise refusal
+        # Then enqueue the calls that replace or debounce a holder singly, and resend the rest.
         individual_policies = (WhenTaken.REPLACE, WhenTaken.DEBOUNCE)
         if len(chunk.placed) > 1 and any(
             prepared_job.new.when_taken in individual_policies for prepared_job in chunk.placed

@@ -75,7 +75,10 @@ async def try_cancel(
 
 
 async def cancel_dead(job_space: JobSpace, job_id: JobId, reason: str) -> State:
-    """Cancel a job even if it is dead, so that no retry finds it; the error is kept."""
+    """Cancel a job even if it is dead, so that no retry finds it; the error is kept.
+
+    A dead durable function or pipeline job stays dead.
+    """
     for _ in range(TRIES_MAX):
         status = await find_moved(job_space, job_id)
         job = status.job

@@ -78,6 +78,9 @@ async def enqueue(site: JobSpace, new: NewJob) -> JobId:
 async def try_enqueue(job_space: JobSpace, new_job: NewJob) -> JobId | None:
     """Try once to enqueue a job; return its id, or None if another attempt is needed.
 
+    `new_job.origin` is set for a job whose ID is already assigned, such as a spawned job. Such a
+    job skips validation and quotas here.
+
     Raises:
         DuplicateJob, Misuse: see `JobStore.enqueue`.
     """
@@ -271,6 +274,7 @@ async def _resolve_collision(
         await record_dropped(job_space, [(new_job, holder_id)])
         return holder_id
     holder_status = await find(job_space, holder_id)
+    # REPLACE or DEBOUNCE: the later call wins. A pending spawn may be the earlier call.
     if (origin := new_job.origin) is not None:
         is_debounce = new_job.when_taken is WhenTaken.DEBOUNCE
         must_run_separately = (
@@ -388,9 +392,8 @@ async def _replace(
 ) -> JobId | None:
     """Cancel the waiting job that has the key, and enqueue the new one."""
     leave_group_ops: tuple[TxnOp, ...] = ()
-    if (
-        holder_status.job and holder_status.job.is_staged
-    ):  # its stage would count a cancelled job as a failure
+    # Remove the holder from its stage, which would count a cancelled job as a failure.
+    if holder_status.job and holder_status.job.is_staged:
         leave_group_ops = (
             ops.delete(
                 job_space.places.group_open(holder_status.job.group) + holder_status.id.encode()
@@ -452,9 +455,8 @@ async def _take_key(
             job_space.client, job_space.places, compare, (*release_txn.ops, *enqueue_txn.ops)
         )
     except Refused as error:
-        if not job_space.leases.forget_if_lost(
-            error
-        ):  # the lease for the outcome of the replaced job
+        # Try again if the lease for the outcome of the replaced job has expired.
+        if not job_space.leases.forget_if_lost(error):
             raise
         return None
     return made_id(new_job, reply.replies[len(release_txn.ops)]) if reply.succeeded else None

@@ -173,8 +173,8 @@ def _build_move_txn(
     item = new_id.item.encode()
     operations: list[TxnOp] = [
         ops.delete(status.kv.key),
-        ops.delete(queue_keys.done + item),
-    ]  # if it moves back
+        ops.delete(queue_keys.done + item),  # an old redirect, if the job moves back
+    ]
     operations += forget_left(places, old_id, status.kv, job)
     for limit in job.limits:
         entry_prefixes = places.waiting(limit), places.admitted(limit)

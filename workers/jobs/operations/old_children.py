@@ -121,6 +121,9 @@ async def blocking_children(
 ) -> list[JobId]:
     """Return those unfinished children of an earlier run that must end before a new run starts.
 
+    A child does not block if `cancel_replaced` would reach and end it, or if it or an ancestor has
+    the owner ANYONE, which means that it is needed regardless of its parent.
+
     `redone` is their ancestor, if the new run is a redo of that job.
     """
     entries = await _read_unique_entries(job_space, children)
@@ -157,9 +160,8 @@ async def check_none_continues(
     Raises:
         Refused: some children block the run; the message lists them.
     """
-    entries = await _read_unique_entries(
-        job_space, children
-    )  # first, so that any later join is detected
+    # Read these first, so that a caller who joins a child after the check is detected.
+    entries = await _read_unique_entries(job_space, children)
     blocking_ids = await blocking_children(job_space, children, redone)
     if not blocking_ids:
         return await _select_replaced_children(job_space, children, entries)

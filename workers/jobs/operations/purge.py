@@ -134,6 +134,7 @@ async def end_each(
     """
     limits = await read_order_limits(job_space, job_ids)
     remaining_by_limit = Counter(limits.values())
+    # End those first that cannot run yet: all but the oldest `width_of(limit)` of each key.
     blocked_ids = list[JobId]()
     for job_id in newest_first(limits):
         limit = limits[job_id]
@@ -163,9 +164,12 @@ async def _plan_removal_order(
     depths = Counter[str]()
     ranks = Counter[JobId]()
     rank_by_limit = Counter[str]()
+    # Oldest first, compute how deeply each job is nested. A family is the prefix shared by the
+    # groups of one parent's children.
     for job_id in reversed(ids):
         _, family = limit_and_family[job_id]
         depths[FlowKeys(job_space.places, job_id).family("")] = depths[family] + 1
+    # Newest first, rank each job by its depth, but never ahead of a newer job of its order key.
     for job_id in ids:
         limit, family = limit_and_family[job_id]
         ranks[job_id] = max(depths[family], rank_by_limit[limit])
@@ -261,9 +265,8 @@ async def delete(
 async def drop(site: JobSpace, chunk: Sequence[JobStatus], warn: Warn = None) -> int:
     """Remove at most 64 jobs as `purge` does; return how many were removed."""
     chunk = [status for status in chunk if not await leads_to_job(site, status)]
-    with_skipped_undos = await skipped_by_removal(
-        site, chunk
-    )  # first, as the journals go with the jobs
+    # Read this first, because the journals are deleted with the jobs.
+    with_skipped_undos = await skipped_by_removal(site, chunk)
     removed = await _drop_with_retries(site, chunk)
     for job_id in removed:
         if job_id in with_skipped_undos:

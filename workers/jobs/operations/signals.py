@@ -268,6 +268,8 @@ async def _try_deliver(
     status = await find_by_key(job_space, new_job.job.unique)
     if (clash := find_key_clash(new_job, status)) is not None and unique_entry is not None:
         raise clash
+    # Three cases: a job can receive the signal, an ended job still reserves the key, or a new job
+    # must be started.
     if clash is None and status is not None and status.job is not None:
         source = job_under(job_space.places.signals, delivery.source)
         if source and status.id.queue not in (source.queue, new_job.queue):

@@ -110,6 +110,7 @@ async def error_groups(job_space: JobSpace, queue: str = "") -> list[ErrorGroup]
         for state, count in zip(_STATES, counts[group_id], strict=True)
         for order in (SortOrder.NONE, SortOrder.DESCEND)[:count]
     ]
+    # These reads fetch the oldest and the newest index entry of each group and state.
     edge_entries: dict[str, list[KeyValue]] = {group_id: [] for group_id in chosen_ids}
     replies = await read_each(job_space.client, [read for _, read in reads])
     for (group_id, _), reply in zip(reads, replies, strict=True):

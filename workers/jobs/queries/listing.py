@@ -95,6 +95,8 @@ async def newest_jobs(
         prefix = place_of(job_space, queue, next(iter(states)))
         end: bytes | None = ops.prefix_end(prefix)
         while end is not None:  # once for each priority with that many jobs
+            # Keys sort by priority, then by age. Once a priority has yielded `limit` jobs, the scan
+            # restarts below that priority's keys.
             pages = Pages(
                 job_space.client,
                 prefix,

@@ -26,7 +26,7 @@ from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.states import State
 
 SCANNED_MAX = 20_000  # jobs per call, roughly
-# Jobs from one range; more with each read.
+# Page sizes for one range: the first, and the largest that it grows to.
 FIRST_READ = 64
 READ_MAX = 4_096
 _DIGITS = 20
@@ -147,7 +147,7 @@ async def _merge_ranges(
         for key_range in ranges:
             if key_range.has_more and not key_range.kvs:
                 await key_range.read(job_space, revision)
-        # Unread jobs are older than this one.
+        # All unread jobs are older than `oldest`, so buffered jobs from there on can be merged now.
         oldest = max(
             (_sequence_of(key_range.kvs[0]) for key_range in ranges if key_range.has_more),
             default=b"",

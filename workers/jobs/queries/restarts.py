@@ -104,6 +104,8 @@ async def _find_restarted_ancestor(
     job_space: JobSpace, job_id: JobId, job: Job, notes: dict[str, list[KeyValue]]
 ) -> str:
     """Describe the job's ancestor that has restarted, or return "". `notes` is a cache."""
+    # Check each ancestor against its own child in the chain. An origin is a job ID, which has a
+    # colon, or the group of a pipeline stage. "" stands for omitted ancestors.
     for origin, child in filter(all, pairwise((*job.origins, job_id))):
         owner = origin
         stage = ""

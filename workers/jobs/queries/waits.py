@@ -178,7 +178,11 @@ def _group_adjacent_items(items: list[bytes]) -> list[list[bytes]]:
 
 
 class SharedWaits:
-    """All waits for jobs of one queue in one event loop."""
+    """All waits for jobs of one queue in one event loop.
+
+    Jobs are identified by their item, which is the part of the ID after the queue's name. One task
+    reads the outcomes of newly awaited jobs in batches, and starts watches for the rest.
+    """
 
     def __init__(self, site: JobSpace, queue: str) -> None:
         self._job_space = site

@@ -106,7 +106,12 @@ class _CountEnd:
 
 
 class LegacyCounts:
-    """Counts the jobs of unpartitioned queues for scheduled runs. Only the steward writes."""
+    """Counts the jobs of unpartitioned queues for scheduled runs. Only the steward writes.
+
+    A stage's `Mark` records how many successes its runs have consumed so far; the next run counts
+    from there. An `Opening` records that a stage stopped waiting for one scheduled time, whether it
+    opened or not. A leaf is a single condition of a gate.
+    """
 
     def __init__(
         self, client: KeyStore, places: Places, rules: RuleVersions, *, is_steward: bool
@@ -341,10 +346,12 @@ class LegacyCounts:
         mark = stored_mark.mark
         kv = only(await self._client.get(key))
         earlier_opening = decode_as(kv.value, Opening) if kv else None
+        # A past run is for an earlier scheduled time than the mark has reached.
         is_past = info.due_unix_ms < mark.number
         is_repair = run.retries or info.cause in _REQUESTED_CAUSES
         if earlier_opening is None and is_repair:
             earlier_opening = await self._find_renamed_opening(run, info)
+        # Determine how long stragglers would belong to this run.
         count_end = (
             _CountEnd(earlier_opening.closes_unix_ms, earlier_opening.unsure_unix_ms)
             if earlier_opening
@@ -361,6 +368,7 @@ class LegacyCounts:
                 unsure_unix_ms=count_end.unsure_unix_ms,
             )
             opening_txn = PendingTxn((), (opening.put(key),))
+        # A stage that has opened for this time, or the repair of a past time, does not wait again.
         is_already_counted = earlier_opening.is_open if earlier_opening else (is_past and is_repair)
         if is_already_counted:
             states = dict(observation.states)
@@ -368,6 +376,7 @@ class LegacyCounts:
             return evolve(
                 observation, states=states, opening=opening_txn, counted=frozenset(count_leaves)
             )
+        # After waiting a whole interval, count the jobs that were guessed to be stragglers.
         if mark.guessed and not (is_past or stage.gate_timeout):
             guess_expiry_ms = (
                 _get_wait_start_unix_ms(run, stage) + info.due_unix_ms - info.previous_unix_ms
@@ -379,6 +388,7 @@ class LegacyCounts:
                     observation,
                     wake_unix_ms=min(guess_expiry_ms, observation.wake_unix_ms or guess_expiry_ms),
                 )
+        # Count the successes since the mark, and decide how many of them this run takes.
         counts = await count(
             client=self._client,
             places=self._places,
@@ -418,6 +428,7 @@ class LegacyCounts:
             taken_counts, revision = await self._compute_late_run_share(
                 info, count_leaves, own_wait, taken_counts, revision
             )
+        # Build the transactions that consume them when the stage stops waiting.
         done_counts = {
             queue: previous_wait.done.get(queue, 0) + taken_counts[queue] for queue in taken_counts
         }
@@ -493,6 +504,7 @@ class Stragglers:
     Attributes:
         mark: the stage's mark, advanced past the stragglers that the next run does not count.
         revision: the revision of the last straggler; 0 if there is none.
+        are_carried: whether the next run counts some jobs that may also belong to this run.
     """
 
     mark: Mark
@@ -528,6 +540,8 @@ async def find_stragglers(
         is_partial_count = any(
             unsure_count < leaf.at_least for leaf in sizes if leaf.queue == queue
         )
+        # These are the two signs of the module's docstring. `lasted_ms` is set once the stage has
+        # had to wait for jobs.
         if unsure_count > 0 and (is_partial_count or mark.lasted_ms):
             own_revisions = possible_revisions
             if is_partial_count and mark.lasted_ms:

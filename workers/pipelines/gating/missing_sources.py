@@ -245,6 +245,7 @@ async def read_expected_sources(
         await read_missing_at(job_space, run.schedule, previous_unix_ms), run, stage
     )
     recorded_sources = [shortfall.sources for shortfall in _select_queue_shortfalls(records, queue)]
+    # The record has no counts. `_read_shortfall` caps this at the most that any source has now.
     counts = Counter(
         {source: sys.maxsize for sources in recorded_sources for source in sources.names}
     )
@@ -257,6 +258,7 @@ async def read_expected_sources(
         )
     keys = PartitionKeys.of(job_space.places, queue)
     previous_sources: frozenset[str] = frozenset()
+    # Search backwards, one window of dates at a time, for a run whose sources are known.
     for distance in range(WINDOWS_SEARCHED):
         window = _get_preceding_window(window)
         sources = count_all_sources(await read_tally(job_space.client, keys, window))

@@ -331,7 +331,11 @@ class OutdatedSearch:
 
 
 class _ScheduleInputs:
-    """Compares the openings of one schedule's stages with their direct inputs."""
+    """Compares the openings of one schedule's stages with their direct inputs.
+
+    An opening is the stored record that a stage passed its gate for a scheduled time, with the
+    revision at which it did so. Input that was written after that revision is a change.
+    """
 
     def __init__(
         self,

@@ -175,7 +175,11 @@ async def build_skip_wait_ops(
 
 
 class RunGates:
-    """Reads the gates of stages. Only the steward's instance also writes marks."""
+    """Reads the gates of stages.
+
+    Only the steward's instance also writes marks, which record how many jobs a stage has counted;
+    see `legacy_counts`. An `Opening` records that a stage stopped waiting for a scheduled time.
+    """
 
     def __init__(self, client: KeyStore, places: Places, *, is_steward: bool) -> None:
         self._client = client

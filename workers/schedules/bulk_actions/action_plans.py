@@ -141,7 +141,11 @@ async def plan_schedule(context: EditContext, name: str, decide: Decision) -> Pl
 
 @frozen
 class Planner:
-    """Plans the edits of one action, and caches the records of other actions."""
+    """Plans the edits of one action, and caches the records of other actions.
+
+    "Stops" are the pauses and skips of a schedule. A "sheet" is an imported table of schedules.
+    `next_period` is as in `EditAuthor`.
+    """
 
     context: EditContext
     kind: ScheduleKind
@@ -335,6 +339,7 @@ class Planner:
             return (
                 evolve(plan, left=describe_edit(history[-1], "removed")) if before_action else plan
             )
+        # Settings, pauses, resumes, and finally skips and moves are each undone in their own way.
         if action_version.edit.what not in ("pause", "resume", "skip", "unskip", "move", "restore"):
             plan = await self._undo_edit(plan, history, index, next_period=next_period)
             return self._restore_pause_of_sheet(plan, history[index:])

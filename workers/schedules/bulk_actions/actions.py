@@ -213,6 +213,7 @@ class Actions:
         client = self.context.client
         places = self.context.places
         marks, _ = await read_all(client, places.action_marks, prefix=True)
+        # Each unsettled action has a mark, whose value is non-empty if it is all-or-nothing.
         atomic_actions = [
             key.removeprefix(places.action_marks).decode() for key in marks if marks[key].value
         ]
