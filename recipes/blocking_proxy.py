@@ -108,7 +108,11 @@ def transact(
 
 
 class BlockingProxy:
-    """The blocking version of one object: the same names, but calls wait for their results."""
+    """The blocking version of one object: the same names, but calls wait for their results.
+
+    This module also calls a proxy the "face" of its object. The `Portal` runs coroutines on the
+    client's thread and waits for them.
+    """
 
     def __init__(self, portal: Portal, target: Any) -> None:
         self._made_on = portal
@@ -116,7 +120,7 @@ class BlockingProxy:
 
     @property
     def _portal(self) -> Portal:
-        """The client's thread. What holds nothing of the parent moves to that of a forked child."""
+        """The client's thread. After a fork, objects that survive forks use the child's thread."""
         if getattr(self._target, "_outlives_fork", False) and self._made_on.is_inherited:
             if isinstance(self._target, View):
                 self._target._notice_fork()
@@ -141,7 +145,7 @@ class BlockingProxy:
         return self if entered is self._target else wrap(self._portal, entered)
 
     def __exit__(self, *error: Any) -> None:
-        # In a child, closing a view is no use of it, which would make it a candidate.
+        # In a forked child, `_portal` counts as a use of a view, which lets it join an election.
         portal = self._made_on.find_current() if isinstance(self._target, View) else self._portal
         if portal.alive:
             portal.run(self._target.__aexit__(*error))
@@ -189,6 +193,8 @@ def _method(name: str, original: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _read(name: str, of: BlockingProxy) -> Any:
+    """Read an attribute of the wrapped object on the client's thread."""
+
     def read() -> Any:
         attribute = getattr(of._target, name)
         # The client's thread goes on changing the keys of a view while the caller iterates.
@@ -202,6 +208,7 @@ def _read(name: str, of: BlockingProxy) -> Any:
 
 
 def _call(portal: Portal, target: Any, name: str, /, *args: Any, **kwargs: Any) -> Any:
+    """Call a method of the wrapped object on the client's thread, and wait for its result."""
     method = getattr(target, name)
     if getattr(method, "thread_safe", False) and portal.alive:
         return method(*args, **kwargs)

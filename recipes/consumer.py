@@ -106,8 +106,8 @@ class Consumer:
             return await self._fit(await self._idle.claim(limit))
 
         while True:
-            if fit := await through_outages(self._session, attempt):
-                return fit
+            if items := await through_outages(self._session, attempt):
+                return items
 
     async def try_take(self, limit: int = 1) -> list[Claimed]:
         """Take up to `limit` items that are ready now. The list may be empty.
@@ -122,8 +122,8 @@ class Consumer:
         if isinstance(self._gate, ConditionGate) and not self._gate.knows_items:
             await self._gate.passed()
         while kvs := await self._claimer.try_claim(limit):
-            if fit := await self._fit(kvs):
-                return fit
+            if items := await self._fit(kvs):
+                return items
         return []
 
     async def complete(
@@ -262,7 +262,8 @@ class Consumer:
 
     def _guards(self) -> tuple[Compare, ...]:
         if isinstance(self._gate, ConditionGate) and not self._gate.knows_items:
-            # Others may have opened it. Until it is read, no claim could prefer the awaited item.
+            # These guards contradict each other, so nothing is claimed yet. The gate may be open,
+            # but it must first look up the IDs of the items that it wants claimed first.
             return (ops.exists(self._target), ops.missing(self._target))
         return () if self._gate is None else (self._gate.guard(),)
 
@@ -293,23 +294,24 @@ class Consumer:
         return (await self._client.get(tries, prefix=True, limit=CAUSES_KEPT, sort_order=order)).kvs
 
     async def _settled_at(self, marker: Marker) -> int:
+        """Return the revision at which our transaction wrote the marker, or 0 if it has not."""
         kv = only(await through_outages(self._session, partial(self._client.get, marker.key)))
         return kv.mod_revision if kv is not None and marker.ours(kv) else 0
 
     async def _fit(self, kvs: list[KeyValue]) -> list[Claimed]:
-        """Return the items that have attempts left, and move the others to the dead ones."""
+        """Return the items that have attempts left, and mark the others as dead."""
         items = [self._claimed(kv) for kv in kvs]
-        fit = [item for item in items if item.attempt <= self._queue.settings.attempts_max]
+        runnable = [item for item in items if item.attempt <= self._queue.settings.attempts_max]
         try:
             for item in items:
-                if item not in fit:
+                if item not in runnable:
                     with contextlib.suppress(StaleClaim):
                         await self.bury(item, "claimed too often without an outcome")
         except BaseException:
             # The caller gets none of them; without this, they stay held until the session ends.
             self._claimer.undo(kvs)
             raise
-        return fit
+        return runnable
 
     async def _end_attempt(self, item: Claimed, cause: str, *steps: TxnOp) -> None:
         """Record why an attempt failed, together with `steps`."""

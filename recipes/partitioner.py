@@ -71,7 +71,7 @@ class PartitionView:
             self._take(event.kv, is_there=event.kind is EventKind.PUT)
 
     def concerned(self) -> set[str]:
-        """Return the items that changes since the last call may require work on."""
+        """Return the items whose claim or assignment has changed since the last call."""
         concerned, self._concerned = self._concerned, set()
         if not self._is_divided:
             self._is_divided = True
@@ -104,7 +104,7 @@ class PartitionView:
 
 
 def item_key(prefix: bytes, place: bytes, item: str) -> bytes:
-    """Return an item's key in a place.
+    """Return an item's key under `place`, which is ITEMS or CLAIMS.
 
     Raises:
         Misuse: the item has no name, or one too long for a key.
@@ -248,7 +248,7 @@ class Partitioner:
                 concerned = view.concerned() | self._seen(mirror.revision)
 
     def _seen(self, revision: int) -> set[str]:
-        """Return the items that were claimed up to `revision`, each once."""
+        """Remove and return the items in `_unseen` that were claimed up to `revision`."""
         seen = set()
         while self._unseen and self._unseen[0][0] <= revision:
             seen.add(self._unseen.popleft()[1])
@@ -268,10 +268,13 @@ class Partitioner:
         wanted = view.wanted
         held = [item for item in items if item in self._held]
         ours = {item for item in items if item in claims and claims[item].lease == session.lease}
+        # Stop work whose claim was lost, and hand over items that now belong to other members.
         await self._stop([item for item in held if self._is_taken_away(item, view, revision)])
         await self._give_up([item for item in held if item in self._held and item not in wanted])
+        # Release our claims that have no work running and are not wanted.
         strays = [claims[item] for item in sorted(ours.difference(held, wanted))]
         await _each(lambda kv: self._release(kv.key, kv.create_revision), strays)
+        # Claim the wanted items that no other member holds.
         free = [
             item
             for item in items
@@ -357,7 +360,7 @@ class Partitioner:
 
 
 async def _each(act: Callable[[T], Coroutine[Any, Any, None]], arguments: Sequence[T]) -> None:
-    """Call `act` for all things, several at once. Raise an error once the started calls ended."""
+    """Call `act` for each argument, in concurrent batches. Raise an error after its batch ends."""
     for start in range(0, len(arguments), AT_ONCE):
         acting = map(act, arguments[start : start + AT_ONCE])
         for error in await asyncio.gather(*acting, return_exceptions=True):

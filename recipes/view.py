@@ -66,9 +66,9 @@ class View:
         self._is_patient = False
         self._has_warned = False
         self._task_pid = 0
-        self._pid = 0  # of the process in which reads need no more care; 0 while it is not open
-        self._may_stand = True
-        self._is_in_computation = False
+        self._pid = 0  # the process that opened it, or has used it since a fork; 0 if closed
+        self._may_stand = True  # whether it may join an election in this process
+        self._is_in_computation = False  # whether a build's computation forked this process
 
     @property
     def revision(self) -> int:
@@ -146,7 +146,7 @@ class View:
         await self._mirror.__aexit__(kind, error, trace)
         await self._calls.close()
 
-    # --- for the kinds of views ---
+    # --- for subclasses ---
 
     @property
     def _keys(self) -> Mapping[bytes, KeyValue]:
@@ -260,7 +260,7 @@ class View:
         self._moved = asyncio.Event()
 
     def _watch_clock(self) -> None:
-        """Notice silence: in an outage, a watch raises nothing."""
+        """Check regularly for staleness, because a watch raises nothing during an outage."""
         pause_s = STALE_S / 5
         if self._timer is not None:
             self._report()
@@ -325,6 +325,7 @@ class View:
             self._wake()
 
     def _restart(self) -> None:
+        """Restart the background task in a forked child, keeping the inherited keys."""
         if self._pid and self._task_pid != process.pid:
             self._may_stand = False
             process.keep_inherited(dict(vars(self)), dict(vars(self._mirror)))
@@ -343,7 +344,7 @@ _open: WeakSet[View] = WeakSet()
 
 @functools.cache
 def _watch_forks() -> None:
-    """Not at import: a child runs its hooks in order, and those of the transport must be first."""
+    """Register the fork hook. Not done at import, because the transport's hooks must run first."""
     if hasattr(os, "register_at_fork"):
         os.register_at_fork(after_in_child=_follow_in_child)
 

@@ -121,7 +121,7 @@ def bound_address(listening: network.socket, address: Address) -> str:
 
 
 def inode_of(address: Address) -> int:
-    """Return which file is at the path of a local address; 0 for none."""
+    """Return the inode of a local address's socket file; 0 if there is none."""
     if address.is_local and not address.path.startswith("@"):
         with contextlib.suppress(OSError):
             return os.stat(address.path).st_ino
@@ -129,9 +129,9 @@ def inode_of(address: Address) -> int:
 
 
 def close_listener(listening: network.socket, address: Address, inode: int = 0) -> None:
-    """Stop listening, and remove a local path, unless it has become another file than `inode`."""
+    """Stop listening, and delete the socket file unless its inode is no longer `inode`."""
     if (current_inode := inode_of(address)) and inode in (0, current_inode):
-        # Before closing: from then on the path may be another's.
+        # Delete it first: after the close, another process may bind the same path.
         with contextlib.suppress(OSError):
             os.unlink(address.path)
     listening.close()
@@ -175,7 +175,7 @@ def _is_own(sock: network.socket, target: Any) -> bool:
 
 
 def local_target(address: Address) -> str:
-    """Return what the system takes for a local path."""
+    """Return the socket address of a local path; a leading @ means an abstract name on Linux."""
     return "\0" + address.path[1:] if address.path.startswith("@") else address.path
 
 

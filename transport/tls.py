@@ -85,7 +85,7 @@ class TlsStream:
         self._cipher: Buffer = b""  # not sent yet
         # Size of the plaintext that was last encrypted, until all of it is sent.
         self._taken_bytes = 0
-        self._left_bytes = 0  # of that
+        self._left_bytes = 0  # encrypted bytes of that which the socket has accepted
         self.has_begun = False
         """Whether the handshake is in progress or done."""
         self.identity = ""
@@ -151,6 +151,7 @@ class TlsStream:
         return self.send(b"".join(gathered) if len(gathered) > 1 else gathered[0])
 
     def _send_early(self, data: Buffer) -> int:
+        """Send on a connection without TLS; otherwise continue the handshake and send no data."""
         if self._is_plain:
             return self._socket.send(data)
         if self._is_met or self._is_caller:
@@ -232,7 +233,7 @@ class TlsStream:
         """Check whether the other side uses TLS, from its first byte.
 
         Raises:
-            StreamFault: neither.
+            StreamFault: it does not use TLS, and plain ZMTP is not allowed or not what it uses.
         """
         self._is_met = True
         if first in _TLS_BEGINS:

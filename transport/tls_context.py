@@ -21,7 +21,8 @@ _Stamp = tuple[tuple[int, ...] | None, ...]
 class TlsContext:
     """The TLS context for new connections.
 
-    Existing ones keep theirs, until `withdrawals` rises: their owner then ends them.
+    Existing connections keep their context. When a certificate authority is removed from the
+    files, `withdrawals` increases, and the owner of those connections must close them.
     """
 
     def __init__(

@@ -36,7 +36,7 @@ from coord.transport.zmtp_poller import Poller, monotonic_ms
 
 _EVENTS = zmq.EVENT_ACCEPTED | zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_DISCONNECTED
 _SRCFD = int(zmq.SRCFD)
-_LARGEST_MESSAGES = 16  # so many of them fit into the inbox
+_LARGEST_MESSAGES = 16  # how many messages of the maximum size fit into the inbox
 _MESSAGES_PER_COLLECTION = 4096  # more than a node handles in one turn, so a backlog is noticed
 _SWEEP_MS = 100.0
 _CONNECTIONS_PER_SWEEP = 32
@@ -137,14 +137,15 @@ class ZmqPort:
         self.connections: dict[int, Incoming] = {}
         """The open connections by descriptor."""
         self.connections_max = sys.maxsize
-        """With so many, new connections are closed."""
+        """The maximum number of connections; further ones are closed."""
         self.lost_ms = -math.inf
         """When an established connection last ended."""
         self.on_ended: Callable[[Incoming], None] = lambda _connection: None
         self.strangers = RefusalReport(channel.name.lower(), on_refused)
         self.traffic = Traffic()
         """The sizes of all messages."""
-        # libzmq does not say whose handshake has succeeded, so they are counted until all have.
+        # The connections whose handshake may be unfinished. libzmq does not say which handshake has
+        # succeeded, so successes are counted until there are as many as these connections.
         self._shaking: set[Incoming] = set()
         self._shaken_count = 0
         self._unswept: deque[int] = deque()
@@ -236,7 +237,7 @@ class ZmqPort:
                 self.end(connection, "not accepted: file descriptors exhausted")
 
     def end(self, connection: Incoming, reason: str) -> None:
-        """Close a connection, for which libzmq has no call."""
+        """Close a connection by shutting its socket down, because libzmq has no call for this."""
         self.strangers.report(reason, connection.remote)
         # An error means that it has ended already.
         with suppress(OSError), _duplicate(connection.descriptor) as kept:
@@ -269,6 +270,7 @@ class ZmqPort:
                 self._sweep(connection)
 
     def _sweep(self, connection: Incoming) -> None:
+        """Close a connection that keeps sending data without ever completing a message."""
         counted = None
         with suppress(OSError), borrowed(connection.descriptor) as stream:  # it may have ended
             counted = tcp_bytes(stream)

@@ -93,7 +93,7 @@ class Listener:
         self._settings = settings
         self._is_for_members = channel is Channel.PEER
         self._tls = self._new_tls(on_refused) if self._written.is_tls else None
-        self._withdrawals = 0  # of authorities, before the present connections began
+        self._withdrawals = 0  # `TlsContext.withdrawals` when the current connections began
         self._listening = listen(self._written)
         self._inode = inode_of(self._written)
         self.address = bound_address(self._listening, self._written)
@@ -105,7 +105,7 @@ class Listener:
         self._scratch = memoryview(bytearray(SCRATCH_BYTES if self._tls else READ_BYTES))
         self._connections: dict[int, Connection] = {}
         self.connections_max = sys.maxsize
-        """With so many, new connections wait."""
+        """The maximum number of connections; further ones wait to be accepted."""
         self.routes: dict[bytes, Connection] = {}
         """Connections that have completed the ZMTP handshake, by route."""
         # Random, so that no route of this process is one from before a restart.
@@ -116,7 +116,7 @@ class Listener:
         self._inbox_bytes = 0
         self.traffic = Traffic()
         """Traffic of all accepted connections."""
-        self._halves_bytes = 0
+        self._halves_bytes = 0  # total size of incomplete messages
         self._unsent: set[Connection] = set()
         self.send_buffers: SendBuffers[Connection] = SendBuffers()
         self._handshakes = Handshakes(self._read)
@@ -230,9 +230,9 @@ class Listener:
             stream.close()  # it has disconnected
             return
         decoder = Decoder(self._welcome, self._settings.receive_bytes_max + HEADER_BYTES)
-        spoken, watch_room = self._spoken_over(stream)
+        transport_stream, watch_room = self._spoken_over(stream)
         connection = Connection(
-            stream=spoken,
+            stream=transport_stream,
             kind=self._kind,
             decoder=decoder,
             settings=self._settings,
@@ -384,7 +384,7 @@ class Listener:
                 if self._is_shaking(connection, now_ms):
                     continue
                 if self._tls is None or connection.is_ready:
-                    self._read(connection, now_ms)  # this side may not have read
+                    self._read(connection, now_ms)  # data may have arrived that was not read yet
                 if connection.is_silent(now_ms, handshake_ms):
                     is_stranger = not connection.is_ready
                     self._end(connection, _MUTE if is_stranger else "")

@@ -30,10 +30,10 @@ Target = tuple[int, Any]
 
 _READS_PER_TURN = 4
 LOOKUP_MS = 10.0  # interval for checking a name lookup
-_LONG_MS = 1_000.0  # an attempt without an answer for so long is worth telling
+_LONG_MS = 1_000.0  # `why_down` reports an attempt that is unanswered for this long
 
 OnEvents = Callable[[list[Event]], None]
-"""Told what arrived."""
+"""Called with the events that were received."""
 OnChange = Callable[[bool], None]
 """Called when the connection is established or lost."""
 
@@ -123,7 +123,7 @@ class Outgoing:
         self._parsed = parse(address)
         self._tls = tls
         self._members_only = members_only
-        self._withdrawals = 0  # of authorities, before the present connection began
+        self._withdrawals = 0  # `TlsContext.withdrawals` when the current connection began
         if self._parsed.is_tls:
             tls.current()
         self._kind = kind
@@ -184,7 +184,7 @@ class Outgoing:
         return self._connection is connection
 
     def cork(self, *, is_on: bool) -> None:
-        """Only queue messages from now on; or send those, and the next ones at once."""
+        """If `is_on`, only queue messages. Otherwise, flush them and stop queueing new ones."""
         self._is_corked = is_on
         if not is_on and self._connection is not None and self.is_up and self.unsent:
             self._flush(self._connection)
@@ -241,6 +241,7 @@ class Outgoing:
         elif self._parsed.is_tls and self._tls.follow(now_ms) != self._withdrawals:
             self._end(now_ms, WITHDRAWN)
         elif not self.is_up:
+            # Still connecting: enforce the time limit, which is longer during a TLS handshake.
             patience = PATIENCE if connection.is_shaking else 1
             self.due_ms = connection.began_ms + patience * settings.handshake_ms
             if now_ms >= self.due_ms:
@@ -248,6 +249,7 @@ class Outgoing:
             elif not connection.has_sent and not self._has_switched:
                 self._follow_name(now_ms)
         elif self._is_answering(connection, now_ms):
+            # Connected and alive: send the next heartbeat.
             taken_bytes = connection.taken_bytes
             before_bytes = connection.queued_bytes
             connection.queue_command(ping(self._ttl_ms))
@@ -283,7 +285,7 @@ class Outgoing:
                 self._asked_ms = now_ms
         if now_ms - self._asked_ms <= self._settings.heartbeat_timeout_ms:
             return True
-        self._on_ready(READABLE)  # this side may not have read
+        self._on_ready(READABLE)  # the answer may have arrived but not been read yet
         return self._connection is connection and connection.heard_ms >= self._asked_ms
 
     def close(self) -> None:
@@ -321,16 +323,18 @@ class Outgoing:
             self._pause(now_ms, "no such socket file" if is_missing else reason_of(error))
             return
         watch_room: Interest = self._poller.watch_room
-        spoken: network.socket | TlsStream = stream
+        transport_stream: network.socket | TlsStream = stream
         if self._parsed.is_tls:
             # The form used in certificates.
             host = self._parsed.host.partition("%")[0].removesuffix(".")
             context = self._tls.current()
             self._withdrawals = self._tls.withdrawals
-            spoken = TlsStream(stream, context, watch_room, host, members_only=self._members_only)
-            watch_room = spoken.watch_room
+            transport_stream = TlsStream(
+                stream, context, watch_room, host, members_only=self._members_only
+            )
+            watch_room = transport_stream.watch_room
         connection = Connection(
-            stream=spoken,
+            stream=transport_stream,
             kind=self._kind,
             decoder=Decoder(self._welcome, self._message_bytes_max),
             settings=self._settings,

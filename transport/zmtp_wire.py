@@ -124,8 +124,8 @@ class Decoder:
 
         Args:
             expected: allowed socket types of the other side.
-            message_bytes_max: larger messages are skipped and reported as Unfit; one that is more
-                than twice as large ends the connection.
+            message_bytes_max: larger messages are skipped and reported as SkippedMessage; one that
+                is more than twice as large ends the connection.
         """
         self._expected = expected
         self._message_bytes_max = message_bytes_max
@@ -212,6 +212,7 @@ class Decoder:
     # --- traffic ----------------------------------------------------------------------------
 
     def _frames(self, data: bytes, events: list[Event]) -> bytes:
+        """Decode the complete frames into `events`, and return the incomplete rest."""
         position = 0
         size_bytes = len(data)
         if self._skip_bytes:
@@ -226,6 +227,7 @@ class Decoder:
                 if flags & _LONG and size_bytes - position < _LONG_HEAD_BYTES:
                     break
                 start, end = _extent(data, position)
+            # The rare cases: a command, a part of a multipart message, or an oversized message.
             if flags & ~_LONG or self._parts or end - start > self._message_bytes_max:
                 if end > size_bytes and flags & _COMMAND and end - start <= _COMMAND_BYTES_MAX:
                     break
@@ -244,7 +246,7 @@ class Decoder:
         return data[position:]
 
     def _rare(self, flags: int, size_bytes: int, body: bytes, events: list[Event]) -> None:
-        """Handle a frame that is not a single-part message."""
+        """Handle a command, or a frame of a multipart or oversized message, which is skipped."""
         if flags & ~(_MORE | _LONG | _COMMAND):
             raise ZmtpError(f"sent a frame with unknown flags {flags:#x}")
         if flags & _COMMAND:

@@ -68,7 +68,7 @@ class Candidacy:
 
 
 class NotDue(Exception):
-    """A view was elected, but at `revision` the rebuild request was cancelled or given up."""
+    """A view was elected, but at `revision` the request was cancelled or had crashed too often."""
 
     def __init__(self, revision: int) -> None:
         super().__init__(revision)
@@ -90,14 +90,14 @@ class Builder:
         return self._abandoned_in.setdefault(process.pid, set())
 
     async def obtain(self, session: KeptLease, candidacy: Candidacy) -> Publication:
-        """Return a version: computed here if the session is elected, else by another."""
+        """Return a version: computed here if the session is elected, else by another builder."""
         publication = await while_kept(session, self._race(session, candidacy))
         if candidacy.token:
             await self._versions.tidy(candidacy.token)
         return publication
 
     async def obtain_patiently(self, candidacy: Candidacy, on_error: OnError) -> Publication:
-        """Like `obtain`, under patient sessions of its own: a new one for each that is lost."""
+        """Like `obtain`, but with its own `patient_session`, which is replaced if it is lost."""
 
         async def under_a_session() -> Publication:
             async with AsyncExitStack() as stack:
@@ -118,17 +118,18 @@ class Builder:
         return cast("Client", self._client).session(patient=True)
 
     async def _race(self, session: KeptLease, candidacy: Candidacy) -> Publication:
+        """Campaign for the leadership, but return early if another builder publishes a version."""
         waiting = until_answered(partial(self._versions.published, candidacy.after))
         return await first_result(self._lead(session, candidacy), waiting)
 
     async def _lead(self, session: KeptLease, candidacy: Candidacy) -> Publication:
         """Compute and publish when elected."""
-        standing = partial(self._election.hold, session, candidacy.name)
+        campaign = partial(self._election.hold, session, candidacy.name)
         while True:
             # Two computations of one program would probably write the same files.
             while self._abandoned:
                 await asyncio.wait(self._abandoned)
-            hold = await _repeat_until_answered(session, standing)
+            hold = await _repeat_until_answered(session, campaign)
             leadership = Leadership(self._client, session, hold.key, hold.token)
             try:
                 async with task_lock(hold):  # all tasks of a session are elected together
@@ -142,6 +143,7 @@ class Builder:
                 await hold.abandon()
 
     async def _build(self, leadership: Leadership, candidacy: Candidacy) -> Publication:
+        """As the leader, check that a version is still needed; then compute and publish it."""
         session = leadership._session
         versions = self._versions
         after = candidacy.after
@@ -184,7 +186,7 @@ class Builder:
     async def _end(
         self, leadership: Leadership, attempt: Attempt, timeout_s: float | None = None
     ) -> None:
-        """Store the end, also through an outage: `obtain` cancels this when the session ends."""
+        """Record the end of an attempt, retrying until `obtain` cancels this with the session."""
         if not leadership._session.lost.is_set():
             try:
                 async with asyncio.timeout(timeout_s):
@@ -218,7 +220,8 @@ class Builder:
     async def _content(
         self, leadership: Leadership, candidacy: Candidacy, newest: Newest
     ) -> Content:
-        # Leaders that die one by one must not fill the store.
+        """Call `compute` and store its result. Errors are also recorded in `candidacy.failure`."""
+        # Delete the blobs of earlier leaders first, or repeated crashes would fill the blob store.
         await self._versions.tidy(leadership.token)
         is_computing.set(True)  # for this task, which ends with the computation
         try:

@@ -89,7 +89,11 @@ class Copy:
 
 
 class Copies:
-    """The copies for one target."""
+    """The copies for one target.
+
+    A `Turn` is the lock that lets one process at a time change the target. Content of the target
+    is "foreign" if none of the copies has it.
+    """
 
     def __init__(self, target: Path) -> None:
         self.target = target
@@ -139,7 +143,7 @@ class Copies:
         return has_content(self.target) and not any(copy.is_in(self.target) for copy in self.all())
 
     def adopt_target(self) -> None:
-        """Make foreign content of the target the last good copy. The caller holds its turn."""
+        """Make foreign content of the target the last good copy. The caller holds the `Turn`."""
         # 0.7.0 leaves its good copy under this name when it is killed during a load.
         earlier = self.target.with_name(f".{self.target.name}.earlier")
         if earlier.exists():
@@ -154,7 +158,7 @@ class Copies:
             self.set_last_good(self._create(0, digest, lambda to: _link(self.target, names, to)))
 
     def export(self, copy: Copy) -> None:
-        """Replace the target with a copy, in one step. The caller holds its turn."""
+        """Replace the target with a copy, in one step. The caller holds the `Turn`."""
         draft = draft_of(self.target)
         for leftover in (draft, folders.old_name(draft)):
             folders.remove(leftover)

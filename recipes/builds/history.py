@@ -70,15 +70,18 @@ class History:
         return numbers[:EARLIER_MAX] + used[:EARLIER_MAX]
 
     def rollback_target(self, version: int | None, to: int | None) -> Publication | None:
-        """Return the version to publish again, or None if that is done. See `Build.roll_back`."""
+        """Return the version to publish again, or None if this rollback has already happened.
+
+        `version` is the version to withdraw, and `to` the one to restore; see `Build.roll_back`.
+        """
         newest = self.newest
         if newest is None or not self.earlier:
             raise Refused("this build has no previous version", ErrorCode.KEY_NOT_FOUND)
         previous = self.earlier[0]
-        same = f"version {previous.version} has the same content as {newest.version}"
+        same_content_text = f"version {previous.version} has the same content as {newest.version}"
         if version is None and to is None:
             if newest.content.is_like(previous.content):
-                log.warning("the rollback of a build changes nothing: %s", same)
+                log.warning("the rollback of a build changes nothing: %s", same_content_text)
             return previous
         if to is None:
             if previous.is_withdrawn and version == newest.version - 1:
@@ -92,7 +95,11 @@ class History:
             if to in (None, alternative.version):
                 return alternative
         if to is None:
-            cause = f"version {previous.version} was withdrawn" if previous.is_withdrawn else same
+            cause = (
+                f"version {previous.version} was withdrawn"
+                if previous.is_withdrawn
+                else same_content_text
+            )
             raise Refused(f"{cause}, and no earlier one is kept", ErrorCode.KEY_NOT_FOUND)
         possible = ", ".join(str(kept.version) for kept in self.alternatives) or "none"
         detail = f"cannot roll back to version {to}: {self._why_not(to)}; possible versions: "

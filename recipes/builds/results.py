@@ -144,7 +144,7 @@ class BuildResults:
 def save(
     turn: Turn, result: bytes | Blob, is_folder: bool, download: Callable[[Path], None]
 ) -> None:
-    """Replace the file or folder of a turn with a result, unless it has that result already."""
+    """Replace `turn.path` with a result while holding its lock, unless it has that content."""
     draft = draft_of(turn.path)
     with turn.kept():
         for leftover in (draft, folders.old_name(draft)):  # of a process that was killed
@@ -171,9 +171,10 @@ def decode_blob(value: bytes) -> Blob:
 
 
 def _checkpoint_all(folder: Path) -> set[Path]:
-    """Complete the open SQLite databases of a folder. Return the files that they no longer need.
+    """Checkpoint the open SQLite databases of a folder. Return their -wal and -shm files.
 
-    Those differ between equal results, and vanish whenever a forgotten connection is collected.
+    These files must not be packed: they differ between equal results, and they disappear when an
+    unclosed connection is garbage-collected.
     """
     logs = set[Path]()
     for path in folder.rglob("*"):
@@ -240,6 +241,7 @@ def _chunks(result: bytes | Path, without: Container[Path] = ()) -> Iterator[byt
 def _until(
     given_up: threading.Event, chunks: Iterator[bytes | memoryview]
 ) -> Iterator[bytes | memoryview]:
+    """Yield the chunks, but raise InterruptedError once `given_up` is set."""
     for chunk in chunks:
         yield chunk
         if given_up.is_set():

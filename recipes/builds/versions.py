@@ -156,8 +156,8 @@ class Versions:
 
     async def newest(self) -> Newest:
         """Read the newest version."""
-        beside = (ops.get(self.prefix + name) for name in BESIDE_RESULT if name not in _READ)
-        reply = await self.client.txn(success=[*self._reads(), *beside])
+        status_reads = (ops.get(self.prefix + name) for name in BESIDE_RESULT if name not in _READ)
+        reply = await self.client.txn(success=[*self._reads(), *status_reads])
         kvs = _kvs(reply.replies)
         return Newest(publication_in(self.prefix, kvs), Status.of(self.prefix, kvs), reply.revision)
 
@@ -220,6 +220,7 @@ class Versions:
         return {server.version for kv in connected if (server := decode_or_none(kv, Server))}
 
     def _slot(self, version: int) -> bytes:
+        """Return the "slot" of an earlier version: the key prefix under which it is kept."""
         return b"%s%d/" % (self._previous, version)
 
     # --- attempting ---
@@ -239,18 +240,18 @@ class Versions:
 
     async def end(self, attempt: Attempt, token: int) -> None:
         """Record the end of the attempt of the leader with `token`, if it still runs."""
-        runs = [ops.value(self.prefix + RUNNING, "==", b"%d" % token)]
+        is_running = [ops.value(self.prefix + RUNNING, "==", b"%d" % token)]
         ending = [ops.delete(self.prefix + name) for name in (RUNNING, UNFINISHED)]
         cause = ops.put(self.prefix + ATTEMPT, msgspec.json.encode(attempt))
         try:
-            await self.client.txn(runs, [cause, *ending])
+            await self.client.txn(is_running, [cause, *ending])
         except Unavailable as error:
             if error.code is not ErrorCode.NO_SPACE:
                 raise
-            await self.client.txn(runs, ending)
+            await self.client.txn(is_running, ending)
 
     async def enlist(self) -> None:
-        """Let the doctor find this build, if the user may write outside its prefix."""
+        """Add this build to the list that the doctor reads; only warn if that is refused."""
         key = LISTED + self.prefix
         try:
             await self.client.txn([ops.missing(key)], [ops.put(key)])
@@ -354,6 +355,7 @@ class Versions:
             *(ops.delete(self.prefix + name) for name in (ATTEMPT, RUNNING, UNFINISHED)),
             *also,
         ]
+        # Delete the key ranges before, between and after the slots that are kept.
         start = self._previous
         for slot in sorted(map(self._slot, kept)):
             writes.append(ops.delete(start, range_end=slot))
@@ -469,7 +471,7 @@ class Versions:
         """Return a version or a later one, which `read` finds; see `Build.wait`."""
         if path is None:
             return await self._fetch(publication, None, read)
-        withdrawals.note(path, publication.stamp.withdrawn)  # its turn may never come
+        withdrawals.note(path, publication.stamp.withdrawn)  # the lock may never be free
         async with Turn(path) as turn:
             # Another follower may have put a later version there, which must not be undone.
             built = await self._fetch((await read()).found or publication, turn, read)
@@ -507,7 +509,7 @@ class Versions:
         )
 
     async def _fetch(self, publication: Publication, turn: Turn | None, read: Read) -> Built:
-        """Return a version, or a newer one if its blob is deleted because of that one."""
+        """Download a version. If that fails and another was published since, download that one."""
         while True:
             try:
                 if turn is None:

@@ -151,7 +151,10 @@ class BuildView(View):
         return Status.of(self._versions.prefix, self._mirror.keys)
 
     async def _first_read(self) -> None:
-        """Wait once for each outage, or a server with many builds would take minutes to start."""
+        """Wait briefly for the first read, unless another view of this client has timed out.
+
+        Otherwise, a server with many builds would take minutes to start during an outage.
+        """
         other = _unanswered.get(id(self._store))
         if other is None or other._task is None or other._following.error is None:
             await super()._first_read()
@@ -197,9 +200,11 @@ class BuildView(View):
         self._fetching_since_ms = None
         self._fetching_digest = ""
 
-    # --- duties ---
+    # --- background loops ---
 
     async def _build(self) -> None:
+        """Wait until a version is needed, and then take part in one election."""
+
         def is_due() -> bool:
             return self._following.error is None and self._status.is_due
 
@@ -229,6 +234,8 @@ class BuildView(View):
             raise
 
     async def _receive(self) -> None:
+        """Wait until the published version differs from the loaded one, and try to load it."""
+
         def is_behind() -> bool:
             return self._published not in (0, self._received)
 
@@ -244,7 +251,7 @@ class BuildView(View):
             loaded = await unless(self._until_obsolete(publication), self._fetch(publication), None)
         except Exception as error:
             if isinstance(error, NotDone | MaybeDone) and not isinstance(error, StorageUnavailable):
-                raise  # of the cluster, and repeated soon
+                raise  # a cluster error, which the background loop retries
             await first_of(
                 self._recover(error, publication), self.until(lambda: self._published != tried)
             )
@@ -377,6 +384,7 @@ class BuildView(View):
         await report_server(self._versions, describe, self.until)
 
     async def _report_lost(self, lost: VersionLost) -> None:
+        """Request a rebuild of a lost version; of a later one only after REPORT_LOST_S."""
         revision = lost.revision
         now_s = asyncio.get_running_loop().time()
         (last, last_s) = self._lost
@@ -392,7 +400,7 @@ class BuildView(View):
         """Start with the last good local copy if no published version is available soon."""
 
         def is_out_of_reach() -> bool:
-            # Trouble with the next version does not keep the published one from arriving.
+            # If a version is published, ignore failures to compute the next: it can still load.
             why = View._why_stale(self) if self._published else self._why_stale()
             return why is not None and not self._is_trying_earlier
 
@@ -421,6 +429,7 @@ class BuildView(View):
             log.exception("%s cannot use the local copy of %s", self._label, self._path)
 
     async def _remove_unused(self) -> None:
+        """After CLEANUP_S, delete unused copies, and the replaced one if no version has arrived."""
         assert self._loader is not None
         received = self._received
         await asyncio.sleep(CLEANUP_S)

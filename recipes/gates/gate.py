@@ -173,8 +173,8 @@ class Gate:
                 return
             if (kv := only(reply.replies[0])) is None:
                 continue  # one of the gates it waits for was declared in the meantime
-            there = decoded(kv, Declared)
-            if there is None or not _same(there, declared):
+            existing = decoded(kv, Declared)
+            if existing is None or not _same(existing, declared):
                 raise GateDiffers(f"{self._text_name} is declared with another condition")
             return
 
@@ -245,7 +245,7 @@ class Gate:
         return Declared(self.condition, self._timer.now_unix_ms())
 
     def _epoch(self, latch: KeyValue | None, declared: Declared | None) -> Epoch:
-        """Return from when on the condition counts."""
+        """Return the revision and the time from which the condition is evaluated."""
         return Epoch(0, declared.since_unix_ms if declared else self._timer.now_unix_ms())
 
     def _unopened(self, latch: KeyValue | None) -> Compare:
@@ -278,6 +278,7 @@ class Gate:
             self._ids = {leaf: kv.key.removeprefix(names_of(leaf)) for leaf, kv in kvs if kv}
 
     async def _read(self) -> GateReading:
+        """Read the latch and the state of each part (leaf) of the condition, at one revision."""
         fixed: list[TxnOp] = [
             ops.get(self._latch),
             ops.get(self._declared),
@@ -285,29 +286,33 @@ class Gate:
         ]
         # If the gate closes again, the latch says from where to count. So it has to be read first.
         epoch = self._known_epoch()
-        asked = [reads(leaf, epoch) for leaf in self._leaves]
-        reply = await self._client.txn(success=[*fixed, *(op for ops_ in asked for op in ops_)])
+        leaf_reads = [reads(leaf, epoch) for leaf in self._leaves]
+        reply = await self._client.txn(
+            success=[*fixed, *(op for ops_ in leaf_reads for op in ops_)]
+        )
         latch, state = map(only, reply.replies[:2])
         declared = decoded(state, Declared)
         current_epoch = self._epoch(latch, declared)
         if current_epoch.revision != epoch.revision:
             self._set_epoch(current_epoch)
             return await self._read()
-        noted = {int(kv.key[len(self._met) :]): decoded(kv, Met) for kv in all_of(reply.replies[2])}
+        recorded = {
+            int(kv.key[len(self._met) :]): decoded(kv, Met) for kv in all_of(reply.replies[2])
+        }
         values = {}
-        judged = {}
-        at = len(fixed)
+        met = {}
+        offset = len(fixed)
         for number, leaf in enumerate(self._leaves):
-            replies = reply.replies[at : at + len(asked[number])]
-            at += len(replies)
+            replies = reply.replies[offset : offset + len(leaf_reads[number])]
+            offset += len(replies)
             now = self._timer.now_unix_ms()
             values[number], leaf_met = evaluate_leaf(
                 leaf, current_epoch, replies, reply.revision, now
             )
             # A record wins: a part stays met, even if its count has fallen since.
-            if leaf_met := noted.get(number) or leaf_met:
-                judged[number] = leaf_met
-        return GateReading(reply.revision, latch, declared, current_epoch, judged, values)
+            if leaf_met := recorded.get(number) or leaf_met:
+                met[number] = leaf_met
+        return GateReading(reply.revision, latch, declared, current_epoch, met, values)
 
     def _known_epoch(self) -> Epoch:
         return Epoch(0, 0)
@@ -392,11 +397,11 @@ class Gate:
             if reply.succeeded:
                 return opening, reply.revision
             latch = only(reply.replies[0])
-            there = decoded(latch, Opening)
+            existing = decoded(latch, Opening)
             # If nobody else has opened it, one of the guards has failed.
-            if latch is None or there is None or latch.mod_revision == reading.latch_revision:
+            if latch is None or existing is None or latch.mod_revision == reading.latch_revision:
                 raise NotLeader
-            return there, latch.mod_revision
+            return existing, latch.mod_revision
 
 
 class SizeGate(Gate):

@@ -129,7 +129,7 @@ class Claimer:
         return bool(self._hold((kv,)))
 
     def _hold(self, kvs: Sequence[KeyValue]) -> list[KeyValue]:
-        """Note keys, and return the new claims: a key that was claimed again, not one rewritten."""
+        """Record keys as held, and return those with a new claim, not merely a new value."""
         fresh = [
             kv
             for kv in kvs
@@ -187,8 +187,8 @@ class Claimer:
                     with session_ends(self.session):
                         fresh = self.taken(await outlasting(self._asking))
                         if self._in_doubt:
-                            # An earlier claim in doubt may have been carried out late, but not
-                            # after this one.
+                            # An earlier claim with an unknown outcome may have been applied late,
+                            # but not after this one, so one more lookup is enough.
                             fresh += await self._unnoticed()
                             self._in_doubt = False
                     return fresh
@@ -278,6 +278,7 @@ class Claimer:
         return (RangeReply(names.revision, tuple(kvs)), *others)
 
     def _record_replies(self, replies: Iterable[Reply]) -> list[KeyValue]:
+        """Record our claims from the replies of `_look_up`, and return the new ones."""
         held, *others = [op_reply for op_reply in replies if isinstance(op_reply, RangeReply)]
         assigned = {kv.key.removeprefix(self._notes) for notes in others for kv in notes.kvs}
         ours = [

@@ -150,6 +150,9 @@ class _Share:
 class Holds:
     """The places that sessions have in the lines of one recipe object.
 
+    A line is a wait queue, and a place is one key in it. A place's turn comes when it may hold the
+    lock, permit or leadership.
+
     If the session has `shares`, tasks are counted there, for each key, so that all recipe objects
     share the counts. Otherwise, each object has its own.
     """
@@ -165,9 +168,10 @@ class Holds:
         return None if self._threads_share else calling_thread.get()
 
     def place_name(self, session: KeptLease, *folders: bytes) -> bytes:
-        """Return the end of the caller's keys in `folders`; pass it to `take` without an await.
+        """Return the suffix of the caller's keys in `folders`. Call `take` before the next await.
 
-        It is the lease, unless another thread uses that. The line then orders the threads too.
+        The suffix is the lease's name. If another thread uses that, this thread gets its own
+        suffix, so that the threads also wait for each other.
         """
         usual = lease_name(session.lease)
         thread = self.thread
@@ -248,13 +252,13 @@ class Holds:
             await self._give_up(session, share, key, None)
 
     def keep(self, session: KeptLease, hold: Hold) -> None:
-        """Leave the deletion of a place to its owner, by its guard. Cancelled waits keep it."""
+        """Make the caller responsible for deleting a place; cancelled waits no longer delete it."""
         share = self._shares(session)[hold.key]
         share.users -= 1
         share.kept = hold.token
 
     def forget(self, session: KeptLease, key: bytes) -> None:
-        """Count one task less for a place, and leave the key as it is."""
+        """Decrement the number of tasks that use a place, without deleting its key."""
         if (share := self._shares(session).get(key)) is not None:
             share.users -= 1
             self._forget(session, key, share)
@@ -366,6 +370,7 @@ class Holds:
         key: bytes,
         entering: asyncio.Future[Entered] | None,
     ) -> None:
+        """Delete the key of a place, unless a task of the session still uses it."""
         if entering is not None:
             await asyncio.wait((entering,))
             if not entering.cancelled():
@@ -379,10 +384,10 @@ class Holds:
                 if not share.users and not session.lost.is_set():
                     await self.client.txn(compare=ours, success=[ops.delete(key)])
 
-            # A place that exists would block all others, so a refusal is surviveed too.
-            passing = (NotDone, MaybeDone) if share.token else OUTAGE
+            # A place that exists would block all others, so a refusal is retried too.
+            retried_errors = (NotDone, MaybeDone) if share.token else OUTAGE
             with suppress(CoordError):  # the client is closed; the key is deleted with the lease
-                await until_answered(delete, on=passing)
+                await until_answered(delete, on=retried_errors)
 
     def _shares(self, session: KeptLease) -> dict[bytes, _Share]:
         shares: dict[bytes, _Share] = getattr(session, "shares", self._alone)

@@ -20,7 +20,7 @@ _WORDS: dict[str, bool | None] = {
 
 
 def parse(raw: bytes, kind: Any, default: object = None) -> Any:
-    """Return a stored value as `kind`: the first of its readings that has that type.
+    """Return a stored value as `kind`: the first of its interpretations that has that type.
 
     NaN slips through a check such as `if value > most`, and an infinity makes a timeout endless.
     Each is valid only if `default` has it too, which shows that the program expects it.
@@ -87,6 +87,7 @@ def _fields(value: Any) -> object:
 
 
 def _readings(text: str) -> Iterator[object]:
+    """Yield the interpretations of a text: as JSON, as plain text, and as a word like "yes"."""
     try:
         yield msgspec.json.decode(text)
     except UNREADABLE:

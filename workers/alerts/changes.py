@@ -35,7 +35,11 @@ class Status(StrEnum):
 
 @frozen
 class Change:
-    """One item of a message. If it `can_wait`, it is sent with the daily reminder."""
+    """One item of a message. If it `can_wait`, it is sent with the daily reminder.
+
+    `trouble` says what else has happened to an open alert: a new kind of error, or more failures
+    after a repair.
+    """
 
     name: str
     status: Status
@@ -95,6 +99,8 @@ def _as_sent(record: Record, change: Change, now_unix_ms: int) -> Record:
     """Return the record of an open alert that has just been sent."""
     throttle_unix_ms = record.throttle_unix_ms
     if change.trouble:
+        # Each such message moves the throttle an hour ahead, which allows a burst of
+        # TROUBLES_AT_ONCE messages and then one an hour.
         ahead_ms = max(0, throttle_unix_ms - now_unix_ms) + HOUR_MS
         throttle_unix_ms = now_unix_ms + min(ahead_ms, TROUBLES_AT_ONCE * HOUR_MS)
     is_new = change.status is Status.NEW  # a pager closes no incident then
@@ -111,7 +117,10 @@ def _as_sent(record: Record, change: Change, now_unix_ms: int) -> Record:
 def _iter_changes(
     records: Mapping[str, Record], alerts: Mapping[str, Alert], now_unix_ms: int
 ) -> Iterator[Change]:
-    """Yield all changes, including those that can wait."""
+    """Yield all changes, including those that can wait.
+
+    An alert with a `cause` is an effect of another alert, and is not sent separately.
+    """
     for name, record in records.items():
         alert = alerts.get(name, None if record.sent_unix_ms else record.alert)
         if record.has_ended:

@@ -103,7 +103,9 @@ def build_alerts(
 ) -> dict[str, Alert]:
     """Return alerts under names that stay the same for as long as a problem lasts.
 
-    `series` has the series of each failed run by name. `combine_series` adds the effects of those.
+    `series` maps the alert name of each failed run to a hash that runs with the same failure share.
+    An effect is a finding that names another subject as its `cause`. Effects are added to the alert
+    of that subject here, except for failed runs, for which `combine_series` does it.
     """
     by_name = defaultdict[str, list[Finding]](list)
     effects = defaultdict[str, list[Finding]](list)
@@ -146,7 +148,7 @@ def build_alerts(
 def _with_expiry(
     alerts: Mapping[str, Alert], failed: Iterable[tuple[str, Run]]
 ) -> dict[str, Alert]:
-    """Return the alerts with `expires_unix_ms`. Only a short retention deletes a failed run."""
+    """Set `expires_unix_ms` for failed runs that are kept for less than the default time."""
     expiries = {
         problem_name(f"pipeline {pipeline}", "failed"): run.ended_unix_ms + run.keep_ms
         for pipeline, run in failed

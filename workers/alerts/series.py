@@ -14,8 +14,9 @@ from coord.workers.doctor.backlog import FIX
 def combine_series(check: Check, known: Mapping[str, Alert]) -> dict[str, Alert]:
     """Return the alerts of a check, with one for each series of failed runs.
 
-    That alert keeps the name of its first run until the last run is repaired. Runs that 0.10.0 has
-    already reported keep their own alerts, because those may have open incidents.
+    A series is the runs of one pipeline that failed in the same stages. Its alert keeps the name of
+    its first run, the "leader", until the last run is repaired. Runs that 0.10.0 has already
+    reported keep their own alerts, because those may have open incidents.
 
     Args:
         check: has an alert for each run.

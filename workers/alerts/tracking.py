@@ -30,8 +30,8 @@ def find_unexplained(
 ) -> set[str]:
     """Return the effects that were never sent alone, and that their cause no longer explains.
 
-    Acknowledging a cause covers its effects for a day, unless they grow. `acknowledged` has the
-    subjects of the acknowledged alerts.
+    An effect is an alert that another alert, its cause, explains. Acknowledging a cause covers its
+    effects for a day, unless they grow. `acknowledged` has the subjects of the acknowledged alerts.
     """
 
     def is_covered(record: Record, alert: Alert) -> bool:
@@ -83,7 +83,11 @@ def follow(
 
 
 def _follow_alert(record: Record, alert: Alert, now_unix_ms: int) -> Record:
-    """Return the record of an open alert after one more check."""
+    """Return the record of an open alert after one more check.
+
+    An extent is a tuple of numbers that measure a problem, such as a count of dead jobs. `trouble`
+    is set if the alert has a new kind of error, or has grown again after a repair.
+    """
     extent = alert.own_extent
     seen_extent = record.seen_extent or record.alert.own_extent
     seen_errors = record.seen_errors or record.alert.errors

@@ -148,7 +148,11 @@ class Execution:
         )
 
     def _may_be_cut_short(self) -> bool:
-        """Return whether the job may have returned early although its work is still needed."""
+        """Return whether the job may have returned early although its work is still needed.
+
+        That is so if the worker's shutdown has ended one of its subprocesses. It is also so if the
+        job saw its cancel flag during a shutdown, or as a cancelled job of a pipeline stage.
+        """
         if self.tail.terminated and self.context.link.has_lost_program(self.tail):
             return True
         is_wanted = self.interruption is WorkerStopping or (

@@ -105,7 +105,11 @@ class Host:
 
 
 class StartedWork:
-    """The work of one attempt; any thread may add to it. See `child_protocol.OwnedWork`."""
+    """The work of one attempt; any thread may add to it. See `child_protocol.OwnedWork`.
+
+    Work is a thread, a task, a call in a pool, or a "program", which means a subprocess. Work is
+    "polled" if the job may check on it again after `Retry` or `Snooze`.
+    """
 
     def __init__(self, host: Host, job: "StartedWork | None" = None) -> None:
         """Create an empty record; for the attempt of a step, `job` is the record of its job."""

@@ -236,7 +236,10 @@ def _module_of(frame: FrameType) -> str:
 
 
 def _add_mark(environment: Mapping[Any, Any] | None, owner: StartedWork) -> dict[Any, Any]:
-    """Return a copy of `environment` (or the inherited one) with the owner's mark added."""
+    """Return a copy of `environment` (or the inherited one) with the owner's mark added.
+
+    The mark is an environment variable that identifies the attempt which started a subprocess.
+    """
     variables = _inherited_environment() if environment is None else environment
     return {**variables, MARK_VARIABLE: owner.programs.mark()}
 

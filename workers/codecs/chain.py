@@ -40,7 +40,11 @@ _MSGPACK = b"m"
 
 
 class Codecs:
-    """A chain of codecs."""
+    """A chain of codecs.
+
+    A "mark" is an additional argument that names a codec which was applied to the arguments. A
+    "seal" is an encoded hash of the arguments, which shows whether they were changed.
+    """
 
     def __init__(self, codecs: Iterable[Codec], *, strict: bool = False) -> None:
         """Take the codecs in the order in which they encode.

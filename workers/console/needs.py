@@ -69,9 +69,9 @@ class Need(msgspec.Struct, frozen=True):
         offers: actions that can help.
         title: the name to show instead of `name`, if any.
         dead: the number of dead jobs, if it is a queue.
-        suspended: likewise, that of suspended jobs.
+        suspended: the number of suspended jobs, if it is a queue.
         problems: those of its problems that can be acknowledged, or are.
-        count: for how many subjects it stands; more than 1 only for the kind "others".
+        count: the number of subjects it represents; more than 1 only for the kind "others".
         pattern: the same for needs that differ only in names and numbers.
         cause: the kind and name of the need that explains it; "" for none.
         run: its name and scheduled time, if it is a pipeline.
@@ -116,7 +116,7 @@ async def find_needs(console: Console, overview: Overview) -> list[Need]:
             [subjects.build_need(*subject_findings) for subject_findings in sorted(group.items())]
         )
         needs += map(subjects.with_offers, shown_needs)
-    # A cause is as severe as its worst effect, and stands above it.
+    # Sort a cause as if it were as severe as its worst effect, and before that effect.
     ranks = defaultdict[str, int](lambda: len(_SEVERITY_ORDER))
     for effect in (need for need in needs if need.cause):
         ranks[effect.cause] = min(ranks[effect.cause], _SEVERITY_ORDER.index(effect.severity))
@@ -133,7 +133,7 @@ async def find_needs(console: Console, overview: Overview) -> list[Need]:
 def _truncate_needs(needs: list[Need]) -> list[Need]:
     """Limit a list to SHOWN_MAX needs, and add summaries of the omitted needs.
 
-    The patterns take turns, so that one widespread problem does not hide the others.
+    Needs are picked round-robin by `pattern`, so that one widespread problem does not hide others.
     """
     needs_by_pattern = defaultdict[str, list[Need]](list)
     for need in needs:

@@ -1,4 +1,4 @@
-"""Operations, whose annotations both validate requests and describe them in OpenAPI.
+"""API operations: handlers whose annotations validate requests and describe them in OpenAPI.
 
 An operation is served under `/api/v1`. If a release has offered it under `/api`, it is also served
 there, and reads requests as leniently as that release did.
@@ -173,11 +173,11 @@ def operation(
         route: the method and the path, such as "GET /queues/{name}".
         released: whether it is also served under `/api`, or its other path there.
         name: the name in generated clients; by default, that of the function.
-        answer: if it returns a dict, the types of its fields, with "?" after the names of those
-            that may be missing; `[FIELDS]` is a list of such, and `(FIELDS, None)` one or null.
+        answer: if it returns a dict, the types of its fields. A name that ends in "?" is optional.
+            `[FIELDS]` means a list of such dicts, and `(FIELDS, None)` means one dict or null.
         events: if it returns server-sent events, the type of their data by name.
         query: further parameters of the query, which the function reads itself.
-        verbatim: programs get the answer with the secrets that URLs in it may have.
+        verbatim: do not hide secrets in the response's URLs, unless a console page is asking.
     """
     method, path = route.split()
     if isinstance(released, str):

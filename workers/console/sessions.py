@@ -30,7 +30,7 @@ IDLE_S = 3600.0  # a session ends after this time without a request; open pages 
 SESSIONS_MAX = 2_000  # including pending logins; each session has its own connections
 LOG_INS_MAX = 8  # simultaneous logins; others wait
 WRONG_S = 1.0  # delay after a wrong password, against guessing
-TEMPORARY_S = 60.0  # then a temporary token logs in again, since only a login checks its expiry
+TEMPORARY_S = 60.0  # how long a temporary token's login is reused; only a login checks its expiry
 RENEW_S = 2.0  # between renewals of a session's lease, which also reveal a logout elsewhere
 LEASE_TIMEOUT_S = 2.0  # so that the console still answers while the cluster has no leader
 _TOKEN_SLACK = 1.05  # a token is valid up to a twentieth longer than requested
@@ -192,8 +192,8 @@ class Sessions:
     async def bearing(self, token: Token, *, is_cookie: bool = False) -> AsyncIterator[str]:
         """Yield a session for a token of the cluster, which concurrent requests share.
 
-        Only the lease of a cookie is renewed and revoked. That of another token belongs to a
-        program, and may hold its locks.
+        The token's lease is renewed and revoked only if `is_cookie`. The lease of any other token
+        belongs to a program, which may use it for its locks.
 
         Raises:
             Refused, Unavailable: see `log_in`.

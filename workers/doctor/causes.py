@@ -27,6 +27,7 @@ def with_causes(findings: Sequence[Finding], facts: Facts) -> list[Finding]:
     direct_causes = {finding: next(suspects.of(finding), "") for finding in problems}
     # A subject is a root cause if it has a problem that no other subject explains.
     roots = {finding.about for finding, cause in direct_causes.items() if not cause}
+    # Follow each finding's chain of causes to its root.
     next_causes = {
         finding.about: cause
         for finding, cause in direct_causes.items()
@@ -42,6 +43,7 @@ def with_causes(findings: Sequence[Finding], facts: Facts) -> list[Finding]:
             effects[cause].append(evolve(finding, cause=cause))
         else:
             causes.append(finding)
+    # List the effects after the last problem of their root's subject.
     last_by_subject = {
         finding.about: finding for finding in causes if finding.severity is not Severity.NOTE
     }
@@ -161,6 +163,8 @@ class _CauseIndex:
         about = effect.about
         problem = effect.problem
         suspects = [*self._awaits.get((about, problem, effect.scope), ())]
+        # Pipelines explain dead jobs only if every sampled job belongs to a pipeline that has a
+        # reported or acknowledged problem.
         if problem == "dead" and (queue := self._dead.get(about)):
             queue = queue.by_function.get(effect.scope, queue)
             dead = (*queue.dead, *queue.latest_dead)

@@ -18,7 +18,7 @@ from coord.workers.jobs.lifecycle.error_kinds import is_retrying
 from coord.workers.limits.pauses import length_ms
 from coord.workers.limits.store import LimitView
 
-PILE_JOBS = 1_000  # this many jobs are a backlog even if their waits are declared
+PILE_JOBS = 1_000  # this many jobs count as a backlog even if their waits are declared
 _PAGE_JOBS = 100
 
 
@@ -41,12 +41,12 @@ def pause_ms(job: Job, pauses: Mapping[str, int]) -> int:
 
 
 def line_of(kv: KeyValue) -> bytes:
-    """Return the prefix of the jobs with the same place and priority."""
+    """Return the key prefix of a job's "line": the jobs with its queue, state and priority."""
     return kv.key[: kv.key.rindex(b"/") + 2]
 
 
 class DeclaredWaits:
-    """The declared waits of a space at one time."""
+    """The intended waits in a job space at one time. A "head" is the first job of a line."""
 
     def __init__(self, job_space: JobSpace, pauses: Mapping[str, int], now_unix_ms: int) -> None:
         self._job_space = job_space

@@ -73,9 +73,10 @@ async def find_flow_findings(
 
 
 async def _scan_journals(store: JobStore) -> tuple[dict[JobId, bool], dict[JobId, Record]]:
-    """Return the unfinished jobs that may have a finding, and those that may wait for a signal.
+    """Scan the journals of unfinished jobs, and return two dicts by job ID.
 
-    The first come with whether the finding may be a warning, and the others with their wait.
+    The first has the jobs that may have a finding, with True if that may be a warning. The second
+    has the jobs that may be waiting for a signal, with the record of that wait.
     """
     prefix = store.places.flows
     now_unix_ms = store.job_space.timer.now_unix_ms()

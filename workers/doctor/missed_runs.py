@@ -55,7 +55,8 @@ async def read_lost_due_times(
 ) -> tuple[LostDue, ...]:
     """Return the latest missed and the latest expired run of each schedule that has one.
 
-    A schedule that cannot have any needs no read of its own.
+    A "mark" is a key that records a missed or expired scheduled time. Runs are read only for the
+    schedules that have a mark, or whose runs can expire.
     """
     places = SchedulePlaces(job_space.places)
     marks = [
@@ -93,6 +94,7 @@ async def read_lost_due_times(
         ]:
             count -= latest_unix_ms in last_expired_times
             lost[name, "expired"] = LostDue(listed, earlier_times[0], "expired", count=count)
+    # Check whether each schedule's latest run has expired.
     keys = [
         job_space.places.run_outcome(listed.schedule.name, run.number) for listed, run in expirable
     ]

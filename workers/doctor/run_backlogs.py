@@ -111,7 +111,10 @@ def _build_skipped_backlog(listed: Listed) -> Backlog:
 
 
 async def _read_pending_backlog(job_space: JobSpace, listed: Listed, now: int) -> Backlog:
-    """Return the backlog of a schedule's pending runs, with its catch-up rate if overdue."""
+    """Return the backlog of a schedule's pending runs, with its catch-up rate if overdue.
+
+    A pending run is due but has not started; the schedule's state calls it owed or buffered.
+    """
     schedule = listed.schedule
     state = listed.state
     first_unix_ms = state.owed[0].first.due_unix_ms if state.owed else state.buffered_unix_ms
@@ -170,7 +173,7 @@ async def read_stage_backlogs(
             if await is_replaced(job_space, pipeline, run):
                 return None
         except (UnknownPipeline, Misuse):
-            return None  # deleted meanwhile, or unreadable, so that the steward fails it
+            return None  # deleted meanwhile, or unreadable, in which case the steward fails it
         reads = [
             ops.get(prefix, prefix=True, limit=1)
             for prefix in _iter_open_group_prefixes(job_space, pipeline, run)
@@ -178,6 +181,7 @@ async def read_stage_backlogs(
         first_keys = (
             kv.key for reply in await read_each(job_space.client, reads) for kv in reply.kvs
         )
+        # The queue of the first unfinished job of each stage in progress.
         queues = {
             f"queue {key.rpartition(b'/')[2].decode().partition(':')[0]}" for key in first_keys
         }

@@ -57,7 +57,7 @@ from coord.workers.schedules.scheduler.stored_form import decode_backfill
 from coord.workers.schedules.store import Listed, ScheduleStore
 
 PIPELINES_MAX = 200  # per read
-KEYS_MAX = 10_000  # likewise
+KEYS_MAX = 10_000  # per read
 
 
 @frozen
@@ -100,8 +100,8 @@ class RunHealth:
         shut: the explanation of each closed gate.
         open: the gates that are open.
         lost: the missed and the expired runs of each schedule.
-        carried: the schedules and stages without a `gate_timeout` that have counted jobs which may
-            be those of another run, each with the last time of that.
+        carried: the stages without a `gate_timeout` whose gate may have counted jobs of another
+            run, each as (schedule, stage, when that last happened in Unix ms).
         outdated: the schedules with runs whose input has changed since.
         incomplete: the schedules with runs that have continued without some of their sources.
         missing: by pipeline, the sources that were missing when its gate timed out.

@@ -26,7 +26,8 @@ from coord.workers.overview.values import Overview
 from coord.workers.statistics.writer import SNOOZING_PATIENCE_MS, only_snoozes
 from coord.workers.worker_registry import CurrentJob
 
-# The extents of a failing function: an acknowledgement of the first does not cover the second.
+# Values for `Backlog.extent`, the size of a problem. Acknowledging that some jobs of a function
+# fail does not silence the finding that all of them do.
 _SOME_JOBS = (0,)
 _ALL_JOBS = (1,)
 
@@ -40,6 +41,7 @@ async def read_started_backlogs(
     """
     now = overview.unix_ms
     places = job_space.places
+    # Read the jobs to examine: running ones that are old or retried, and waiting retries.
     running = [
         (worker.name, JobId(*job.id.split(":", 1)), job)
         for worker in overview.workers
@@ -56,6 +58,7 @@ async def read_started_backlogs(
     ids = [*(job_id for _, job_id, _ in running), *retrying]
     ids_and_kvs = zip(ids, await read_keys(job_space.client, keys), strict=True)
     jobs = {job_id: job for job_id, kv in ids_and_kvs if kv and (job := decode_job(kv.value))}
+    # Group the retrying jobs by queue and function, except those that now make progress.
     recovered = {job_id for _, job_id, current_job in running if is_progressing(current_job, now)}
     failing = defaultdict[tuple[str, str], dict[JobId, Job]](dict)
     for job_id, job in jobs.items():
@@ -79,6 +82,7 @@ async def read_started_backlogs(
         if job_id in jobs
     ]
     stalled = [backlog for backlog in backlogs if backlog.is_stalled(now)]
+    # Newest first, so that the oldest backlog of each subject and scope wins in the dict.
     stalled.sort(key=lambda backlog: -backlog.since_unix_ms)
     return [*{(backlog.about, backlog.scope): backlog for backlog in stalled}.values()]
 

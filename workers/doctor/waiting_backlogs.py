@@ -115,6 +115,7 @@ async def read_waiting_backlogs(
     counts = {place: view.counts[State.PARKED] for place, view in views.items()}
     for place, kvs in (await read_heads(job_space, counts)).items():
         heads += [(views[place], State.PARKED, kv) for kv in kvs]
+    # A head that has returned after a delay may have waited less than the jobs behind it.
     returned_heads = []
     candidates = []
     for view, state, kv in heads:
@@ -192,10 +193,12 @@ class _BacklogReader:
         queue = view.name
         waiting_unix_ms = waiting_since(job)
         since = waiting_unix_ms or self._now_unix_ms
-        is_new = not self._served_by[queue] and self._was_never_served(view, job)
+        is_never_served = not self._served_by[queue] and self._was_never_served(view, job)
         # A job without a timestamp is reported immediately if no worker can claim it.
         is_stuck_without_time = not waiting_unix_ms and (view.shut or not self._served_by[queue])
-        if self._now_unix_ms - since < PATIENCE_MS and not (is_new or is_stuck_without_time):
+        if self._now_unix_ms - since < PATIENCE_MS and not (
+            is_never_served or is_stuck_without_time
+        ):
             return
         count = view.counts[State.READY] + view.counts[State.PARKED]
         job_id = JobId(queue, kv.key.rpartition(b"/")[2].decode(errors="replace"))
@@ -204,6 +207,7 @@ class _BacklogReader:
         backlog = Backlog(
             f"queue {queue}", "waiting", what, since, count=count, advice=advice, scope="backlog"
         )
+        # A queue that is closed by anything other than a gate needs no further explanation.
         if pauses := sorted(why for why in view.shut if not why.startswith(GATE)):
             advice = f"{FIX}queue resume {queue}" if PAUSE.decode() in pauses else ""
             why = f"it is closed by {', '.join(pauses)}"
@@ -214,6 +218,8 @@ class _BacklogReader:
             )
             self._explained_backlogs.append(evolve(backlog, is_held=True, scope="paused"))
             return
+        # For a gate that lets this job pass, count the wait from the gate's last change. For a gate
+        # that blocks it, remember the oldest blocked job.
         blockers = set(view.shut)
         for gate, gate_state in self._gates.get(queue, ()):
             if GATE + gate.name not in blockers or Release.of(gate, gate_state).covers(kv, job):
@@ -227,7 +233,9 @@ class _BacklogReader:
             ):
                 self._oldest_by_gate[gate.name] = since, kv
         if not blockers:
-            self._add_unblocked(JobStatus(job_id, state, kv, job), job, backlog, is_new=is_new)
+            self._add_unblocked(
+                JobStatus(job_id, state, kv, job), job, backlog, is_new=is_never_served
+            )
 
     def _add_unblocked(
         self, status: JobStatus, job: Job, backlog: Backlog, *, is_new: bool
@@ -284,6 +292,7 @@ class _BacklogReader:
         ):
             if head.backlog.is_stalled(now):
                 stalled.setdefault(head.backlog.about, head)
+        # Look up why the oldest of the stalled jobs are waiting.
         unexplained = (head for head in stalled.values() if not head.backlog.why)
         oldest = nsmallest(EXPLAINED_MAX, unexplained, key=_since_unix_ms)
         for head in await with_each(oldest, self._explain):
@@ -291,6 +300,7 @@ class _BacklogReader:
         explained = sorted(self._explained_backlogs, key=lambda backlog: -backlog.since_unix_ms)
         backlogs = {about: head.backlog for about, head in stalled.items()}
         backlogs |= {backlog.about: backlog for backlog in explained if backlog.is_overdue(now)}
+        # Add the backlogs of gates, and of functions that get no turn in a busy queue.
         gate_backlogs = await with_each([*self._oldest_by_gate], self._read_gate_backlog)
         reported = {(head.status.id.queue, head.job.name) for head in stalled.values()}
         starved = await self._find_starved(

@@ -261,7 +261,11 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
         return PendingCall(self._drive(effects), self._replay.run)
 
     async def _drive(self, effects: Effects[R]) -> R:
-        """Carry out the effects of a call, and return its result."""
+        """Carry out the effects of a call, and return its result.
+
+        `effects` is a generator without I/O. It yields each action that it needs, such as a write
+        or a wait, and receives the action's result or exception.
+        """
         task = task_here.get()
         try:
             if task is not None:

@@ -2,7 +2,7 @@
 
 Every timeout and sleep of asyncio ends in `call_later` or `call_at` of the event loop. If the
 application has asked for it, it becomes a recorded call. The timers that libraries use for their
-own purposes, and all tasks and timers outside of bodies, are left alone.
+own purposes, and all tasks and timers outside a durable function's own code, are left alone.
 """
 
 import asyncio
@@ -124,7 +124,7 @@ def _create_task(
 
 def _needs_name(work: object, frame: FrameType) -> bool:
     """Return whether a new task needs its own `TaskCalls`, named after its coroutine."""
-    if getattr(work, "__name__", "") == "_drive":  # a call of the flow, which has its name
+    if getattr(work, "__name__", "") == "_drive":  # a call such as `flow.step`, already named
         return False
     # Only Python 3.11 makes a task in `wait_for`; names must not change with an upgrade of Python.
     for _ in range(4):
