@@ -287,6 +287,8 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         """
         parts = days, hours, minutes, seconds, ms
         due_unix_ms = deadlines.time_limit(self._timer.now_unix_ms(), timeout, until, parts)
+        # Identify the call by its time limit as given, because a computed deadline changes with
+        # each replay.
         limit: int | tuple[int, int] = 0
         if due_unix_ms:
             limit = (deadlines.length_ms(timeout, parts), deadlines.at(until) if until else 0)
@@ -503,6 +505,7 @@ class FlowBase(DurableContext, Generic[Done, Won]):
             outcome = replay.run.outcome.halt or raised
         else:
             if inspector := inspector_here.get():
+                # In tests, replay the finished run to check that the function is deterministic.
                 self._replay = second_replay = replay.again()
                 second_result, error = yield Execute(body)
                 self._replay = replay

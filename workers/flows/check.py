@@ -102,7 +102,7 @@ class DryRun:
         self.position = ""
         self.on_flow_message: Callable[[bytes], None] | None = None
         self.guessed = ""
-        """The added call that has returned None in place of its result."""
+        """The first call inserted by a release whose result the dry run needs but cannot know."""
         self.retroactive: list[str] = []
         self.waits: list[SignalWait] = []
         """The name, the type and the line of each signal wait that the replay has reached."""
@@ -170,6 +170,7 @@ class DryRun:
         for head in itertools.starmap(head_of, self._signals.items()):
             waits = [wait for wait in (*self.waits, *future_waits) if wait[0] == head.name]
             waits = [current_waits.pop(head.name)] if head.name in current_waits else waits
+            # Each wait is (signal name, expected type, source line).
             problems = [
                 explain_unreadable_signal(values, declared.codecs, head, wait[1]) for wait in waits
             ]
@@ -320,12 +321,14 @@ async def _load_dry_run(job_space: JobSpace, status: JobStatus) -> DryRun:
         kvs, _ = await read_all(job_space.client, prefix, prefix=True)
         return {key[len(prefix) :].decode(errors="replace"): kvs[key].value for key in sorted(kvs)}
 
-    stored, signals, undo = await asyncio.gather(
+    stored, signals, undo_reply = await asyncio.gather(
         read_by_name(keys.prefix), read_by_name(keys.signals), job_space.client.get(keys.undo)
     )
-    undo_kv = only(undo)
-    act = decode_user_action(undo_kv.value) if undo_kv else None
-    return DryRun(status.id, status.job, stored, act.what if act else None, signals)
+    undo_kv = only(undo_reply)
+    cancel_request = decode_user_action(undo_kv.value) if undo_kv else None
+    return DryRun(
+        status.id, status.job, stored, cancel_request.what if cancel_request else None, signals
+    )
 
 
 def _replay_all(runs: list[DryRun], release: Release) -> list[Forecast]:

@@ -94,9 +94,11 @@ def classes_in(annotation: Any) -> Iterator[type]:
 
 
 def find_class(name: str, base: type = object, likely: tuple[type, ...] = ()) -> Any:
-    """Return the subclass of `base` with a name, or None.
+    """Return the subclass of `base` with a qualified name, or None.
 
-    If the class has moved, return its namesake among `likely`, or else its only loaded namesake.
+    `likely` has the classes that the caller expects, such as those of an annotation. If the class
+    has moved to another module, return the class of the same name among `likely`, or else the only
+    loaded class of that name.
     """
     matching_class: object = next((cls for cls in likely if qualified_name(cls) == name), None)
     module = name.partition(":")[0]
@@ -174,7 +176,7 @@ def _get_generic_metadata(cls: Any) -> Mapping[str, Any]:
 
 
 def mark_unset(value: Any, unset: Mapping[str, list[str]]) -> Any:
-    """Mark the fields of models as unset that version 0.4.0 has listed, and return the value."""
+    """Mark the model fields that a shape of version 0.4.0 lists as unset; return the value."""
     for path, instance in _find_data_objects(value):
         if path in unset and hasattr(instance, "model_construct"):
             instance.model_fields_set.difference_update(unset[path])
@@ -202,6 +204,15 @@ def _get_zone_name(value: object) -> str:
 
 def split(value: Any) -> tuple[Any, Any]:
     """Return a value's plain form and its shape. The shape is None if the value is plain.
+
+    The plain form has only what msgpack can represent. A shape is a tuple, one of:
+
+    - (container name, the shapes of its items)
+    - (class name, the shapes of its fields by name); a Pydantic model adds the names of its set
+      fields, and its type arguments
+    - (class name, None), for a class that `from_plain` restores
+    - ("hex", None), ("zone", zone name) or ("http", library), for a large integer, a datetime with
+      a named zone, or an object of an HTTP library
 
     Raises the same errors as `to_plain`.
     """
@@ -276,15 +287,15 @@ def join(plain: Any, shape: Any, likely: tuple[type, ...] = ()) -> Any:
     """
     if shape is None:
         return plain
-    name, inner, *model_details = shape
+    name, detail, *model_details = shape
     if name == "zone":
-        return from_plain(plain, datetime).astimezone(ZoneInfo(inner))
+        return from_plain(plain, datetime).astimezone(ZoneInfo(detail))
     if name == "hex":
         return int(plain, 16)
     if name == "http":
-        return http_values.join(plain, inner)
+        return http_values.join(plain, detail)
     if name in _MAPPINGS:
-        pairs = zip(plain.items(), inner, strict=True)
+        pairs = zip(plain.items(), detail, strict=True)
         items = {
             join(key, key_shape, likely): join(element, element_shape, likely)
             for (key, element), (key_shape, element_shape) in pairs
@@ -293,13 +304,13 @@ def join(plain: Any, shape: Any, likely: tuple[type, ...] = ()) -> Any:
     if name in _COLLECTIONS:
         return _COLLECTIONS[name](
             join(element, element_shape, likely)
-            for element, element_shape in zip(plain, inner, strict=True)
+            for element, element_shape in zip(plain, detail, strict=True)
         )
     if (cls := find_class(name, likely=likely)) is None:
         raise LookupError(f"the class {name} does not exist, or is not imported")
-    if inner is None:
+    if detail is None:
         return from_plain(plain, cls)
-    fields = {key: join(field, inner.get(key), likely) for key, field in plain.items()}
+    fields = {key: join(field, detail.get(key), likely) for key, field in plain.items()}
     if hasattr(cls, "model_construct"):
         parameters = tuple(
             find_class(class_name, likely=likely) for class_name in model_details[1:]

@@ -48,9 +48,10 @@ class Hasher:
     but is never stored.
 
     Attributes:
-        loose: what may be different at each replay, and so only hints at the identity: objects
-            without a plain form, and the ids and times that default factories make.
-        took_shortcut: whether the last hashes have relied on earlier ones.
+        loose: the values that the last call of `parts` left out of its hashes, because they may
+            differ between replays: objects without a plain form, and the IDs and times that
+            default factories make.
+        took_shortcut: whether the last call of `parts` continued the hash of a grown list.
     """
 
     def __init__(self) -> None:
@@ -184,6 +185,7 @@ def differing_arguments(
         for name, digest in given.items()
         if name not in recorded and digest != defaults.get(name)
     }
+    # Compare the names that only one side has: first parameters, then captured variables.
     for are_captured in (False, True):
         removed, added = (
             {name: hashes[name] for name in hashes if name.startswith(READ) is are_captured}

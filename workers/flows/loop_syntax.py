@@ -56,7 +56,11 @@ def lines_of(loop: LoopNode) -> range:
 
 @functools.lru_cache(maxsize=256)
 def carried_variables(code: CodeType, loop: LoopNode) -> dict[str, int]:
-    """Return the variables in which a round may leave something for later, each with its line."""
+    """Return the variables that may carry a value out of one iteration, each with its line.
+
+    These are variables that the loop accumulates into, that it reads before assigning them, or that
+    only some iterations assign and later code reads.
+    """
     lines_by_variable = _find_accumulators(loop)
     first_uses: dict[str, ast.Name] = {}
     for name in sorted(_find_names(loop), key=lambda name: (name.lineno, name.col_offset)):
@@ -161,7 +165,7 @@ def _find_accumulators(loop: LoopNode) -> dict[str, int]:
 
 
 def _find_root_variable(target: ast.expr) -> ast.Name | None:
-    """Return the variable that holds `x` or `x.a.b`; None for the state of a loop."""
+    """Return `x` for `x` or `x.a.b`; None if the path includes `.state`, a loop's saved state."""
     while isinstance(target, ast.Attribute) and target.attr != "state":
         target = target.value
     return target if isinstance(target, ast.Name) else None

@@ -29,29 +29,30 @@ async def refuse_plaintext(
     """Raise Misuse if the application of a job would encrypt a value, and `codecs` would not.
 
     `job` is an id, or the name of a function. `override` names the option that allows it.
-    If the user may read too little to tell, that is refused as "permission denied".
+    If the user may not read enough to decide this, raise PERMISSION_DENIED.
     """
     if codecs and codecs.encrypts:
         return
     status = None
-    is_hidden = isinstance(job, JobId)
+    # This stays True only if the lookup is denied, which leaves the `with` block early.
+    is_job_hidden = isinstance(job, JobId)
     with if_permitted():
         status = await find(job_space, job) if isinstance(job, JobId) else None
-        is_hidden = False
+        is_job_hidden = False
     catalog = await read_catalog(job_space.client, job_space.places)
     declarations = list(_find_declarations(catalog, status.name if status else job))
-    if is_hidden and not declarations:  # it may be any durable function of any queue
+    if is_job_hidden and not declarations:  # it may be any durable function of any queue
         published = (
             parameters for release in catalog.published for parameters in release.functions.values()
         )
         declarations = [parameters for parameters in published if parameters.version]
-    # Such a function would drop even a signal that has no value.
+    # A function that requires encryption would drop even a signal that has no value.
     if any(parameters.requires_seal for parameters in declarations):
         raise misuse(f"job {job} requires encryption; specify its application with -A")
     args = status.job.args if status and status.job else ()
     codec_names = [arg.removeprefix(MARK) for arg in args if arg.startswith(MARK)]
     codec_names += [name for parameters in declarations for name in parameters.codecs]
-    is_unknown = catalog.is_hidden or (is_hidden and not declarations)
+    is_unknown = catalog.is_hidden or (is_job_hidden and not declarations)
     if value is not None and is_unknown and not _has_encryption(codec_names):
         raise error_from(
             ErrorCode.PERMISSION_DENIED,

@@ -51,7 +51,7 @@ def reachable(roots: Iterable[object], module: str) -> Iterator[FunctionType]:
 
 def _unwrap(wrapper: Any) -> list[object]:
     """Return the objects inside a method, partial, job function or decorated function."""
-    cls = type(wrapper)  # asking the object itself could wake a lazy proxy
+    cls = type(wrapper)  # `isinstance` could make a lazy proxy load its target
     if cls in (MethodType, staticmethod, classmethod):
         return [wrapper.__func__, getattr(wrapper, "__self__", None)]
     if issubclass(cls, functools.partial):
@@ -84,6 +84,7 @@ def _find_imports(function: FunctionType) -> Iterator[str]:
             for instruction in dis.get_instructions(code)
             if instruction.opname != "EXTENDED_ARG"
         ]
+        # The level of a relative import is loaded two instructions before IMPORT_NAME.
         for level, instruction in zip(instructions, instructions[2:], strict=False):
             if instruction.opname == "IMPORT_NAME":
                 package = function.__globals__.get("__package__")
@@ -92,7 +93,7 @@ def _find_imports(function: FunctionType) -> Iterator[str]:
 
 
 def import_ahead(roots: Iterable[object], module: str) -> bool:
-    """Make the imports within reachable functions now; return whether any module was new.
+    """Run the `import` statements of reachable functions now; return whether any module was new.
 
     Only the code chooses what is imported, never a name that is stored in a journal.
     """

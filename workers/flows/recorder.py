@@ -103,7 +103,11 @@ log = structlog.get_logger("workers")
 
 @define(eq=False)
 class _PendingWrite:
-    """Operations that wait for their transaction; `then` is called when that is answered."""
+    """Operations that wait for their transaction; `then` is called when that is answered.
+
+    `is_alone` gives the write a transaction of its own, after a shared one was refused. `is_append`
+    means that it has only stream items, so that later items may be merged into it.
+    """
 
     ops: Sequence[TxnOp]
     then: Callable[[], None]
@@ -119,18 +123,22 @@ class _PendingWrite:
 class FlowClaim:
     """What a worker knows about one claim of a durable function.
 
+    A *run* is one call of the function; a claim can have several if a process is killed. The *mark*
+    is the version and journal format that a durable job carries among its arguments; see `Mark`.
+
     Attributes:
         keys: the keys of the job.
         cancel: the reason, once its cancellation was requested.
-        left: the last message of its run.
+        left: the `Leave` message with which its run ended; an empty one until then.
         refusal: why one of its writes has failed; no later one is made.
         is_mark_unstored: whether the job has a mark that only its outcome would store.
-        is_noted: whether the run of its schedule, if any, is known to have recorded steps.
+        is_noted: whether its scheduled run, if it has one, is already marked as having steps.
         holds_debounce: whether it has entered the line of its debounce key under this claim.
         rewrites: how often this worker has changed the claimed key.
         enqueued: how many children it has enqueued under this claim.
         mark: the mark of its last write.
         last_records: the writes that share the transaction of the job's outcome.
+        limits: by step, the timer of its hard limit and the write that records its timeout.
         questions: the requests being served, by run and request number.
     """
 
@@ -193,7 +201,7 @@ class Children(Protocol):
 
 
 class Recorder:
-    """Serves the durable functions of one session, and of those that take its jobs over."""
+    """Serves the durable functions of a worker's session, and of sessions that resume them."""
 
     def __init__(
         self,
@@ -220,7 +228,7 @@ class Recorder:
         self._on_enqueued = on_enqueued
         self._check_lease = check_lease
         self._ready: dict[Held, None] = {}
-        """The jobs with writes, none of which is under way."""
+        """The jobs that have queued writes, and no write in flight."""
         self._txns_in_flight = 0
         self._is_scheduled = False
         self._answered = asyncio.Event()
@@ -326,8 +334,8 @@ class Recorder:
         """
         flow_claim = self.flow_claim(held)
         writes = flow_claim.writes
-        may_skip = is_done and (flow_claim.is_noted or run_of(held.job) is None)
-        final_puts = _collect_final_puts(flow_claim, held.kv.key) if may_skip else None
+        may_join_outcome = is_done and (flow_claim.is_noted or run_of(held.job) is None)
+        final_puts = _collect_final_puts(flow_claim, held.kv.key) if may_join_outcome else None
         if final_puts is not None:
             flow_claim.last_records = (
                 (final_puts or flow_claim.last_records) if held.job.result_ttl_ms else ()
@@ -564,8 +572,8 @@ class Recorder:
             self._client.get(flow_claim.keys.undo),
         )
         if (kv := only(undo)) is not None:
-            act = decode_user_action(kv.value)
-            flow_claim.cancel = act.what if act else ""
+            cancel_request = decode_user_action(kv.value)
+            flow_claim.cancel = cancel_request.what if cancel_request else ""
         return Answer(0, found=_strip_key_prefix(prefix, page.kvs), more=page.more)
 
     async def _check_level(self, check: CheckLevel) -> Answer:
@@ -772,7 +780,7 @@ def _build_change_op(keys: FlowKeys, change: Change) -> TxnOp:
         case Edit.TAKE_SIGNAL:
             return ops.delete(keys.signals + name)
         case Edit.FORGET_CHILDREN:
-            # Those that have not ended stay known, for a cancellation.
+            # Keep the unfinished children of a loop, so that a cancellation can find them.
             return ops.delete(keys.children + (name and name + b"/ended/"), prefix=True)
 
 

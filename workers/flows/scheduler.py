@@ -42,9 +42,17 @@ R = TypeVar("R")
 class Scheduler:
     """Decides which call of an async durable function continues next.
 
+    A call can wait here in five ways. `_release` serves them in this order:
+
+    - `turn`: it has a final record, and returns in the order of the records.
+    - `begin`: it wants to start new work, after the pending turns.
+    - `settled`: it needs to know whether other tasks will reach the remaining records.
+    - `wait`: it waits for a time, a signal or a job.
+    - `race`: its event has happened, but another call may have an earlier one.
+
     Attributes:
-        working: how many calls run a step, or wait for the worker.
-        reading: how many of these wait for an answer that may enter them in a race.
+        working: how many calls are running a step, or waiting for the worker.
+        reading: how many of these await an answer that may report an event; races wait for them.
         is_timing_out: whether a timer has just fired, and cancellations are its consequence.
         cancelled: what a call has raised, once the job is cancelled.
         around: returns a context for all code of the tasks.
@@ -285,6 +293,7 @@ class Scheduler:
         now_s = self._loop.time()
         waits = self._waits.values()
         busy_tasks = [task for task in self._tasks if task.is_busy]
+        # "Busy" tasks await something that is not durable, such as a socket or a thread.
         if not (waits or busy_tasks):
             for task in list(self._tasks):
                 task.deliver_cancel()  # nothing else will end its cleanup
@@ -338,17 +347,17 @@ class Scheduler:
         """Resume the next calls, with replayed ones first; return whether there were any."""
         if _release_first(self._turns):
             return True
-        beginning = self._beginning
+        to_resume = self._beginning
         self._beginning = []
-        if self._settling and not beginning and self._is_settled():
-            beginning = self._settling
+        if self._settling and not to_resume and self._is_settled():
+            to_resume = self._settling
             self._settling = []
             if self._grace_timer is not None:
                 self._grace_timer.cancel()
-        for begun in beginning:
+        for begun in to_resume:
             if not begun.done():
                 begun.set_result(None)
-        if beginning or self._poll():
+        if to_resume or self._poll():
             return True
         # A wait that is about to raise Cancelled has not read its signals, so it must not time out.
         is_cancel_next = self._run.must_cancel and not (self.working or self._racing_calls)

@@ -105,9 +105,8 @@ class Step:
             function = function.func
         names, positional_count = _list_parameters(function)
         positional_names = names[: min(len(args), positional_count)]
-        if kwargs and not kwargs.keys().isdisjoint(
-            positional_names
-        ):  # a decorator takes other ones
+        # A name that is given twice shows that a decorator has changed the parameters.
+        if kwargs and not kwargs.keys().isdisjoint(positional_names):
             positional_names = ()
         numbers = map(str, range(len(positional_names) + 1, len(args) + 1))
         arguments = dict(zip((*positional_names, *numbers), args, strict=True))
@@ -131,6 +130,9 @@ class Step:
     def held(self, body: CodeType | None) -> tuple[dict[str, object], list[object]]:
         """Return the step's implicit inputs: values that count as arguments, and mutable objects.
 
+        Inner functions and lambdas are recognised by "<l" in their qualified names, from "<locals>"
+        or "<lambda>".
+
         These are a method's `self`, and the variables that an inner function captures from the
         running functions, of which `body` is the outermost. Scopes outside those are treated like
         globals.
@@ -139,7 +141,7 @@ class Step:
             return {}, []
         function = _unwrap_partial(self.function)
         if inspect.ismethod(function):
-            owner = function.__self__  # steps may change a mutable one, which a replay does not
+            owner = function.__self__  # a mutable `self` may differ in a replay, which skips steps
             if isinstance(owner, type):
                 return {}, []
             return ({"self": owner}, []) if is_immutable(owner) else ({}, [owner])
@@ -249,9 +251,8 @@ def _get_defaults(function: Any) -> dict[str, object]:
 def _holds_flow(instance: object) -> bool:
     """Return whether an object, or one of its attributes, is a flow."""
     candidates = (instance, *getattr(instance, "__dict__", {}).values())
-    return any(
-        issubclass(type(candidate), DurableContext) for candidate in candidates
-    )  # wakes no lazy proxy
+    # `isinstance` could make a lazy proxy load its target.
+    return any(issubclass(type(candidate), DurableContext) for candidate in candidates)
 
 
 def _is_bare(function: object) -> bool:

@@ -1,7 +1,7 @@
 """A task of an async durable function, which can postpone its cancellation.
 
-A cancellation that would lose a result or cut a cleanup short is delivered at the task's first
-`await` after that. It depends only on the records, so each replay cancels at the same place.
+A cancellation that would lose a result or interrupt a cleanup is postponed until the task's next
+safe `await`. This depends only on the records, so each replay cancels at the same place.
 
 Before the job ends, its remaining tasks run their `finally` and `except` blocks. Only a timeout
 interrupts those blocks.
@@ -55,11 +55,11 @@ class Supervisor(Protocol):
 class Activity(Enum):
     """What a task does, as far as its cancellation is concerned."""
 
-    BODY = auto()  #: it is in no call of the flow
-    WAIT = auto()
+    BODY = auto()  #: it is outside any call of the flow
+    WAIT = auto()  #: it is in a durable wait
     CALL = auto()  #: it is on its way to new work
     STEP = auto()  #: it awaits a coroutine, which can be stopped
-    THREAD = auto()
+    THREAD = auto()  #: it awaits a step in a thread, which cannot be stopped
     RESULT = auto()  #: its call has had its effect, and must return
 
 

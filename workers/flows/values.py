@@ -55,7 +55,11 @@ log = logging.getLogger("coord.workers")
 
 
 class Values:
-    """Encodes and decodes for the function `job`, with the codecs of its application."""
+    """Encodes and decodes for the function `job`, with the codecs of its application.
+
+    A value is stored in plain form, as built-in types. Its *shape* records its original classes;
+    see `classes.split`. To *seal* is to apply the codecs, such as compression and encryption.
+    """
 
     def __init__(self, codecs: Codecs | None, job: str, *, is_lenient: bool = False) -> None:
         self._is_lenient = is_lenient
@@ -382,7 +386,7 @@ def _encode_without_secrets(instance: Any) -> object:
 
 
 def _is_inheritable(cls: type) -> bool:
-    """Tell whether a failure can have a class without changing how Python or a worker treats it."""
+    """Tell whether a StepFailed can also derive from `cls` without getting special treatment."""
     special = (
         StepFailed,
         Retry,

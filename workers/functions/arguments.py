@@ -110,14 +110,17 @@ class Signature:
         """Check named arguments and return them in plain form, allowing missing ones."""
         plain = dict(given)
         hints = self._hints.found
-        unchecked = []
+        # Convert to plain form. A scalar of exactly the annotated type needs no further work.
+        converted_names = []
         for name, value in given.items():
             kind = type(value)
             if kind not in _SCALAR_TYPES or hints.get(self._get_parameter_name(name)) is not kind:
                 plain[name] = self._to_plain_argument(name, value)
-                unchecked.append(name)
+                converted_names.append(name)
+        # Validate by converting back, and write type notes, which record the classes that the plain
+        # form loses.
         notes = {}
-        for name in unchecked:
+        for name in converted_names:
             restored = self._restore_argument(name, plain[name])
             # The plain form of most dicts and lists is restored to an equal value.
             if name in self._plain_names and _is_equal(restored, given[name]):
@@ -126,8 +129,10 @@ class Signature:
                 notes[name] = note
         if not self._with_number_sets:
             return with_argument_notes(plain, notes) if notes else plain
+        # Version 0.7.0 did not sort sets of numbers, and stored keys and journals depend on its
+        # order. If sorting makes a difference, keep both forms; see `SetArguments`.
         unsorted = dict(plain)
-        for set_argument in self._with_number_sets.intersection(unchecked):
+        for set_argument in self._with_number_sets.intersection(converted_names):
             unsorted[set_argument] = self._to_plain_argument(
                 set_argument, given[set_argument], sorts_numbers=False
             )
@@ -264,6 +269,7 @@ class Signature:
         Raises:
             BadArguments: the stored arguments do not match, perhaps because the function changed.
         """
+        # Fast path: all parameters can be passed by name, and the names match.
         if self._takes_names and (
             tuple(kept) == self._names or self._required <= kept.keys() <= self._parameters.keys()
         ):

@@ -65,7 +65,12 @@ class Application(Protocol):
 
 @frozen
 class _Declaration:
-    """One version of a job function, from the application or published by a worker."""
+    """One version of a job function, from the application or published by a worker.
+
+    The last four fields apply only to a published version. `missing_options` cannot be applied
+    without the application. `misses_key` means that the function's application encrypts, and
+    `needs_app` that it requires encryption.
+    """
 
     options: JobOptions
     signature: Signature

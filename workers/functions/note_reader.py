@@ -66,6 +66,8 @@ def read_with_note(note: str, plain: object, hint: Any, subject: str, read: Any 
         warn_of_lost_types(subject, "it was edited after it was sent")
         return UNREAD
     try:
+        # Usually the annotation alone gives the right classes, and only the unset fields of models
+        # are left to mark. Otherwise build the value from the note.
         if allowed.checked is not Any:
             read = _try_plain_reading(plain, hint) if read is UNREAD else read
             if _mark_unset(read, root):
@@ -106,7 +108,11 @@ def _mark_unset(value: Any, node: TypeNode) -> bool:
 
 
 class _Builder:
-    """Builds one value from the inside out, so that validators see the right classes."""
+    """Builds one value from the inside out, so that validators see the right classes.
+
+    A type note is a tree of `TypeNode`, which names the classes that a value was sent with. A
+    *member* is one alternative of an annotation, such as `int` in `int | str`.
+    """
 
     def __init__(self, subject: str) -> None:
         self._subject = subject

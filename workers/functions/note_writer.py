@@ -26,7 +26,9 @@ UNKNOWN: Any = object()
 
 
 class NoteWriter:
-    """Describes one value. Parts that the annotation alone restores get no node.
+    """Builds one value's type note: a tree of the classes that its plain form loses.
+
+    Parts that the annotation alone restores get no node.
 
     Attributes:
         lost: the first class that arrives as another class; None if there is none.
@@ -62,6 +64,7 @@ class NoteWriter:
         else:
             cls = cls if isinstance(value, Enum) and issubclass(member.cls, Enum) else member.cls
             node = TypeNode(class_name(cls))
+        # Omit the node if the receiver would choose the same class from the annotation.
         is_subclass = cls is not member.cls and not container
         is_implied = not (allowed.is_union or is_subclass or allowed.checked is Any)
         return None if is_implied and not node.parts and not node.unset else node

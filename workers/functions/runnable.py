@@ -87,7 +87,7 @@ class Runnable:
         batch: the declaration of a batch function. If set, `call` runs one job of a batch.
         options: the options it is declared with.
         queues: the queues or patterns from which it runs; () for all.
-        handles_events: whether its jobs come from the steward, which cannot seal them.
+        handles_events: whether its jobs come from the steward, which cannot encrypt them.
         restartable, exclusive, progress_timeout_ms: see `App.job`.
         unprotected: the protections that are off in its application.
         module: the module of the function; "" if it was given its name.
@@ -191,11 +191,13 @@ class Runnable:
                 return self._await_and_note(running, result)
             running.result_note = self._write_result_note(running, result)
             return result
-        coding = self._make_codec(self.codecs, running)
+        attempt_codec = self._make_codec(self.codecs, running)
         if self.is_async:
-            return coding.around(partial(self._call_within_hooks, running), args)
-        result = self._call_within_hooks(running, coding.decoded(args))
-        return coding.after(result) if is_coroutine(result) else coding.encoded(result)
+            return attempt_codec.around(partial(self._call_within_hooks, running), args)
+        result = self._call_within_hooks(running, attempt_codec.decoded(args))
+        return (
+            attempt_codec.after(result) if is_coroutine(result) else attempt_codec.encoded(result)
+        )
 
     async def _await_and_note(self, running: Running, work: Awaitable[object]) -> object:
         result = await work
@@ -213,9 +215,9 @@ class Runnable:
 
     def _run_batch_member(self, running: Running, args: Mapping[str, object]) -> Steps:
         """Run one job of a sync batch function: yield its item, and receive its outcome."""
-        coding = self.codecs and self._make_codec(self.codecs, running)
+        attempt_codec = self.codecs and self._make_codec(self.codecs, running)
         context, positional_args, named_args = self._prepare(
-            running, coding.decoded(args) if coding else args
+            running, attempt_codec.decoded(args) if attempt_codec else args
         )
         result = None  # if a hook suppresses an exception
         try:
@@ -226,8 +228,8 @@ class Runnable:
             self._call_end_hooks_blocking(context, error)
             raise
         self._call_end_hooks_blocking(context, None)
-        if coding:
-            return coding.encoded(result)
+        if attempt_codec:
+            return attempt_codec.encoded(result)
         running.result_note = self._write_result_note(running, result)
         return result
 
@@ -282,9 +284,8 @@ class Runnable:
                 context, partial(self._start_function, running, positional_args, named_args)
             )
         if not self.hooks:
-            reset_token = job_here.set(
-                context
-            )  # as `part_of` does, which costs more than a short job
+            # This inlines `part_of`, whose overhead matters for short jobs.
+            reset_token = job_here.set(context)
             try:
                 if running.job.metered:
                     self._report_start(running)

@@ -1,8 +1,8 @@
 """The steward's chore for gates: runs one keeper per gate, and a new one if it is redefined.
 
-A keeper watches the keys that its condition depends on. One transaction reads all of them; the
-watches only tell when to read again. Each change is conditional on the definition of the gate, its
-last state, and the tenure of the steward.
+A keeper (`GateUpdater`) watches the keys that its condition depends on. One transaction reads all
+of them; the watches only tell when to read again. Each change is conditional on the definition of
+the gate, its last state, and the tenure of the steward.
 
 With `rearm="unmet"`, a gate closes only when the steward has seen the condition become false. Jobs
 can therefore start for a few more milliseconds, or until a lost steward is replaced.
@@ -184,6 +184,11 @@ class _Turn:
 class GateUpdater:
     """Keeps one gate up to date as it is defined; a redefined gate gets a new keeper.
 
+    A *batch gate* has `rearm="empty"`: each opening releases the jobs that are waiting. An
+    *awaited* job is one that an `Arrived` condition names, and a batch gate is *prepared* once
+    those jobs have succeeded. An `enqueue_many` call is *split* if the gate opens while the call
+    waits for a quota. Its remaining jobs are then released without waiting for the condition.
+
     Attributes:
         tenure: the current tenure of the steward.
         timer: the clock for conditions with times.
@@ -333,6 +338,7 @@ class GateUpdater:
         )
         wants_to_open = state.is_split or (reading.verdict.holds and not state.is_open_to_all)
         await self._hold_back_calls(now_unix_ms, is_waiting=wants_to_open and filling.has_calls)
+        # Change nothing while a stage or a call is still adding jobs that belong together.
         if filling.is_busy or (filling.has_calls and state.is_open_to_all):
             return
         new_state = await self._decide_next_state(state, reading, now_unix_ms)

@@ -220,6 +220,7 @@ def _build_leaf_reads(places: Places, leaf: StoreLeaf) -> list[Range]:
             job_id = JobId.parse(job)
             existence_reads = [ops.get(key, count_only=True) for key in job_keys(places, job_id)]
             claim_reads = held_reads(places.queue(job_id.queue), job_id.item.encode())
+            # The first three keys are those of a waiting job, and the rest those of an ended one.
             return existence_reads[3:] if ended else [*existence_reads[:3], *claim_reads]
         case PipelineDone(pipeline):
             prefixes = (places.live_pipelines, places.ended_pipelines)
@@ -266,7 +267,10 @@ def _warn_once_of_ignored_failure(name: str, failed: str, succeeded_unix_ms: int
 
 
 class _Reader:
-    """Turns the replies of one revision into the states of leaves."""
+    """Turns the replies of one revision into the states of leaves.
+
+    A *leaf* is a single condition, such as `Drained`, in a tree of `AllOf` and `AnyOf`.
+    """
 
     def __init__(
         self,
@@ -438,6 +442,7 @@ class _Reader:
         state, is_impossible = evaluate_run_done(leaf, self._run, upstream_runs)
         if is_impossible:
             self._impossible.add(leaf)
+        # If a backfill is involved, record when the awaited runs ended; see `Observation.turns`.
         previous_run = (
             upstream_runs[0] if upstream_runs and leaf.schedule == self._run.schedule else None
         )

@@ -172,7 +172,11 @@ class ConditionWatches:
 
 
 class _SharedWatch:
-    """A watch on a set of prefixes that counts their keys and wakes registered waiters."""
+    """A watch on a set of prefixes that counts their keys and wakes registered waiters.
+
+    A *level* is a key count that a trigger waits for. To learn whether a level was reached before
+    the watch began, the watch *rewinds*: it restarts from an earlier revision.
+    """
 
     def __init__(
         self, client: KeyStore, prefixes: tuple[bytes, ...], wake: Callable[[str], None]

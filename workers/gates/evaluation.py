@@ -144,8 +144,8 @@ async def _read_gate(
     leaves_to_read = [*store_leaves(gate.condition), *(queue_leaves if gate.queue else ())]
     signal_names = signal_names_of(gate.condition)
     reads = [ops.get(places.signals(gate.name) + name.encode()) for name in signal_names]
-    window = await read_window(client, places, gate, gate_state, is_steward=absent is not None)
-    mark_revision = window.mark.revision if window else 0
+    stored_mark = await read_window(client, places, gate, gate_state, is_steward=absent is not None)
+    mark_revision = stored_mark.mark.revision if stored_mark else 0
     observation, replies = await observe(
         client,
         places.space,
@@ -157,14 +157,16 @@ async def _read_gate(
     )
     states = dict(observation.states)
     guards = observation.guards
+    # A gate that rearms counts only the jobs that ended after its mark, which each opening
+    # advances; see `windows`.
     advance_mark_txn = EMPTY_TXN
-    if window is not None and gate_state is not None:
+    if stored_mark is not None and gate_state is not None:
         counts, advance_mark_txn = await count_for_gate(
             client=client,
             places=places,
             gate=gate,
             state=gate_state,
-            stored_mark=window,
+            stored_mark=stored_mark,
             revision=observation.revision,
         )
         states = states | dict(counts.states)
@@ -183,6 +185,8 @@ async def _read_gate(
     waiting_count = claimable + parked
     wake_times = [observation.wake_unix_ms, next_time(gate.condition, now_unix_ms)]
     evaluation = evaluate(gate.condition, get_leaf_state)
+    # The counts so far include jobs that a batch gate has already released. If the difference may
+    # matter, read the waiting jobs and evaluate again without those.
     batch = _NextBatch(gate)
     needs_exact_count = evaluation.holds or 0 < waiting_count <= exact_up_to
     if (

@@ -80,6 +80,8 @@ class _Gates(msgspec.Struct, frozen=True):
 
 
 class _Waiter(msgspec.Struct, frozen=True):
+    """The part of a stored schedule that has the conditions of its pipeline's stages."""
+
     pipeline: _Gates
 
 
@@ -208,7 +210,11 @@ class RuleVersions:
 
 @frozen
 class _Index:
-    """Lookups built from the `count` newest runs, cached for repeated searches."""
+    """Lookups built from the `count` newest runs, cached for repeated searches.
+
+    `decided_unix_ms` is the latest scheduled time that has a regular run, as opposed to a requested
+    one. An earlier time without a run is therefore missing, rather than still to come.
+    """
 
     count: int
     timeline: Timeline
@@ -259,8 +265,8 @@ class RunHistory:
             return None
         kv = only(await self._client.get(self._prefix, prefix=True, limit=1))
         oldest = [fired] if kv and (fired := decode_fired(self._prefix, kv)) else []
-        is_own = own.schedule == self._schedule
-        if own.covered and not is_own and not versions[-1].covers:
+        is_same_schedule = own.schedule == self._schedule
+        if own.covered and not is_same_schedule and not versions[-1].covers:
             return [AwaitedRun(own.due_unix_ms, "undeclared")]
         scheduled_times, index = await self._match_scheduled_times(
             own, versions, oldest, same_day=same_day
@@ -284,10 +290,10 @@ class RunHistory:
         runs = await self._read_run_states(
             [latest_runs[due] for due in scheduled_times if due in latest_runs],
             stage,
-            is_own=is_own,
+            is_own=is_same_schedule,
         )
         upstream_runs = [runs.get(due) or classify_missing_run(due) for due in scheduled_times]
-        if is_own and own.cause == "backfill":
+        if is_same_schedule and own.cause == "backfill":
             upstream_runs = [
                 await self._merge_single_stage_run(upstream, self._newest_first[::-1])
                 for upstream in upstream_runs
@@ -295,8 +301,12 @@ class RunHistory:
         # Times before the schedule existed are dropped, unless the waiting run belongs to another
         # schedule and is itself that old or matches no later time.
         since_creation = [upstream for upstream in upstream_runs if upstream.state != "early"]
-        is_backfill = own.due_unix_ms < created_unix_ms
-        return since_creation if is_own or (since_creation and not is_backfill) else upstream_runs
+        predates_schedule = own.due_unix_ms < created_unix_ms
+        return (
+            since_creation
+            if is_same_schedule or (since_creation and not predates_schedule)
+            else upstream_runs
+        )
 
     async def _match_scheduled_times(
         self,
@@ -337,8 +347,8 @@ class RunHistory:
 
     async def awaited_at_gate(self, waiting_run: RunInfo, leaf: RunDone) -> list[AwaitedRun] | None:
         """Like `awaited`, but also wait for the runs that a backfill is about to replace."""
-        is_own = waiting_run.schedule == self._schedule
-        if is_own and waiting_run.cause == "backfill":
+        is_same_schedule = waiting_run.schedule == self._schedule
+        if is_same_schedule and waiting_run.cause == "backfill":
             return await self.awaited(waiting_run, leaf.stage, same_day=leaf.same_day)
         # Read the backfill before the history. A run that starts between the two reads leaves the
         # backfill and enters the history, so in the opposite order it would appear in neither.
@@ -355,10 +365,10 @@ class RunHistory:
         )
         if backfill:
             pending_times -= await self._find_repaired_times(backfill, upstream_runs)
-        is_unhindered = is_own and backfill is not None and backfill.starts_all_at_once
+        cannot_deadlock = is_same_schedule and backfill is not None and backfill.starts_all_at_once
         if (
             pending_times
-            and not is_unhindered
+            and not cannot_deadlock
             and await self._is_downstream_of(waiting_run.schedule)
         ):
             # Avoid a deadlock: the backfill may be queued behind a run that waits for our schedule.
@@ -508,12 +518,12 @@ class RunHistory:
                 return previous_run
             # A slow run of the latest interval counts by its end time. An older run that merely
             # ended late, as in a backfill, does not.
-            is_last = (
+            is_latest_interval = (
                 own_unix_ms - previous_run.firing.due_unix_ms
                 < previous_run.firing.due_unix_ms - _get_interval_start(previous_run)
             )
             if (
-                is_last
+                is_latest_interval
                 and not 0
                 < (await self.outcome(previous_run)).ended_unix_ms
                 < own_unix_ms - within_ms

@@ -1,7 +1,7 @@
 """Counts ended jobs since the last opening, for a gate that rearms and a stage of a schedule.
 
-Each has a mark, which says how far it has counted. The transaction that opens it moves the mark,
-so every ended job counts for one opening.
+Each such gate or stage has a mark, which says how far it has counted. The transaction that opens it
+moves the mark, so every ended job counts for one opening.
 
     gate/now/NAME/mark                        of a gate                       value: Mark
     group/@opening/SCHEDULE/mark/STAGE        of a stage, for all its runs    value: Mark
@@ -246,18 +246,18 @@ async def _reconstruct_mark(
     since_unix_ms, number = window_start
     totals = await read_totals(client, places, success_queues(count_leaves), revision)
     consumed_counts = dict(existing_mark.done if existing_mark else {})
-    before_deaths = revision if since_unix_ms else 0
+    mark_revision = revision if since_unix_ms else 0
     for queue in sorted({leaf.queue for leaf in count_leaves} - consumed_counts.keys()):
-        count, before_queue_deaths = await count_ended_since(
+        count, revision_before_deaths = await count_ended_since(
             client, places, queue, since_unix_ms, revision
         )
-        before_deaths = min(before_deaths, before_queue_deaths)
+        mark_revision = min(mark_revision, revision_before_deaths)
         if queue in totals:
             consumed_counts[queue] = totals[queue] - count
     return (
         replace(existing_mark, done=consumed_counts)
         if existing_mark
-        else Mark(before_deaths, consumed_counts, number)
+        else Mark(mark_revision, consumed_counts, number)
     )
 
 

@@ -31,7 +31,7 @@ from coord.workers.flows.replay.matching import Entry, Matcher, is_same, is_same
 
 
 class UncertainMatch(NamedTuple):
-    """A marked call, a record that may be its own, and whether the replay tries that record."""
+    """A marked call and a record that may be its own; `is_taken` if the call uses the record."""
 
     call: Call
     entry: Entry
@@ -39,7 +39,10 @@ class UncertainMatch(NamedTuple):
 
 
 class AddedCalls:
-    """The uncertain matches of one run."""
+    """The uncertain matches of one run.
+
+    A *marked* call is one within `with flow.added():`.
+    """
 
     def __init__(self, matcher: Matcher) -> None:
         self._matcher = matcher

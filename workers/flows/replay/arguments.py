@@ -27,6 +27,10 @@ def with_first_arguments(
 ) -> Effects[Callable[[], T]]:
     """Return the call of the function, with its arguments as they were read at its start.
 
+    An argument can come from three sources. In increasing precedence, they are the annotation
+    alone, the type note (the classes that the sender stored next to the value), and the journal's
+    ARGUMENTS record. The record keeps a replay from getting another result from a validator.
+
     Args:
         run: the run, whose journal is loaded.
         body: the call, with the arguments that the annotations alone have restored.
@@ -38,6 +42,7 @@ def with_first_arguments(
     run.set_body(getattr(inspect.unwrap(body.func), "__code__", None))
     record = run.journal.records.get(ARGUMENTS)
     recorded = _decode_record(run, record)  # first, because it may load the modules of classes
+    # Decide whether type notes apply. The first run decides, and replays follow it.
     noted: Noted = {}
     if run.journal.records.keys() <= {SUSPENDED}:
         noted = yield from _decide_first_reading(run, kwargs, read_notes() if read_notes else {})
@@ -50,6 +55,7 @@ def with_first_arguments(
             warn_of_lost_types(f"job {run.link.job.name}: argument {name!r}", WITHOUT_NOTES)
     if recorded and not run.requires_note_reader:  # then the record has all noted arguments
         noted = {}
+    # Prefer a recorded value, unless the parameter now has another class.
     for name, value in recorded.items():
         current = kwargs.get(name)
         has_same_class = type(value) in (type(current), type(noted.get(name, current)))
@@ -58,6 +64,7 @@ def with_first_arguments(
     args, kwargs = replace_arguments(args, kwargs, noted)
     if ARGUMENTS not in run.journal.records:
         _keep(run, _build_record(run, kwargs, ()))
+    # An argument that failed validation is an error only if nothing has replaced it.
     for argument in kwargs.values():
         if isinstance(argument, BadArguments):
             run.journal.discard()
@@ -75,11 +82,11 @@ def _decide_first_reading(run: Run, kwargs: Mapping[str, object], noted: Noted) 
     record = None if run.declared.is_lenient else _build_record(run, noted_kwargs, noted)
     # 0.10.0 takes a recorded argument if that has the same outermost class as its own reading.
     recorded = _decode_record(run, record)
-    is_portable = all(
+    suits_old_workers = all(
         isinstance(name, str) and type(recorded.get(name, ...)) is type(kwargs[name]) is type(value)
         for name, value in noted.items()
     )
-    if is_portable or (yield from run.require_note_reader()):
+    if suits_old_workers or (yield from run.require_note_reader()):
         _keep(run, record)
         return noted
     run.set_reads_type_notes(False)

@@ -81,14 +81,18 @@ _WORK = (Kind.STEP, Kind.SLEEP, Kind.SIGNAL, Kind.RESULT, Kind.FIRST, Kind.POSIT
 
 
 class Children:
-    """The children of one run, and other jobs that it waits for."""
+    """The children of one run, and other jobs that it waits for.
+
+    A *family* is the group in the store that keeps the outcomes of the children of one loop, so
+    that they can be deleted when a round ends.
+    """
 
     def __init__(self, run: Run) -> None:
         self._run = run
         self._families: dict[str, str] = {}
         """For each child, the family that keeps its outcome."""
         self._blocked_by_parent: set[JobId] = set()
-        """The children with this job's order key or debounce key, which it must not wait for."""
+        """The children with this job's order or debounce key. Waiting for one would deadlock."""
         self._shared: set[str] = set()
         """The children that other callers may have joined by their unique keys."""
         self._outcome_names: dict[str, str] = {}
@@ -286,7 +290,7 @@ class Children:
                 record = self._run.pending(call, record, due_unix_ms)
                 is_due = self._run.is_due(record)
                 end_times = yield from self.collect(task_calls, jobs.values())
-                if is_due:
+                if is_due:  # jobs that ended after the deadline count as timed out
                     end_times = {
                         job: ended_unix_ms
                         for job, ended_unix_ms in end_times.items()

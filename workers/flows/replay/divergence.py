@@ -39,7 +39,7 @@ from coord.workers.flows.source import find_loaded, short_hash
 from coord.workers.jobs.job import JOURNAL_FORMAT
 
 ARGUMENTS = "has different arguments from the recorded"
-_IDLE = (Kind.NOW, Kind.TIMEOUT)  # calls that are no work by themselves
+_IDLE = (Kind.NOW, Kind.TIMEOUT)  # calls that do no work themselves
 _PASSING = (*_IDLE, Kind.REMOVAL)
 _LABEL_PREFIXES = ("@undo.", "@wait.", "@sleep.", "@asyncio.", ENQUEUE_LABEL)
 _PATCH_ADDED = (
@@ -94,6 +94,11 @@ def resolution_name(label: str, line: str, about: str) -> str:
 
 class Rule:
     """Detects where one run's calls diverge from its journal, and applies decisions.
+
+    A record is *due* while the replay has yet to reach it, so the end of the journal is the point
+    at which none is due. A *decision* is a person's answer from `coord job resolve`: "same" gives a
+    record to a changed call, and "new" *excuses* the record, which lets the replay skip it. A
+    record is *passed* if version 0.3.0 or 0.4.0 wrote it, and the code no longer reaches it.
 
     `fields_of` returns the fields in which an argument of a call differs from that of a record.
 
@@ -185,7 +190,8 @@ class Rule:
     ) -> Entry | None:
         """Return the record of the call that follows a recorded timeout, unless it has moved.
 
-        Only its place tells what a timeout is for, so no other call may take that place unnoticed.
+        Only its position shows which call a timeout covers. If another call now follows it, the
+        original call's record becomes due, so that `check` reports a divergence.
         """
         matcher = self._matcher
         following = next(
@@ -218,7 +224,7 @@ class Rule:
             ),
             None,
         )
-        if entry is None:  # its own record keeps it from taking that of a later call
+        if entry is None:  # record the removal, so that a replay does not skip a later call
             matcher.place(task_calls, call)
             self._journal.keep(call.name, call.new_record(Status.DONE, now_unix_ms), is_lazy=True)
             return
@@ -234,14 +240,16 @@ class Rule:
             self._journal.amend(entry.name, replace(record, status=Status.ABANDONED))
 
     def _match_by_decision(self, task_calls: TaskCalls, call: Call) -> Entry | None:
-        """Return the record that an option or a person gives to a call that differs from it."""
+        """Return the record that a changed call may use despite the difference; None if none."""
         if call.is_added or call.kind in _IDLE:
             return None
         following = next(
             (entry.name for entry in self._matcher.ahead(task_calls) if self._is_open(entry)), ""
         )
-        is_unspent = following and _may_get_other_arguments(self._journal.records[following], call)
-        if not (self.decisions or call.strict is False or is_unspent):
+        is_retry_of_failure = following and _may_get_other_arguments(
+            self._journal.records[following], call
+        )
+        if not (self.decisions or call.strict is False or is_retry_of_failure):
             return None
         call.prefix = task_calls.prefix
         call.following = following
@@ -250,16 +258,22 @@ class Rule:
         if entry is None:
             return None
         record = entry.record
-        is_changed = (entry.prefix, entry.label) == (task_calls.prefix, call.label)
-        if call.strict is False and is_changed and is_same_function(record.function, call.function):
+        has_same_task_and_label = (entry.prefix, entry.label) == (task_calls.prefix, call.label)
+        # Case 1: `strict=False` uses the record although the arguments differ.
+        if (
+            call.strict is False
+            and has_same_task_and_label
+            and is_same_function(record.function, call.function)
+        ):
             if not record.note:
                 note = f"called with other arguments at {call.line}"
                 self._journal.amend(
                     entry.name, record.with_note(note, note_codes.ARGUMENTS_IGNORED)
                 )
             return entry
+        # Case 2: a failing step is retried with its corrected arguments.
         is_next = entry.name == following and is_same_function(record.function, call.function)
-        if is_changed and is_next and _may_get_other_arguments(record, call):
+        if has_same_task_and_label and is_next and _may_get_other_arguments(record, call):
             reset_record = replace(
                 self._rebind_record(task_calls, call, entry), status=Status.WAITING, checkpoint=""
             )
@@ -267,6 +281,7 @@ class Rule:
                 reset_record = replace(reset_record.with_note(""), is_mistake=False)
             self._journal.amend(entry.name, replace(reset_record, is_fatal=False, types=b""))
             return entry
+        # Case 3: a person has decided.
         decision = self._use_decision(resolution_name(call.label, call.line, entry.label))
         has_legacy_decision = record.is_legacy and legacy.was_declared_same(self.decisions, call)
         if decision and decision.note == "new":
@@ -390,14 +405,16 @@ class Rule:
             call, ending, line
         ):
             return divergence
-        has_passed = bool(self._last_legacy_name) and self._last_legacy_name not in matcher.due
+        is_past_legacy_end = (
+            bool(self._last_legacy_name) and self._last_legacy_name not in matcher.due
+        )
         for unmatched in self._unmatched_calls:
             if unmatched.is_added or self.may_run_early(unmatched):
                 continue
             if divergence := self._check_unmatched_call(unmatched):
                 return divergence
         self._unmatched_calls.clear()
-        if has_passed:
+        if is_past_legacy_end:
             for entry in [entry for entry in matcher.due.values() if entry.record.is_legacy]:
                 matcher.detach(entry.name, PASSED)
                 entry.record = self._journal.records[entry.name]
@@ -425,7 +442,8 @@ class Rule:
     def _check_missed_patch(self, call: Call | None, ending: str, line: str) -> Divergence | None:
         """Return the divergence of code that lacks a patch whose new branch the job has taken."""
         matcher = self._matcher
-        # A marker that no call has followed binds nothing, so a broken branch can be rolled back.
+        # Forget patch records at the end of the journal. No call has followed them, so a broken
+        # branch can still be rolled back.
         for entry in reversed(matcher.entries.values()):
             if matcher.was_idle or entry.record.kind is not Kind.PATCH:
                 break
@@ -451,7 +469,7 @@ class Rule:
     def _must_not_pass(self, call: Call) -> bool:
         """Tell whether even a lenient function must first come to the records that are due."""
         due_entries = [entry for entry in self._matcher.due.values() if entry.prefix == call.prefix]
-        if call.kind is Kind.POSITION:  # it would forget work that is yet to come
+        if call.kind is Kind.POSITION:  # saving would delete records that are still due
             return any(
                 entry.record.position > call.position or entry.record.kind is Kind.UNDO
                 for entry in due_entries

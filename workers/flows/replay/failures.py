@@ -32,10 +32,10 @@ def find_bug(error: BaseException, declared: Declaration) -> BaseException | Non
         if type(leaf) in (ValueError, StopIteration) and not _is_raised_explicitly(leaf, None):
             return leaf  # from Python itself, as for `a, b = three`
         is_own_class = type(leaf).__module__ != "builtins"
-        may_be_decision = is_own_class or isinstance(leaf, BUGS_UNLESS_RAISED)
+        may_be_deliberate = is_own_class or isinstance(leaf, BUGS_UNLESS_RAISED)
         if isinstance(leaf, BUGS + BUGS_UNLESS_RAISED) and not (
             isinstance(leaf, CoordError)
-            or (may_be_decision and _is_raised_explicitly(leaf, declared))
+            or (may_be_deliberate and _is_raised_explicitly(leaf, declared))
         ):
             return leaf
     return None

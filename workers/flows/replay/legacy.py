@@ -1,8 +1,8 @@
 """Support for journal records that versions 0.3.0 and 0.4.0 wrote.
 
 Those versions told calls apart by their spelling and by bytecode. They also let a replay leave its
-journal, so theirs can hold records that no code comes to any more. Nothing here is ever stored.
-Their values are read by `values`, which lies below this package.
+journal, so their journals can hold records that no code reaches any more. Nothing here is ever
+stored. `flows.values` reads their values.
 """
 
 import dis
@@ -67,7 +67,7 @@ def has_arguments(record: Record, call: Call) -> bool:
     if not (record.digest or record.occurrence):  # version 0.3.0 kept none for waits and undos
         return True
     if not record.occurrence and record.code == note_codes.ARGUMENTS_IGNORED:
-        return True  # version 0.3.0 has let it stand
+        return True  # version 0.3.0 accepted this record despite different arguments
     return (
         record.digest in (call.digest, call.unkeyed_digest)
         or record.digest in call.former_digests()
@@ -110,10 +110,12 @@ def was_declared_same(decisions: Mapping[str, Record], call: Call) -> bool:
 
 
 class Draws:
-    """The random values that version 0.4.0 has recorded, under the names in their lines of code.
+    """Replays the random values (draws) that version 0.4.0 has recorded.
 
-    They differ from the job's own sequence only if a release has added or removed draws. Without
-    that, it does no harm that another interpreter finds other names, and so no record.
+    That version identified a draw by the identifiers in the source lines that made it. Another
+    Python version may find other identifiers, and so no record. That is usually harmless, because
+    the recorded values equal the job's seeded sequence unless a release has added or removed draws.
+    Such a difference is called a *shift*.
     """
 
     def __init__(
@@ -179,6 +181,7 @@ class Draws:
         line = (sequence, names)
         name = ""
         self._counts[line] += 1
+        # Look for a record only for the draws that version 0.4.0 recorded.
         if self._counts[line] <= _RECORDED_DRAWS or self._counts[line].bit_count() == 1:
             self._counts[line, bits] += 1
             digest = digest_of((names, bits))

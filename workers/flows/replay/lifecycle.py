@@ -196,9 +196,9 @@ class Replay:
     def _classify_exit(self, error: BaseException | None) -> Exit:
         """Decide how the run ends, given the body's exception, or None if it returned."""
         run = self.run
-        suspend = Exit.CANCEL if run.gives_up else Exit.SUSPEND
+        suspend_or_cancel = Exit.CANCEL if run.gives_up else Exit.SUSPEND
         if error is not None and run.find_mistake(error) is not None:
-            return suspend
+            return suspend_or_cancel
         if run.cancellation.was_raised:
             return Exit.CANCEL
         if error is None:
@@ -209,7 +209,7 @@ class Replay:
         is_final = is_last or is_hopeless or self._is_recorded(error)
         if find_suspending_error(error, run.declared) is None:
             return Exit.FAIL if is_final else Exit.RETRY
-        return suspend if is_final or SUSPENDED in run.journal.records else Exit.RETRY
+        return suspend_or_cancel if is_final or SUSPENDED in run.journal.records else Exit.RETRY
 
     def _is_recorded(self, error: BaseException) -> bool:
         """Return whether recorded failures would make every replay raise this error."""
@@ -227,7 +227,7 @@ class Replay:
         run = self.run
         records = self.run.journal.records
         if UNDOING in records:
-            run.outcome.revoke_sleep()  # it has come as far as before
+            run.outcome.revoke_sleep()  # the replay is back where the undos began
         if error is not None and run.link.is_over:
             run.outcome.decide(error)
         run.check()
@@ -241,6 +241,7 @@ class Replay:
                 run.clear_suspension()
                 self._report_unawaited()
                 return
+            # The job is to be undone. Record that, and why, before any undo runs.
             if exit_kind is Exit.CANCEL or error is None:
                 self.compensation.check_complete("")
                 status = Status.CANCELLED
@@ -292,6 +293,7 @@ class Replay:
             if self.compensation.undos:
                 return
             run.blame(error)
+        # The next attempt may not fail, so it need not reach the calls that cleaned up this error.
         for call in run.trail.cleanups_after(error, "__cause__"):
             if call.kind is Kind.PATCH or (call.kind is not Kind.UNDO and call.position > 0):
                 run.matcher.detach(call.name)

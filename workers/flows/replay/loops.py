@@ -65,11 +65,13 @@ class Progress(msgspec.Struct, array_like=True):
 class OpenLoop:
     """A loop that has begun in this run.
 
+    A *round* is one iteration, and the *position* is the state that a round saves for the next.
+
     Attributes:
         call: its beginning, with the name of its position.
         kind: the type of its positions.
         stack: the line of each frame that has called `saved`; empty for `flow.loop`.
-        undos, spawns: how many there were before it.
+        undos, spawns: how many undos and spawned jobs the run had when the loop began.
         is_resumed: whether an earlier run has begun its current round.
         is_legacy: whether an earlier version has saved its position.
         rest: the function that has last called `save`, and the lines of its loop after that.
@@ -128,12 +130,12 @@ class Loops:
             loop.is_legacy = record.is_legacy
             if record.hint:
                 loop.progress = msgspec.msgpack.decode(record.hint, type=Progress)
-            if record.attempts:
+            if record.attempts:  # in a position's record, the number of finished rounds
                 loop.round = record.attempts
                 loop.is_resumed = True
                 loop.position = run.value(call, record, kind)
         elif not run.is_frozen:
-            # Takes the number, so that another loop of a later release cannot run in this round.
+            # Reserve the loop's number, so that a loop added by a later release cannot reuse it.
             start_record = call.new_record(Status.DONE, run.now_unix_ms())
             run.journal.amend(call.name, run.journal.numbered(start_record))
         self._count = loop.progress.loops
@@ -179,6 +181,7 @@ class Loops:
         if loop.stack and not self._find_statement(loop):
             self._publish_position(loop, value, shape)
             return loop.position
+        # Saving deletes the round's records, so refuse if a replay would still need them.
         if len(self._compensation.undos) > loop.undos:
             raise misuse(
                 f"flow.{word} would discard the undos of this round; register them earlier"
@@ -200,6 +203,7 @@ class Loops:
         if run.is_frozen:
             run.work.note_blocked(loop.call)
             yield Wait()
+        # Replace the round's records with the new position, in one transaction.
         deletions = self._forget_round(loop)
         loop.round = loop.round + 1
         loop.is_resumed = False
@@ -268,7 +272,12 @@ class Loops:
         self._calls_in_round = 0
 
     def check_call(self, call: Call) -> None:
-        """Raise Misuse if resuming from `saved` repeats a call whose record `save` deleted."""
+        """Raise Misuse if resuming from `saved` repeats a call whose record `save` deleted.
+
+        This happens if `flow.saved` does not skip the finished rounds. To detect it, the position
+        stores hashes of the first round's opening calls, and of the first call after the last save.
+        A resumed run that makes an opening call where it should make another is repeating work.
+        """
         if not (self._open and self._open[-1].stack):
             return
         loop = self._open[-1]

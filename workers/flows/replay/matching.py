@@ -108,7 +108,12 @@ class Matcher:
             history.sequence.sort(key=_get_position)
 
     def find(self, task_calls: TaskCalls, call: Call) -> Entry | None:
-        """Return the record of a call, without claiming it."""
+        """Return the record of a call, without claiming it.
+
+        The candidates are unclaimed records of the call's task with its label. The usual match is
+        the next record in order. The fallbacks are a wait whose time has changed, the record with
+        the same occurrence among identical calls, and any other record with the same arguments.
+        """
         history = self._histories.get(task_calls.prefix)
         if history is None or not history.unclaimed[call.label]:
             return None
@@ -121,6 +126,7 @@ class Matcher:
         may_pass = self.is_lenient or call.is_added or oldest.record.is_legacy
         if is_overtaken and call.kind in TIMED and not may_pass and is_same(oldest.record, call):
             return oldest  # identical waits keep their order if a release moves a step past them
+        # The usual case: the call's record is the next one.
         next_entry = next(
             (entry for entry in self.ahead(task_calls) if entry.label == call.label), None
         )
@@ -140,9 +146,11 @@ class Matcher:
             return next_entry if is_own else None
         free_number = self._find_free_number(task_calls, call.label)
         retimed = retimed if retimed and retimed.number < free_number else None
-        # Where records may be passed over, the next one may be that of a removed wait.
+        # A lenient function or an old journal may skip records, so there the next record may belong
+        # to a removed wait, and an exact match is preferred.
         if retimed and not (self.is_lenient or retimed.record.is_legacy):
             return retimed
+        # The calls are in another order than their records, so search by identity.
         occurrence = task_calls.occurrences.get(call.identity, 0) + 1
         exact = history.by_identity.get((call.identity, occurrence))
         if exact and exact.owner is None and is_same(exact.record, call):
@@ -211,7 +219,11 @@ class Matcher:
             del self._histories[entry.prefix].unclaimed[entry.label][entry]
 
     def place(self, task_calls: TaskCalls, call: Call) -> None:
-        """Give a call without a record a name, and a position before the next record."""
+        """Give a call without a record a name, and a position before the next record.
+
+        If the call comes before a due record, it gets a fractional position, so that the recorded
+        positions stay valid.
+        """
         self._count_occurrence(task_calls, call)
         history = self._histories.get(task_calls.prefix)
         ahead = list(self.ahead(task_calls)) if self.due else []
@@ -262,7 +274,7 @@ def _get_position(entry: Entry) -> float:
 
 
 def _is_due(record: Record) -> bool:
-    """Tell whether a replay must come to a record; not if nothing has followed from its call."""
+    """Tell whether a replay must reach a record, because later work may depend on its call."""
     if record.kind is Kind.TIMEOUT and record.status is not Status.DONE:
         return False
     is_idle = record.kind in (Kind.NOW, Kind.REMOVAL) or record.status is Status.ABANDONED

@@ -89,7 +89,8 @@ from coord.workers.jobs.states import State
 
 LINGER_MS = 1_000
 STORAGE_AGAIN_MS = 2_000
-# A suspended function is woken when the workers change. These are for causes that pass otherwise.
+# A suspended function is woken when the workers change. It is also rechecked at intervals within
+# these bounds, because some causes, such as an outage, end without a deployment.
 RECHECK_MS_MIN = 60_000
 RECHECK_MS_MAX = 86_400_000
 _RESULT_LABEL = re.compile(r"@result\.\w+")  # which differs from job to job
@@ -145,11 +146,16 @@ class LoopChecks(Protocol):
 class Run:
     """The state of one run. Other modules read its attributes, and change them only by methods.
 
+    A run is one execution of the function, from loading its journal until it ends or waits. Each
+    call is identified (`identify`), paired with its record (`match`), and then replayed or carried
+    out (`perform`). A record is *due* until the replay reaches it. A call is *early* if it may do
+    new work while records are still due.
+
     Attributes:
         journal: the records.
         outcome, cancellation, open_calls, trail, work: see `run_state`.
         phase: the state of the run until it halts. It never goes back.
-        mark: the mark that the job is to have.
+        mark: the version and journal format to store with the job; see `Mark`.
         body: the code of the function, once the journal is loaded.
         warnings: the problems that `warn` has logged.
         is_dry: whether it only checks the code, and must begin no work.
@@ -236,7 +242,7 @@ class Run:
 
     @property
     def must_cancel(self) -> bool:
-        """Whether waiting calls are to raise Cancelled now: not before all recorded work."""
+        """Whether waiting calls must raise Cancelled now. Recorded work is replayed first."""
         cancellation = self.cancellation
         if (
             cancellation.reason is None
@@ -248,7 +254,7 @@ class Run:
 
     @property
     def gives_up(self) -> bool:
-        """Whether a request to cancel replaces a suspension: the way out if no fix will come."""
+        """Whether to cancel the job instead of suspending it, so that users can end a stuck job."""
         return self.must_cancel and not self.matcher.due
 
     def on_answer(self, answer: Answer) -> None:
@@ -521,7 +527,11 @@ class Run:
                 self.open_calls.leave_early()
 
     def _await_cancellation(self, call: Call, record: Record) -> Effects[None]:
-        """Let the function cancel a call again; return if it may be made after all."""
+        """Give the replay time to cancel a call that the function cancelled in an earlier run.
+
+        Return if the call may be made after all. If later records may depend on the cancellation, a
+        person has to decide that.
+        """
 
         def has_consequences() -> bool:
             return any(entry.record.order > record.order for entry in self.matcher.due.values())
@@ -552,7 +562,7 @@ class Run:
         if call.kind is Kind.UNDO or not (self.is_frozen or self.must_cancel):
             return False
         if not self.is_frozen and self._is_added_early(call):
-            return False  # the handlers of the cancellation may lie behind it
+            return False  # the code that handles the cancellation may come after this call
         if call.kind is Kind.TIMEOUT:
             return self.is_frozen
         if call.kind is Kind.ENQUEUE:
@@ -577,6 +587,7 @@ class Run:
             yield FLUSH
             self.journal.note_flush()
         self.check()
+        # Every task gets Cancelled once, even if another task has already received it.
         may_be_unaware = self.cancellation.was_raised and self.phase is Phase.RUNNING
         if may_be_unaware and call.kind is not Kind.TIMEOUT and not self.tasks.knows_cancel():
             raise _MustCancel
@@ -617,7 +628,7 @@ class Run:
     def pending(self, call: Call, record: Record, due_unix_ms: int) -> Record:
         """Record that a call waits; its time is fixed by the first such record."""
         if due_unix_ms and call.former_timeouts and not record.due_unix_ms:
-            due_unix_ms = self.matcher.inherit_end(call)  # its own limit has replaced them
+            due_unix_ms = self.matcher.inherit_end(call)  # keep the deadline of its former timeouts
         elif record.order and record.status is Status.WAITING:
             return record
         due_unix_ms = record.due_unix_ms or due_unix_ms

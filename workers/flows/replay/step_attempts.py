@@ -78,6 +78,9 @@ RATE_HOLD_MS = 2_000  # how long a retry under a rate waits for the other steps 
 class StepAttempts:
     """Makes the attempts of the steps of one run.
 
+    A step is *in doubt* if nobody knows whether its last attempt took effect. A *mistake* is an
+    error that indicates a bug in the code; see `Run.find_mistake`.
+
     Attributes:
         mutating: the steps that have changed their arguments in this run.
     """
@@ -116,6 +119,7 @@ class StepAttempts:
             if records_start:
                 record = yield from self._record_start(call, record)
             record = yield from self._run_attempt(call, step, kind, record)
+            # Under a rate limit, a retry needs a token of its own; see `_back_off`.
             needs_token = run.link.job.metered
         return record
 
@@ -176,9 +180,13 @@ class StepAttempts:
         """Tell whether even a short attempt must not begin before its start is recorded."""
         run = self._run
         is_after_failure = run.link.attempt > 1 and not run.journal.has_progressed
-        may_kill = is_after_failure or record.error_kind == LOST_KIND
+        may_kill_worker = is_after_failure or record.error_kind == LOST_KIND
         # `flow.key` derives from the name, which no other call may get after a crash and a release.
-        return may_kill or self._is_at_most_once(step) or (call.may_read_key and not record.order)
+        return (
+            may_kill_worker
+            or self._is_at_most_once(step)
+            or (call.may_read_key and not record.order)
+        )
 
     # --- what an earlier run has left ---
 
@@ -312,7 +320,7 @@ class StepAttempts:
     def _build_notices(
         self, call: Call, step: Step, record: Record, checkpoint: str
     ) -> list[Limit | StepStarted]:
-        """Return what the worker needs to record the end of a step that cannot do so itself."""
+        """Return the messages with which the worker can record a step's crash or timeout."""
         run = self._run
         notices = list[Limit | StepStarted]()
         record = _with_checkpoint(record, checkpoint)
@@ -408,10 +416,12 @@ class StepAttempts:
             return run.journal.keep(call.name, record)
         is_new_error = record.error_kind not in (_get_error_kind(error), ChildProcessError.__name__)
         if is_new_error and record.attempts >= self._get_attempt_limit(step, record):
-            record = replace(record, attempts=0)  # the error that has used them up is gone
+            record = replace(record, attempts=0)  # a different error gets a new set of attempts
         record = self._build_failure_record(call, step, record, error)
         if not record.is_final or call.kind is Kind.UNDO or self._is_hopeless(step, error):
             return self._store_failure(call, record)
+        # That was the last attempt. Fail the step, unless the error must suspend the function and
+        # the body does not catch it.
         mistake = run.find_mistake(error)
         suspending_error = (
             find_suspending_error(error, run.declared) if mistake is None else mistake
@@ -433,7 +443,7 @@ class StepAttempts:
     def _is_caught(
         self, call: Call, error: BaseException, handlers: Handlers, *, is_mistake: bool
     ) -> bool:
-        """Tell whether the body handles the failure of a step; StepFailed catches no mistake."""
+        """Tell whether the body catches a step's error; for a mistake, not via StepFailed."""
         run = self._run
         if handlers.is_gathered and not is_mistake:
             return True

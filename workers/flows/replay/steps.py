@@ -67,6 +67,8 @@ class StepCalls:
         call.former_digests = partial(legacy.step_digests, step, run.keyed)
         values, objects = step.held(run.body)
         run.give(call, step.arguments | values, is_exact=kind is Kind.UNDO)
+        # A hash that took a shortcut may only find a finished record. Otherwise it would be stored,
+        # so compute it exactly.
         if run.hasher.took_shortcut:
             entry = run.matcher.find(task_calls, call)
             if entry is None or not entry.record.is_final:
@@ -85,6 +87,7 @@ class StepCalls:
         present_defaults = {
             name: default for name, default in defaults.items() if default is not ...
         }
+        # Hashing resets `loose`, which must keep describing the call's own arguments.
         loose = self._run.hasher.loose
         hashes = self._run.hashed(present_defaults)
         self._run.hasher.loose = loose
@@ -127,6 +130,7 @@ class StepCalls:
             run.journal.amend(call.name, record)
         if record.status is Status.DONE:
             return None if call.kind is Kind.UNDO else run.value(call, record, kind, step.function)
+        # The step has failed permanently. Rebuild its exception from the record.
         trace = run.values.unseal_text(record.error)
         name = short_name(call.name)
         line = headline(trace)

@@ -99,6 +99,10 @@ def invitation_op(places: Places, in_office: Compare, lease: int = 0) -> Put:
 class KnownLimits:
     """One producer's cache of limit rules.
 
+    To *admit* a job is to count it against its limits and make it ready. The steward permits
+    producers to do that through the *invitation*, a key that contains the condition for its tenure.
+    Without a known invitation, `_in_office` is `_never`, a condition that is always false.
+
     The cache may be stale, so each admission checks the cached rules in its conditions.
     """
 
@@ -161,7 +165,7 @@ class KnownLimits:
                 self._rules[name] = _Rule(kv.mod_revision, _decode_terms(kv.value))
 
     def give_up(self, new_job: NewJob, error: CoordError) -> bool:
-        """Pause direct admission if it may have caused `error`, and return whether it may.
+        """Pause direct admission if it may have caused `error`; return True in that case.
 
         A role may lack the permission for all direct admissions, or only for those under a rate.
         Members of older versions cannot compare counts.
@@ -210,6 +214,7 @@ class KnownLimits:
         rank_digit = rank(new_job.priority).encode()
         stem = new_job.queue.encode() + b":" + rank_digit
         compare = [self._in_office, is_open(queue_keys), *self._require_no_older_jobs(new_job)]
+        # Under each limit, write an admitted entry where parking would write a waiting one.
         replacements: dict[bytes, Put] = {}
         for limit, terms in terms_by_limit.items():
             compare += self._require_available(limit)

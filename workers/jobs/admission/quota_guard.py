@@ -94,8 +94,10 @@ class QuotaGuard:
         self._timer = timer
         self._quotas: dict[str, Quota] = {}
         self._revision = 0
-        self._fresh_ms = range(0)  # while no quota counts as added or changed
-        self._read_ms = range(0)  # the same for removed ones, which a condition does not notice
+        # The period in which no quota is assumed to have been added or changed.
+        self._fresh_ms = range(0)
+        # The period in which the last full read is trusted. Only a read notices a removed quota.
+        self._read_ms = range(0)
         self._measured: dict[str, _Measurement] = {}
         self._measurement_count = 0
         self._reserve_lock = asyncio.Lock()
@@ -122,6 +124,8 @@ class QuotaGuard:
         if not (self._quotas and self._is_any_under_quota(new_jobs)):
             if self._timer.now_unix_ms() in self._fresh_ms or _is_accepted.get():
                 return await self._client.txn(compare, success, failure)
+            # No quota is known to apply, but the cache has expired. Check it in the same
+            # transaction if possible, to save a round trip.
             enqueue_txn = ops.txn(compare, success, failure)
             if len(success) <= _NESTED_OPS_MAX and (
                 reply := await self._send_if_quotas_unchanged(enqueue_txn)

@@ -2,11 +2,11 @@
 
     attempts used = tries + started_claim
 
-An attempt is used by its start, and a claim is no attempt. When a lease ends, the store returns a
+Starting a job uses an attempt; merely claiming it does not. When a lease ends, the store returns a
 job with its last value, so a worker writes a start into that value first (`started`). The store
 also numbers the claims of a key, and `started_claim` is the number of the claim that was started.
 
-    tries               the attempts used, less `started_claim`; negative only beside that
+    tries               the attempts used, minus `started_claim`; may be negative if that is set
     started_claim       0, unless a start is recorded that has no outcome yet
     started_in_company  whether a crash of that run may be the fault of other jobs
     lost                how many used attempts were lost with workers, and are not in the history
@@ -109,7 +109,11 @@ def has_room_for_record(kv: KeyValue) -> bool:
 
 
 def needs_proof(job: Job, lost_claims: int) -> bool:
-    """Tell whether a job would run twice if its lost worker was too old to record starts."""
+    """Tell whether a job would run twice if its lost worker was too old to record starts.
+
+    Such a job has a single attempt and a lost claim. It may run only with proof that the lost
+    worker would have recorded a start.
+    """
     return job.attempts_max == 1 and (bool(job.lost_at) or (lost_claims == 1 and not used(job)))
 
 
@@ -140,6 +144,8 @@ def claimed(job: Job, claims: int, *, trusts_records: bool = True) -> Claimed:
         trusts_records: whether a lost claim without a record is known not to have started.
     """
     job = lost(job, claims - 1, trusts_records=trusts_records)
+    # `parked` counted the claims in `lost_at` provisionally. If records are trusted, those claims
+    # never started, so give their attempts back.
     unstarted_claims = len(job.lost_at) if trusts_records else 0
     used_attempts = max(0, job.tries - unstarted_claims)
     losses = min(max(0, job.lost - unstarted_claims), used_attempts)
@@ -165,7 +171,10 @@ def claimed(job: Job, claims: int, *, trusts_records: bool = True) -> Claimed:
 
 
 def started(job: Job, claims: int, attempt: int, *, in_company: bool) -> Job:
-    """Return the job with the start of `attempt` recorded under the claim number `claims`."""
+    """Return the job with the start of `attempt` recorded under the claim number `claims`.
+
+    `in_company` means that other jobs run alongside it, and may be the cause of a crash.
+    """
     return replace(job, tries=attempt - claims, started_claim=claims, started_in_company=in_company)
 
 
