@@ -89,6 +89,7 @@ def milliseconds(name: str, duration: object) -> int:
     Only zero gives 0, because that often means "no limit".
     """
     whole, fraction = divmod(number := seconds(name, duration), 1)
+    # A nonzero duration that rounds to 0 becomes 1 or -1.
     return int(whole) * 1000 + round(fraction * 1000) or (number > 0) - (number < 0)
 
 
@@ -152,7 +153,7 @@ def _given_twice(name: str) -> Misuse:
 def warns_of_bare_ms(function: F) -> F:
     """Let a function warn of milliseconds by position, if it has a keyword for seconds.
 
-    A wrapper is judged by the function that it wraps. Other functions are returned as they are.
+    For a wrapper, the wrapped signature is used. Other functions are returned unchanged.
     """
     code = inspect.unwrap(function).__code__
     keywords = code.co_varnames[code.co_argcount : code.co_argcount + code.co_kwonlyargcount]
@@ -205,7 +206,7 @@ class Aliases:
         """Return keyword arguments in the names and units of the fields; others stay as they are.
 
         Raises:
-            Misuse: a field is given in both spellings, or a duration is none.
+            Misuse: a field is given in both spellings, or a duration is invalid.
         """
         resolved = {}
         for key, value in given.items():
@@ -305,7 +306,7 @@ class AliasedMeta(msgspec.StructMeta):
 
 
 def _by_keywords(struct: msgspec.Struct) -> tuple[Callable[[], object], tuple[()]]:
-    """Tell `copy` how to make a struct without passing milliseconds by position."""
+    """Tell `copy` to rebuild a struct by keyword, as positional milliseconds would warn."""
     return functools.partial(type(struct), **msgspec.structs.asdict(struct)), ()
 
 
@@ -331,7 +332,7 @@ def resolved_names(given: Mapping[Any, Any], fields: tuple[str, ...]) -> dict[st
     Names may be aliases, in any case and with hyphens. Durations may be texts, such as "5m".
 
     Raises:
-        Misuse: a name is unknown or given twice, or a duration is none.
+        Misuse: a name is unknown or given twice, or a duration is invalid.
     """
     aliases = _aliases_of(fields)
     named = {}

@@ -168,6 +168,7 @@ def _time_to_live(rights: Rights, op: LeaseTimeToLive, keys_of: KeysOf) -> str:
 
 
 def _anything(rights: Rights, _op: object, _keys_of: KeysOf) -> str:
+    """Allow every user who has a role."""
     return "" if rights.is_any else "a role"
 
 
@@ -185,6 +186,7 @@ def _root(rights: Rights, op: object, _keys_of: KeysOf) -> str:
 
 
 def _nothing(_rights: Rights, _op: object, _keys_of: KeysOf) -> str:
+    """Require no permission at all."""
     return ""
 
 
@@ -234,7 +236,7 @@ def touches_system(op: Any) -> bool:
 def wrong_change(op: Any) -> str:
     """Return why a write of internal keys is not allowed; empty if it is.
 
-    A new stamp tells every node to read users and roles again.
+    The change must also write the key STAMP, which tells every node to reload users and roles.
     """
     if not touches_system(op):
         return ""
@@ -251,10 +253,11 @@ def wrong_change(op: Any) -> str:
     return "" if is_stamped else _BY_ITSELF
 
 
-# --- words --------------------------------------------------------------------------------------
+# --- messages -----------------------------------------------------------------------------------
 
 
 def _end(prefix: bytes) -> bytes:
+    """Return the range end that covers all keys with this prefix."""
     stem = prefix.rstrip(b"\xff")
     return stem[:-1] + bytes((stem[-1] + 1,)) if stem else b"\0"
 

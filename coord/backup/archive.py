@@ -115,7 +115,7 @@ class Archive:
         return Listing(names, records, list(filter(None, map(parse_id, texts))))
 
     def replace_ids(self, old: Collection[str], new: str) -> None:
-        """Give the backup another id, durably."""
+        """Delete the `old` IDs of the backup, and store the `new` one durably."""
         self._blobs.delete(old_id + ID_SUFFIX for old_id in old)
         self._blobs.write(new + ID_SUFFIX, [])
 
@@ -159,14 +159,14 @@ class Archive:
 
         with ThreadPoolExecutor(_READ_AHEAD) as pool:
             at = 0
-            while some := list(logs[at : at + _READ_AHEAD]):
-                while len(some) > 1 and sum(log.size_bytes for log in some) > _READ_AHEAD_BYTES:
-                    some.pop()
-                yield from pool.map(read, some)
-                at += len(some)
+            while batch := list(logs[at : at + _READ_AHEAD]):
+                while len(batch) > 1 and sum(log.size_bytes for log in batch) > _READ_AHEAD_BYTES:
+                    batch.pop()
+                yield from pool.map(read, batch)
+                at += len(batch)
 
     def read_current(self, logs: Sequence[ObjectName]) -> Iterator[Found]:
-        """Like `read_each`, but logs that were merged since their listing give the merged one."""
+        """Like `read_each`, but if a log was merged after it was listed, yield the merged log."""
         present: set[ObjectName] | None = None
         rest = list(logs)
         while rest:
@@ -174,12 +174,12 @@ class Archive:
                 if isinstance(entries_or_error, _Missing):
                     if present is None or log in present:
                         present = set(self.names())
-                    if cover := next(
+                    if merged := next(
                         (other_log for other_log in present if other_log.covers(log)), None
                     ):
                         rest = [
-                            cover,
-                            *(other_log for other_log in rest[at:] if not cover.covers(other_log)),
+                            merged,
+                            *(other_log for other_log in rest[at:] if not merged.covers(other_log)),
                         ]
                         break
                 yield log, entries_or_error

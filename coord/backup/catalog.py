@@ -17,8 +17,8 @@ import attrs
 
 from coord.protocol.limits import MIB
 
-PART_BYTES = 4 * MIB  # each but the last of a snapshot has at least so many, and less than twice
-MERGED_BYTES = 8 * MIB  # a merge needs a few times so much memory
+PART_BYTES = 4 * MIB  # each part but a snapshot's last has between one and two times this size
+MERGED_BYTES = 8 * MIB  # limit of a merged log; merging needs a few times this much memory
 HOUR_MS = 3_600_000
 EPOCH = datetime.fromtimestamp(0, UTC)
 _NAME = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)\.(log|snap|part)")
@@ -68,11 +68,11 @@ class ObjectName:
 
     @property
     def reach(self) -> tuple[int, int, int]:
-        """Orders the objects of a cluster by how far they lead."""
+        """A sort key: how far the object extends, by index, then time, then revision."""
         return self.last, self.unix_ms, self.revision
 
     def covers(self, log: "ObjectName") -> bool:
-        """Whether this is another log that has all entries of that one, and reaches its time."""
+        """Whether this is a different log that has all entries of `log`, and ends no earlier."""
         is_alike = (self.cluster, self.kind) == (log.cluster, Kind.LOG) and self != log
         return is_alike and self.first <= log.first and self.reach >= log.reach
 
@@ -95,16 +95,16 @@ def time_text(unix_ms: int) -> str:
 
 @attrs.define
 class Span:
-    """A stretch without a gap, from a snapshot on: every point of it can be restored."""
+    """A snapshot and the objects that follow it without a gap; every point can be restored."""
 
     snapshots: list[ObjectName]
     end: ObjectName
     """The object that reaches furthest."""
     last_revision: int
-    """The highest that a name tells."""
+    """The highest revision in the names of its objects."""
     logs: list[ObjectName] = attrs.Factory(list)
     beyond_gap: ObjectName | None = None
-    """The next object of this cluster."""
+    """The first object of this cluster after the gap that ends the span, if there is one."""
 
     @property
     def start(self) -> ObjectName:
@@ -144,7 +144,10 @@ class Span:
 
 
 def whole_snapshots(names: Collection[ObjectName]) -> set[ObjectName]:
-    """Return the snapshots that lack no part; only reading tells that of a short last one."""
+    """Return the snapshots that have all their parts, judging by the offsets in the names.
+
+    A missing last part may go unnoticed if it is short. Only reading the snapshot detects that.
+    """
     offsets = defaultdict(list)
     for name in sorted(name for name in names if name.kind is Kind.PART):
         offsets[name.part(0)].append(name.size_bytes)
@@ -180,7 +183,7 @@ def _order(name: ObjectName) -> tuple[int, bool, int, int]:
 
 def _spans_of_cluster(names: list[ObjectName]) -> list[Span]:
     spans: list[Span] = []
-    loose: list[ObjectName] = []  # these may still reach beyond the next snapshot
+    unattached: list[ObjectName] = []  # these may still reach beyond the next snapshot
     for name in names:
         if spans and _index_before(name) <= spans[-1].end.last:
             spans[-1].extend(name)
@@ -188,13 +191,13 @@ def _spans_of_cluster(names: list[ObjectName]) -> list[Span]:
         if spans and spans[-1].beyond_gap is None:
             spans[-1].beyond_gap = name
         if name.kind is Kind.LOG:
-            loose.append(name)
+            unattached.append(name)
             continue
         spans.append(Span([name], name, name.revision))
-        for log in loose:
+        for log in unattached:
             if log.last > name.last:
                 spans[-1].extend(log)
-        loose.clear()
+        unattached.clear()
     return spans
 
 
@@ -216,10 +219,10 @@ def expired_objects(
 
 
 def mergeable(span: Span, before_unix_ms: int) -> Iterator[list[ObjectName]]:
-    """Yield the runs of logs that can each become one, of the hours that have ended by a time.
+    """Yield groups of logs that can each be merged, from hours that ended by `before_unix_ms`.
 
-    No run passes a snapshot, so that it expires as its logs would have. The names that tell how far
-    the span reaches, in time and in revisions, stay.
+    No group crosses a snapshot, so the merged log expires when its logs would have. The logs whose
+    names record the span's last time and highest revision are not merged.
     """
     ends = {span.end, max(span.logs, key=lambda log: (log.revision, log.reach), default=None)}
     snapshots = sorted(snapshot.last for snapshot in span.snapshots)
@@ -234,12 +237,12 @@ def mergeable(span: Span, before_unix_ms: int) -> Iterator[list[ObjectName]]:
 def runs_of(logs: Iterable[ObjectName]) -> list[list[ObjectName]]:
     """Return the runs of two or more logs without a gap, in which time does not go back.
 
-    Each has up to MERGED_BYTES, besides the logs that one of it covers.
+    A run has at most MERGED_BYTES, not counting logs that another log of the run covers.
     """
     runs: list[list[ObjectName]] = []
     end = None
     size_bytes = 0
-    # Of those that begin alike, the one that covers the others is first.
+    # Among logs with the same first index, the one that covers the others sorts first.
     for log in sorted(logs, key=lambda log: (log.first, [-number for number in log.reach])):
         if end is not None and end.covers(log):
             runs[-1].append(log)

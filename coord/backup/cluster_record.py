@@ -36,13 +36,13 @@ _FAILURE_CHARACTERS = 500
 
 
 def declare(client: Client, place: str, *, member: str = "", failure: str = "") -> None:
-    """Have a backup watched from now on, as this machine's; its storage is not opened.
+    """Register a backup of this machine for monitoring, without opening its storage.
 
     Args:
         client: of the cluster.
         place: the folder or URL.
         member: the name of this machine's member, if it is a prepared server.
-        failure: why its follower cannot save. Without one, an earlier one stays.
+        failure: why its follower cannot save. If empty, an earlier failure stays recorded.
     """
     site = Site(socket.gethostname(), member)
     key = _declaration_key(place_of(place), site)
@@ -96,7 +96,7 @@ class ClusterRecord:
         self._replaced: set[bytes] = set()  # deleted with the next position
 
     def read(self) -> None:
-        """Read the records. A listing after this has all that they say was saved."""
+        """Read the cluster's records. Call this before listing the backup, which is then newer."""
         kvs = self._client.get(self._place_key + b"#", prefix=True).kvs
         self._positions = values_of(BackupPosition, kvs)
         self._declarations = values_of(BackupDeclaration, kvs)
@@ -109,7 +109,10 @@ class ClusterRecord:
         return 0 if check is None or check.faults else check.checked_unix_ms
 
     def identify(self, listing: Listing, cluster: int) -> None:
-        """Take the id of a listing made after `read`, or store a new one."""
+        """Adopt the backup's ID from a listing made after `read`, or store a new ID.
+
+        Also collect the records that this backup supersedes. The next `publish` deletes them.
+        """
         archive = self._archive
         backup_id = listing.backup_id
         is_new = not backup_id or self._is_copy(listing)
@@ -124,12 +127,13 @@ class ClusterRecord:
             self._replaced.update(
                 position_key(archive.place, archive_id) for archive_id in listing.ids
             )
-        # A place has one backup at a time. One that lives on elsewhere writes its record again.
+        # A path or URL has one backup at a time. A backup that is still active on another machine
+        # writes its record again.
         for other, position in self._positions.items():
             is_here = archive.is_remote or position.site.is_same(self._site)
             is_of_member = bool(self._site.member) and position.site.member == self._site.member
-            is_left = position.cluster != cluster and not position.site.member
-            if is_of_member or (is_new and (is_here or is_left)):
+            is_of_other_cluster = position.cluster != cluster and not position.site.member
+            if is_of_member or (is_new and (is_here or is_of_other_cluster)):
                 self._replaced.add(other)
         # A container has another host name after each start.
         self._replaced.update(

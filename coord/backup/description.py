@@ -23,16 +23,16 @@ TAKE_OVER = "coord backup follow PLACE --once --take-over"
 
 @attrs.frozen
 class Record:
-    """About one cluster, and the settings of the whole backup; `str` gives its name.
+    """Metadata of one cluster, plus the settings of the whole backup; `str` gives its name.
 
     Attributes:
         lineage: as for an object.
         cluster: as for an object.
         parent: the cluster that wrote the backup before it; 0: none.
-        sole_unix_ms: from then on, no other may write. The greatest is that of the writer.
+        sole_unix_ms: when it became the only cluster allowed to write. The latest is the writer.
         first_unix_ms: when its first snapshot was saved; 0: not yet.
         parent_unix_ms: up to when the parent had been saved.
-        number: the record with the greatest has the valid settings, which are the following.
+        number: the version of the three settings below. The record with the highest applies.
         retention_ms: 0 if it is unknown, and nothing may be deleted.
         expired_unix_ms: earlier points may have been deleted under another retention.
         accepted_unix_ms: an operator has accepted the losses before this time.
@@ -143,7 +143,7 @@ class Listing:
 
     @property
     def promised_unix_ms(self) -> int:
-        """From when on all that was saved must still be there."""
+        """The start of the period that must be restorable, given retention and accepted losses."""
         settings = self.settings
         kept_ms = max(self.ends.values(), default=0) - settings.retention_ms
         return max(
@@ -153,12 +153,12 @@ class Listing:
         )
 
     def reaches(self, cluster: int, unix_ms: int) -> bool:
-        """Whether a cluster can be restored to this time or a later one, or need not be."""
+        """Whether a cluster can be restored to this time or later, or the time has expired."""
         ends = (span.end.unix_ms for span in self.spans if span.end.cluster == cluster)
         return unix_ms < self.promised_unix_ms or max(ends, default=0) >= unix_ms
 
     def faults(self) -> Iterator[str]:
-        """Yield what the names alone show to be wrong."""
+        """Yield the problems that the names alone reveal: forks, gaps and missing objects."""
         promised_ms = self.promised_unix_ms
         if self.fork:
             yield self.fork
@@ -168,6 +168,7 @@ class Listing:
                 for other_span in self.spans
                 if other_span.start.cluster == span.end.cluster
             )
+            # A gap is harmless if a later span begins before the period that must be restorable.
             is_over = any(
                 span.end.unix_ms < other_span.start.unix_ms <= promised_ms for other_span in later
             )

@@ -86,7 +86,13 @@ class _Position:
 
 
 class Follower:
-    """Keeps one backup up to date; its owner calls `step` every few seconds, and then tidies."""
+    """Keeps one backup up to date; its owner calls `step` every few seconds, and then `tidy`.
+
+    An object is "sound" if this follower has written it or read it without damage. A "link" is the
+    index and hash of the last nonempty saved entry. It proves that the cluster's log continues the
+    saved one. "Upkeep" and "tidying" mean a `MaintenancePass`. "Pruning" deletes points before they
+    expire, because a member needs the disk space.
+    """
 
     def __init__(
         self,
@@ -148,6 +154,7 @@ class Follower:
             position, listing = self._resume(head)
             if position is not None and is_unknown:
                 self._report("backup continues", {"from": time_text(position.end.unix_ms)})
+        # Save the new entries. `is_replacing`: a snapshot should replace the logs, to free space.
         is_replacing = False
         if position is not None:
             try:
@@ -159,6 +166,7 @@ class Follower:
                     raise
                 self._report("backup has a gap", {"reason": str(error)})
                 position = None
+        # Save a snapshot if needed. After a snapshot, pruning or a new listing, plan the upkeep.
         if position is None or is_replacing or self._is_snapshot_due(position, is_last=is_last):
             self._reserves_to_leave = REPLACE_RESERVES if is_replacing else PAUSE_RESERVES
             try:
@@ -186,7 +194,7 @@ class Follower:
             upkeep.run(merge_s)
 
     def start_tidying(self) -> None:
-        """Do the upkeep that is due in a thread, unless a pass still runs; raise what ended one."""
+        """Start the due upkeep in a thread, unless one is running. Raise the last pass's error."""
         upkeep = self._upkeep
         self._upkeep = None
         if self._is_tidying:
@@ -203,6 +211,7 @@ class Follower:
         return self._tidying is not None and not self._tidying.done()
 
     def _settle(self, listing: Listing, position: _Position) -> None:
+        """Update the backup's metadata record, and prepare the next maintenance pass."""
         cluster = position.end.cluster
         listing = self._keeper.settle(listing, cluster, position.snapshot.unix_ms)
         self._upkeep = MaintenancePass(self._archive, listing, cluster, self._report)
@@ -254,6 +263,7 @@ class Follower:
         )
 
     def _check_owner(self, listing: Listing, head: LogReply) -> None:
+        """Raise Misuse if the backup belongs to another cluster, or is ahead of this one's log."""
         lineage = listing.names[0].lineage if listing.names else listing.writer.lineage
         if lineage not in (0, head.lineage):
             raise Misuse(
@@ -406,6 +416,7 @@ class Follower:
         return reply
 
     def _set_back(self, end: ObjectName) -> Misuse:
+        """Return the error for a cluster whose log does not continue the backup."""
         return Misuse(
             f"the cluster's log does not continue {self._archive.place}/{end}. Its disks may "
             "have been rolled back. Restore this backup, or use a new folder",
@@ -444,11 +455,11 @@ class Follower:
         if is_last or self._disk.lacks(PAUSE_RESERVES, position.snapshot.size_bytes):
             return False
         age_ms = position.end.unix_ms - position.snapshot.unix_ms
-        is_long = position.log_bytes >= max(position.snapshot.size_bytes, _SNAPSHOT_LOG_BYTES)
+        is_log_large = position.log_bytes >= max(position.snapshot.size_bytes, _SNAPSHOT_LOG_BYTES)
         has_changed = position.log_bytes >= position.snapshot.size_bytes // _CHANGED_PARTS
         # Only a newer snapshot lets older objects expire.
         is_expiring = age_ms >= (self._retention_ms or RETENTION_MS)
-        return is_long or is_expiring or (has_changed and age_ms >= _SNAPSHOT_MS)
+        return is_log_large or is_expiring or (has_changed and age_ms >= _SNAPSHOT_MS)
 
     def _save_snapshot(self, head: LogReply, before: _Position | None) -> _Position:
         """Save a snapshot, and between its parts the entries that arrive meanwhile."""

@@ -42,10 +42,10 @@ from coord.workers.jobs.keys import Places
 _PAGE_KEYS = 1_000
 _TXN_KEYS = 256
 _TXN_BYTES = 256 * KIB  # and one more key, which must still fit into a request
-_PLACE = Struct("<QI")
+_PLACE = Struct("<QI")  # offset and length of a value in the scratch file
 
 _Saved = dict[bytes, KeyValue]
-"""By the name to write; for a claimed key, that is the one it was claimed from.
+"""The snapshot's keys, by the name to write: for a claimed key, its name before the claim.
 
 Each value is only the _PLACE of the real one in a scratch file.
 """
@@ -108,6 +108,7 @@ def copy_prefix(
     if not saved:  # a mistyped prefix or time must delete nothing
         return copied
     live = dict(_live_revisions(client, prefix))
+    # Find the job spaces that the prefix overlaps, and refuse a copy that would corrupt them.
     spaces.found.update(job["space"] for job in _jobs(live))
     touched = [
         Places(space)
@@ -120,6 +121,7 @@ def copy_prefix(
     if rewind:
         _check_whole_spaces(prefix, [*saved, *live])
     moved = [] if rewind else _moved_jobs(client, prefix, saved)
+    # Hold those spaces: a hold is a key that keeps workers from running the space's jobs.
     held = touched if (holds_spaces or rewind) and not dry_run else []
     if held:
         _hold(client, held, prefix, rewind)
@@ -131,6 +133,7 @@ def copy_prefix(
     live = {key: revision for key, revision in live.items() if not key.startswith(own_holds)}
     copied.moved = len([saved.pop(key) for key in moved])
     copied.expired = _drop_expired(client if is_same_cluster else None, saved)
+    # Delete the newer keys for a rewind, write the saved keys, and release the holds.
     with nullcontext() if dry_run else _report_if_interrupted(copied, held):
         if rewind:
             newer = sorted(live.keys() - saved.keys() - {kv.key for kv in saved.values()})
@@ -138,12 +141,12 @@ def copy_prefix(
             for at in range(0, 0 if dry_run else len(newer), _TXN_KEYS):
                 client.txn(success=[ops.delete(key) for key in newer[at : at + _TXN_KEYS]])
         replaces = overwrite or rewind
-        for some in _transactions(saved):
-            is_unchanged = all(live.get(kv.key) == kv.mod_revision for kv in some.values())
-            if (is_unchanged and is_same_cluster) if replaces else some.keys() <= live.keys():
-                copied.existing += len(some)
+        for batch in _transactions(saved):
+            is_unchanged = all(live.get(kv.key) == kv.mod_revision for kv in batch.values())
+            if (is_unchanged and is_same_cluster) if replaces else batch.keys() <= live.keys():
+                copied.existing += len(batch)
             else:
-                loaded = {key: _loaded(key, kv, values) for key, kv in some.items()}
+                loaded = {key: _loaded(key, kv, values) for key, kv in batch.items()}
                 _write(client, loaded, copied, replaces=replaces, dry_run=dry_run)
         if held:
             ends = [ops.delete(places.holds + holds.COPY + prefix) for places in held]
@@ -171,11 +174,17 @@ def _report_if_interrupted(copied: Copied, held: list[Places]) -> Iterator[None]
 
 def _hold(client: Client, spaces: list[Places], prefix: bytes, rewind: bool) -> None:
     """Hold all these spaces, or none."""
-    signs = [places.workers for places in spaces]
+    worker_prefixes = [places.workers for places in spaces]
     puts = [ops.put(places.holds + holds.COPY + prefix) for places in spaces]
-    if client.txn([ops.missing(sign_prefix, prefix=True) for sign_prefix in signs], puts).succeeded:
+    if client.txn(
+        [ops.missing(worker_prefix, prefix=True) for worker_prefix in worker_prefixes], puts
+    ).succeeded:
         return
-    workers = (key for sign_prefix in signs for key, _ in _live_revisions(client, sign_prefix))
+    workers = (
+        key
+        for worker_prefix in worker_prefixes
+        for key, _ in _live_revisions(client, worker_prefix)
+    )
     other = "" if rewind else " If no job depends on these keys, use --no-hold."
     raise NotDone(
         f"nothing was copied: stop all workers first; {_text(next(workers, b'one'))} is running. "
@@ -202,6 +211,7 @@ def _end_sessions(client: Client, spaces: JobSpaces, held: list[Places]) -> None
 
 
 def _loaded(key: bytes, kv: KeyValue, values: ScratchFile) -> KeyValue:
+    """Return a saved key with its real value, which is read from the scratch file."""
     kv = replace(kv, value=values.read(*_PLACE.unpack(kv.value)))
     return replace(kv, value=value_with_attempts(key, kv))
 
@@ -289,23 +299,27 @@ def _drop_expired(client: Client | None, saved: _Saved) -> int:
 
 
 def _transactions(saved: _Saved) -> Iterator[_Saved]:
+    """Yield the keys in batches, oldest revision first. A batch has keys of only one revision."""
+
     def revision(key: bytes) -> int:
         return saved[key].mod_revision
 
     for _, keys in groupby(sorted(saved, key=revision), revision):
-        some: _Saved = {}
+        batch: _Saved = {}
         size_bytes = 0
         for key in keys:
-            if len(some) == _TXN_KEYS or size_bytes >= _TXN_BYTES:
-                yield some
-                some = {}
+            if len(batch) == _TXN_KEYS or size_bytes >= _TXN_BYTES:
+                yield batch
+                batch = {}
                 size_bytes = 0
-            kv = some[key] = saved[key]
+            kv = batch[key] = saved[key]
             size_bytes += 2 * len(key) + len(kv.key) + _PLACE.unpack(kv.value)[1]
-        yield some
+        yield batch
 
 
 def _write(client: Client, some: _Saved, copied: Copied, *, replaces: bool, dry_run: bool) -> None:
+    """Write one batch, and count it in `copied`. Skip keys whose lease has ended meanwhile."""
+
     def step(key: bytes, kv: KeyValue) -> Txn:
         is_claimed = key != kv.key
         absent = ([] if replaces else [key]) + ([kv.key] if is_claimed else [])

@@ -114,7 +114,8 @@ def restore(
     try:
         store = replay.run(logs, last, revision or 0, until_unix_ms)
     except Corruption as error:
-        if str(error) not in _damage(archive, logs):  # the entries themselves are in doubt
+        # Suggest an earlier revision only if the error is a damaged or missing log object.
+        if str(error) not in _damage(archive, logs):
             raise
         reached = replay.store.revision
         raise Corruption(f"{error}; --revision {reached} restores the data before it") from error
@@ -138,7 +139,7 @@ def verify(archive: Archive, listing: Listing) -> Iterator[str]:
         replayed: bytes | None = None
         for snapshot, following in zip_longest(span.snapshots, span.snapshots[1:]):
             end = following or span.end
-            # The point that was accepted needs this one, unless the following has it.
+            # Skip a snapshot that is needed only for points before the accepted loss.
             if end.unix_ms - bool(following) < listing.settings.accepted_unix_ms:
                 continue
             logs = span.logs_after(snapshot, end.last)
@@ -168,6 +169,7 @@ def _lines(spans: list[Span]) -> str:
 
 
 def _only(matching_spans: list[Span], spans: list[Span], point: str) -> Span:
+    """Return the one span that contains `point`, or raise an error that lists the choices."""
     if not matching_spans:
         raise NotDone(f"the backup does not contain {point}. It covers:{_lines(spans)}")
     if len({span.end.cluster for span in matching_spans}) > 1:
@@ -210,7 +212,7 @@ class _Replay:
         self._folder = scratch
         reader = BlockReader()
         self.lineage = reader.lineage
-        # Keys of the history would all stay in memory, and hardly any entry needs it.
+        # Load without history, to save memory. If an entry needs it, `run` loads it after all.
         self._load(without_history(archive.read_snapshot(snapshot), reader))
         self._read_from = snapshot.revision
 

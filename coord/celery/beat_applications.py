@@ -167,9 +167,11 @@ async def _choose_label(
         keys = BeatKeys(space, label)
         schedules = [kv.value for kv in await read_prefix(client, keys.entries)]
         stored_calls = set(filter(None, map(call_of, schedules)))
+        # Keys of 0.10.0 have no recorded application: adopt them if empty or if an entry matches.
         if label not in labels and (stored_calls & calls or not stored_calls):
             return label, []
         if keys.queue not in served:
+            # The same entries, and no running beat: this is that application under a new name.
             if stored_calls and stored_calls == calls:
                 return label, []
             stopped += (msgspec.json.decode(schedule)["name"] for schedule in schedules)

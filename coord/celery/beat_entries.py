@@ -53,9 +53,9 @@ BY = "celery beat"
 DAY_MS = 86_400_000
 RESULT_TTL_MS = 3_600_000
 SOON_MS = 100
-"""How long at least Celery is not asked again about an entry."""
+"""The minimum delay before Celery is asked again whether an entry is due."""
 LATER_MS = 300_000
-"""When it is asked again if it could not answer."""
+"""The delay before it is asked again after an error."""
 _NAME_CHARS = 60
 
 log = logging.getLogger(beat.__name__)
@@ -306,9 +306,11 @@ class EntryStore:
         await self._client.txn(success=map(ops.delete, (*records, keys.name_owner(schedule))))
 
     async def _set(self, schedule: Schedule) -> None:
-        """Write a schedule. A time at which to ask Celery is kept also if it passes meanwhile."""
+        """Write a schedule, without losing a `Once` time that passes during the write."""
         asked = schedule.rule
-        if isinstance(asked, Once):  # a schedule owes no time from before it was set
+        if isinstance(asked, Once):
+            # A schedule never runs for a time before it was set. So set a later time first, and
+            # then move it back with `plan`.
             later = Once(max(asked.at_unix_ms, unix_ms() + LATER_MS))
             schedule = msgspec.structs.replace(schedule, rule=later)
         await self._schedules.set(schedule, by=BY, why="beat_schedule")
@@ -334,7 +336,7 @@ class EntryStore:
     async def is_planned(self, schedule: str, tags: Iterable[str]) -> bool:
         """Whether a job with these tags is for the time at which Celery is to be asked.
 
-        Otherwise somebody has run the schedule by hand, or given it a rule.
+        If not, somebody has run the schedule manually, or given it a rule.
         """
         listed = await self._schedules.get(schedule)
         rule = listed.schedule.rule if listed else None
@@ -344,7 +346,7 @@ class EntryStore:
         """Set when Celery is to be asked next, unless somebody has given the schedule a rule.
 
         This is no edit, so it does not appear in the history of the schedule. With `only_missed`,
-        nothing is changed unless the present time has passed without a job.
+        nothing is changed unless the planned time is older than the catch-up window.
         """
         key = self._schedules.places.spec(schedule)
         for kv in (await self._client.get(key)).kvs:

@@ -104,8 +104,8 @@ class Broker:
 
         Args:
             publications: the messages.
-            compare: conditions; if one does not hold, nothing is published. A caller that has any
-                could not send a rest again, so all messages are then published or none.
+            compare: conditions; if one does not hold, nothing is published. With conditions, a
+                partial send could not be repeated, so all messages are published or none.
             success: more operations to run in the transaction.
 
         Returns:
@@ -115,7 +115,7 @@ class Broker:
         exchanges = sorted(
             {publication.exchange for publication in publications if publication.exchange}
         )
-        # These copies count, although other calls may replace them meanwhile.
+        # Route by cached tables, on condition that they are current. Otherwise refresh and retry.
         tables = await self._tables(exchanges)
         while True:
             messages = [
@@ -133,6 +133,7 @@ class Broker:
             used = tables
             tables = await self._tables(exchanges)
             if tables == used:
+                # The tables were current, so one of the caller's conditions has failed.
                 return False
 
     async def _tables(self, exchanges: Sequence[str]) -> dict[str, RoutingTable]:

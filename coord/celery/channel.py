@@ -206,7 +206,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         except Unavailable as error:
             if error.code is not ErrorCode.TIMED_OUT:
                 raise
-            # Of another error, kombu would connect again, several times: in vain, because the
+            # On any other error, kombu would reconnect several times. That is useless, because the
             # client has just tried all members, and the caller would wait for half a minute.
             raise OperationalError(str(error)) from error
 
@@ -318,7 +318,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         info = content["properties"]["delivery_info"]
         info["redelivered"] = delivery.deliveries > 1
         info[SENT] = delivery.message.sent_unix_ms
-        # see results.py
+        # Lets the result backend delete the message together with storing the result (results.py).
         held = [self.connection.address.login, delivery.key.decode(), delivery.large_body.decode()]
         info["held"] = held
         message = self.Message(content, channel=self)

@@ -330,6 +330,7 @@ class Consumer:
                                     self._on_deleted(event.kv.key)
                             self._on_progress(batch.revision)
                             start = batch.revision + 1
+                # The watch's revision was compacted: read the current messages, then watch again.
                 reply = await self._client.get(self._unacked, prefix=True)
                 revoked = await self._revocations.among(reply.kvs)
                 for kv in reply.kvs:
@@ -350,6 +351,7 @@ class Consumer:
             await self._progress.wait()
 
     async def _receive(self, kv: KeyValue, revoked: set[bytes]) -> None:
+        """Pass a delivered message on, or give it back if it has no subscriber or no room."""
         queue = unquoted(kv.key[len(self._unacked) :].partition(b"/")[0])
         subscription = self._subscriptions.get(queue)
         window = subscription.window if subscription else None
@@ -399,7 +401,7 @@ class Consumer:
                 self._fail(error)
 
     async def _take_part(self) -> None:
-        """Be registered, know of revocations, and bring waiting messages to their queues."""
+        """Run the background work: register, follow revocations, send delayed and unsent tasks."""
         following = self._admission.run(), self._revocations.follow()
         await first_of(*following, self._move_delayed(), self._send_unsent())
 
@@ -418,6 +420,7 @@ class Consumer:
         if (group := subscription.lister_group) is not None:
             lister = self._keys.lister(group, subscription.queue, self.connection)
             self._acks.add(lister, ops.put(lister, lease=self.lease))
+        # Claim nothing before the watch of deliveries has started.
         await self._until_seen(1)
         await keep_running(lambda: self._claim_or_wait(subscription))
 

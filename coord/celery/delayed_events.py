@@ -37,6 +37,9 @@ log = logging.getLogger("coord.celery")
 class DelayedEvents:
     """Runs on the timer of a Celery worker's consumer, until that consumer's connection is closed.
 
+    The workers divide the queues among themselves, so that they do not all report the same task.
+    The queues of one worker are its "share".
+
     It watches the cluster only while the worker sends task events.
     """
 

@@ -40,7 +40,7 @@ LEASE_MS_MIN = 1000
 TXN_MESSAGES_MAX = 512
 KEYS_PER_MESSAGE = 8
 KEY_SUFFIX_BYTES = 48
-"""The operation for a message has at most so many keys, so much longer than that of its queue."""
+"""For size estimates: the most keys per message, and how much each adds to the queue's prefix."""
 
 
 @frozen
@@ -172,13 +172,14 @@ class Publisher:
         success: Sequence[TxnOp],
         failure: Sequence[TxnOp],
     ) -> TxnReply:
-        # Together, too, they must fit into one transaction, which can contain each twice.
+        # The transaction can contain each message twice. If that is too much, store bodies outside.
         size_bytes = 2 * sum(len(message.value) for message in messages)
         is_large = len(messages) > 1 and size_bytes > VALUE_BYTES_MAX
         inline_max = DIRECT_BYTES_MAX if is_large else VALUE_BYTES_MAX
         self._publishing += 1
         try:
             # A consumer has little room, so only the first of many messages is delivered directly.
+            # While another call is publishing, no message counts as the first.
             queues: set[str] = set() if self._publishing == 1 else {m.queue.name for m in messages}
             puts = []
             for message in messages:

@@ -27,7 +27,7 @@ from coord.process import forks as process
 from coord.transport.waker import Waker
 
 INTERVAL_S = 1.0
-"""How often a waiting program gets the chance to look around (`on_interval`), as with Redis."""
+"""How often `on_interval` is called during a wait, as with Redis."""
 
 OnMessage = Callable[[dict[str, Any]], object]
 
@@ -103,7 +103,7 @@ class ResultConsumer(BaseResultConsumer):  # type: ignore[misc]
             self._watch_awaited()
 
     def add_weakly(self, result: Any) -> None:
-        """Do the same without keeping the object. Celery asks this for each task of a group."""
+        """Like `add`, but with a weak reference. Celery asks for this for each task of a group."""
         self._weak_unwatched[result.id] = result
         if self._waits:
             self._watch_awaited()
@@ -180,7 +180,7 @@ class ResultConsumer(BaseResultConsumer):  # type: ignore[misc]
             self._cluster.call_soon(self._update_watch, self._watches, task_id, is_new)
 
     def _update_watch(self, watches: ResultWatches, task_id: str, is_new: bool) -> None:
-        """Watch a task exactly if it is awaited now, in whatever order threads have asked."""
+        """Start or stop a watch by whether its task is awaited now; calls may be out of order."""
         key = self.backend.get_key_for_task(task_id)
         if task_id not in self._awaited and task_id not in self._weak:
             watches.remove(key)

@@ -101,7 +101,7 @@ log = logging.getLogger("coord.django")
 
 
 class _Shared:
-    """What the backends of one alias share, of which Django creates one in each thread."""
+    """The state shared by all backends of one alias; Django creates a backend in each thread."""
 
     def __init__(self, alias: str, options: Mapping[str, Any]) -> None:
         if unknown := sorted(options.keys() - set(_OPTIONS)):
@@ -170,7 +170,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
 
     @cached_property
     def _framework(self) -> Framework:
-        """The one that has created this backend; each has its own."""
+        """The framework that created this backend: Django's own tasks, or their backport."""
         for framework in frameworks():
             if self in framework.root.task_backends.all(initialized_only=True):
                 return framework
@@ -191,7 +191,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         self._options_of(task)
 
     def _options_of(self, task: Any) -> JobOptions:
-        """Validate a task, and return its options; those of the last call are usually right."""
+        """Validate a task, and return its job options, cached for the last task object seen."""
         shared = self._shared
         last, options = shared.validated.get(task.module_path, (None, shared.defaults))
         is_delayed = isinstance(task.run_after, timedelta)  # documented, but Django's check fails
@@ -250,7 +250,8 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         app = self.app
         databases = () if shared.mode == "immediate" else shared.databases
         using = open_transaction(databases, skip_tests=app.is_borrowed)
-        is_recorded = using is None and body_here.get() is not None  # or each replay adds a row
+        # A durable function records the enqueue in its journal, and so bypasses the outbox.
+        is_recorded = using is None and body_here.get() is not None
         if shared.mode == "outbox" and not is_recorded:
             if app.is_borrowed and using is None and is_forbidden(databases[0]):
                 return self._enqueue_without_database(task, args, kwargs)
@@ -264,7 +265,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         return self._new_result(task, call, row_id)
 
     def _enqueue_without_database(self, task: Any, args: Any, kwargs: Any) -> Any:
-        """Such a test has no transaction to wait for, so only the checks of the outbox matter."""
+        """Enqueue directly, in a test that may not use the database; still check the outbox row."""
         app = self.app
         call = self._dated_call(task, args, kwargs)
         check_and_encode_row(app, uuid.uuid4().hex, app.new_jobs([call])[0])
@@ -283,16 +284,16 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         app = self.app
         call = self._dated_call(task, args, kwargs)
         row_id = uuid.uuid4().hex
-        is_for_all = bool(self.outbox_databases)
-        sent = call.with_headers({ROW_ID: row_id}) if is_for_all else call
+        is_outbox_mode = bool(self.outbox_databases)
+        sent = call.with_headers({ROW_ID: row_id}) if is_outbox_mode else call
         pending = Outbox(app).add(connections[using], sent, row_id=row_id)
-        is_ordered = bool(call.options.order or (call.options.unique and is_for_all))
+        is_ordered = bool(call.options.order or (call.options.unique and is_outbox_mode))
 
         def committed(job_id: JobId | None) -> None:
-            self.enqueued(task, call, row_id if is_for_all else job_id or row_id)
+            self.enqueued(task, call, row_id if is_outbox_mode else job_id or row_id)
 
         if not (connections[using].in_atomic_block or transaction.get_autocommit(using)):
-            return pending, self.enqueued(task, call, row_id)  # nothing tells of a manual commit
+            return pending, self.enqueued(task, call, row_id)  # manual commits have no hook
         take_shortcut(app, row_id, using, is_ordered=is_ordered, then=committed)
         return pending, self._new_result(task, call, row_id)
 
@@ -310,7 +311,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         call = self._dated_call(task, args, kwargs)
         signals = framework_of(task).signals
         result = self._new_result(task, call, (await self.app.enqueue_async(call)).id)
-        # `asend` takes a turn in Django's one thread, which its own line for the log is not worth.
+        # `asend` switches to Django's sync thread. Avoid that if the only receiver is its logger.
         receivers = [receiver[0][0] for receiver in signals.task_enqueued.receivers]
         if receivers == [id(signals.log_task_enqueued)]:
             send(signals.task_enqueued, type(self), result)
@@ -375,7 +376,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
     def check(self, **kwargs: Any) -> Iterator[Any]:
         """Yield problems with the settings, without connecting to the cluster."""
         if self._framework is not MAIN:
-            return  # its twin reports the same
+            return  # the main framework's backend reports the same problems
         for number, name in enumerate(("coord.django", "django_tasks"), 1):
             if not apps.is_installed(name) and (number == 1 or IS_BACKPORT):
                 yield checks.Error(f"{name!r} is not in INSTALLED_APPS", id=f"coord.E00{number}")
@@ -409,7 +410,10 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
             )
 
     def _check_own_space(self) -> None:
-        """Refuse the outbox to all but the first cluster with a space, as rows name only that."""
+        """Refuse the outbox if an earlier backend uses the same space on another cluster.
+
+        A row names only its space, so a relay could not tell which cluster it is for.
+        """
         apps_ = (backend.app for backend in coord_backends())
         first = next((app for app in apps_ if app.places == self.app.places), self.app)
         if first.endpoints != self.app.endpoints:
@@ -419,6 +423,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
             )
 
     def _dated_call(self, task: Any, args: Any, kwargs: Any) -> Call[Any]:
+        """Return the checked call, with the current time as its creation time."""
         call = self._checked_call(task, args, kwargs)
         return evolve(call, created_unix_ms=self.app.timer.now_unix_ms())
 

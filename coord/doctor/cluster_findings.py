@@ -90,6 +90,7 @@ def cluster_checks(
         return
     short_of_cpu = [status.node for status in ours if lacks_cpu(status.machine)]
     yield "network", network_findings(links, short_of_cpu)
+    # Members that the network separates from the leader are already reported above.
     together = [status for status in ours if not misses_leader(links, status.node)]
     yield "leader", with_scope("quorum", _agreement(members, together))
     yield "quorum", with_scope("quorum", _tolerance(ours, facts.listed))
@@ -125,15 +126,15 @@ def tolerance_text(statuses: Sequence[StatusReply], listed: Sequence[MemberState
         return ""
     voters, silent, cut = _voters(statuses, listed)
     needed = len(voters) // 2 + 1
-    there = len(voters) - len(silent) - len(cut)
-    spare = there - needed
+    available = len(voters) - len(silent) - len(cut)
+    spare = available - needed
     down = f"{_and(silent)} {'does' if len(silent) == 1 else 'do'} not answer; " if silent else ""
     down += f"{_and(cut)} {'is' if len(cut) == 1 else 'are'} cut off; " if cut else ""
     if spare < 0:
         missing = f": start {_and(silent)}" if silent else ""
         has_peers = any(status.peers for status in statuses)
         missing += ", or fix the network if they are running" if silent and has_peers else ""
-        return f"{there} of {len(voters)} voters answer; {needed} are needed{missing}"
+        return f"{available} of {len(voters)} voters answer; {needed} are needed{missing}"
     if spare == 0 and len(voters) > 2:
         return f"{down}if one more member is lost, the cluster cannot accept writes"
     if spare == 0:
@@ -182,10 +183,10 @@ def _other_clusters(
 ) -> Iterator[Finding]:
     names = {member.name for status in ours for member in status.members}
     for name, foreigner in strangers.items():
-        helps = "to use it in this cluster, stop it, empty its data folder"
-        helps += f", run coord member replace {name}" if name in names else ""
-        helps += " and start it as before" if name in names else " and start it with --join"
-        yield error(f"member {name}", f"{foreigner}; {helps}", scope=MEMBERSHIP)
+        advice = "to use it in this cluster, stop it, empty its data folder"
+        advice += f", run coord member replace {name}" if name in names else ""
+        advice += " and start it as before" if name in names else " and start it with --join"
+        yield error(f"member {name}", f"{foreigner}; {advice}", scope=MEMBERSHIP)
 
 
 def _silent(
@@ -297,9 +298,9 @@ def _newcomers(ours: Sequence[StatusReply], listed: Sequence[MemberState]) -> It
         if state.since_ms < WAITS_MS or state.role not in ("expected", "learner"):
             continue
         if state.role == "expected":
-            helps = f"start it, or remove it: coord member remove {state.name}"
+            advice = f"start it, or remove it: coord member remove {state.name}"
             refusal = _turned_away(ours, state.name)
-            yield warning(about, f"has not started in {since}: {helps}{refusal}")
+            yield warning(about, f"has not started in {since}: {advice}{refusal}")
         elif state.observer or state.snapshot_bytes or not 0 <= state.silent_ms < SILENT_MS:
             continue  # it needs no vote, or is reported as receiving or silent
         elif state.behind or state.receives_snapshot:
@@ -309,11 +310,11 @@ def _newcomers(ours: Sequence[StatusReply], listed: Sequence[MemberState]) -> It
             )
             yield warning(about, text)
         else:
-            helps = (
+            advice = (
                 f"run coord member promote {state.name}, which promotes it or explains why it "
                 "cannot"
             )
-            yield warning(about, f"has caught up, but has had no vote for {since}: {helps}")
+            yield warning(about, f"has caught up, but has had no vote for {since}: {advice}")
     names = {state.name for state in listed} | {member.name for s in ours for member in s.members}
     strangers: dict[str, Caller] = {}
     for call in (call for status in ours for call in status.callers):
@@ -351,7 +352,7 @@ def _progress(
         return
     latest = [later.get(at, status) for at, status in before.items() if status in ours]
     committed = max(status.commit_index for status in ours)
-    now = max(latest, key=lambda status: status.commit_index)
+    newest = max(latest, key=lambda status: status.commit_index)
     receiving = {state.name for state in facts.listed if state.receives_snapshot}
     reported = {state.name for state in facts.listed if state.snapshot_bytes}
     reported.update(status.name for status in ours if status.machine.snapshot_lacks_bytes)
@@ -359,7 +360,7 @@ def _progress(
         if status not in ours or (facts.later and endpoint not in later):
             continue
         last = later.get(endpoint, status)
-        behind = now.commit_index - last.applied_index
+        behind = newest.commit_index - last.applied_index
         about = f"member {status.name}"
         entries = f"{behind} log entries behind"
         if last.applied_index >= committed or behind <= 0 or status.name in reported:
@@ -374,13 +375,13 @@ def _progress(
             text = (
                 f"is stuck, {entries}: it responds but applies no entries. Restart it; if that does"
             )
-            helps = f"not help, stop it, run coord member replace {status.name}, empty its data"
-            yield error(about, f"{text} {helps} folder and start it again")
+            advice = f"not help, stop it, run coord member replace {status.name}, empty its data"
+            yield error(about, f"{text} {advice} folder and start it again")
         elif last.catch_up is not None:
-            is_far = behind > LAG_ENTRIES or now.applied_time_ms - last.applied_time_ms > LAG_MS
+            is_far = behind > LAG_ENTRIES or newest.applied_time_ms - last.applied_time_ms > LAG_MS
             yield (warning if is_far else note)(about, catch_up_text(last.catch_up))
         else:
-            late_ms = now.applied_time_ms - last.applied_time_ms if last.applied_time_ms else 0
+            late_ms = newest.applied_time_ms - last.applied_time_ms if last.applied_time_ms else 0
             if behind > LAG_ENTRIES or late_ms > LAG_MS:
                 by = f", about {span_text(late_ms)}" if late_ms > 0 else ""
                 yield warning(about, f"is {entries}{by}")
@@ -419,8 +420,8 @@ def _contents(ours: Sequence[StatusReply], facts: ClusterFacts) -> Iterator[Find
     groups = sorted(by_digest.values(), key=len, reverse=True)
     if len(groups) < 2:
         # The same log must give the same number of revisions everywhere.
-        places = {(reply.applied_index, reply.revision) for reply in facts.hashes.values()}
-        if len({index for index, _ in places}) < len(places):
+        positions = {(reply.applied_index, reply.revision) for reply in facts.hashes.values()}
+        if len({index for index, _ in positions}) < len(positions):
             revisions_text = ", ".join(f"{n} {r.revision}" for n, r in sorted(facts.hashes.items()))
             yield error(
                 "cluster", f"members have different revisions for the same log: {revisions_text}"
@@ -430,17 +431,17 @@ def _contents(ours: Sequence[StatusReply], facts: ClusterFacts) -> Iterator[Find
     if len(groups[0]) == len(groups[1]):
         sides = " than ".join(_and(group) for group in groups[:2])
         text = f"different keys or values on {sides}, as of revision {revision}: find out which are"
-        helps = "right (coord get KEY --serializable --endpoints HOST:PORT)"
-        helps += ", and replace the others: coord member replace NAME"
-        yield error("cluster", f"members have diverged: {text} {helps}")
+        advice = "right (coord get KEY --serializable --endpoints HOST:PORT)"
+        advice += ", and replace the others: coord member replace NAME"
+        yield error("cluster", f"members have diverged: {text} {advice}")
         return
     for group in groups[1:]:
         for name in group:
             text = (
                 f"has diverged: its keys or values as of revision {revision} differ from those of"
             )
-            helps = f"stop it, run coord member replace {name}, empty its data folder, start it"
-            yield error(f"member {name}", f"{text} {_and(groups[0])}. To repair it, {helps} again")
+            advice = f"stop it, run coord member replace {name}, empty its data folder, start it"
+            yield error(f"member {name}", f"{text} {_and(groups[0])}. To repair it, {advice} again")
 
 
 # --- machines -----------------------------------------------------------------------------------
@@ -536,6 +537,7 @@ def _mib(size_bytes: int) -> str:
 def _clocks(clocks: Mapping[str, ClockReading]) -> Iterator[Finding]:
     """Yield findings about clocks that differ from most others, including this machine's."""
     times_ms = [0.0, *(reading.ahead_ms for reading in clocks.values())]
+    # The reference is the median clock; of two, the one closer to this machine's.
     usual_ms = min(
         times_ms, key=lambda ms: (sum(abs(ms - other_ms) for other_ms in times_ms), abs(ms))
     )

@@ -25,7 +25,7 @@ REQUEST_BYTES_MAX = 2 * 1024 * 1024  # as in etcd: 1.5 MiB for the request, plus
 _TOGETHER_MAX = 1000  # messages of a stream that are processed together
 _PREFIX = struct.Struct(">BL")  # whether it is compressed, and its length
 _PREFIX_BYTES = _PREFIX.size
-_TEXT_BYTES_MAX = 2048  # of an error; three times as many in a header, and some clients take 8 KiB
+_TEXT_BYTES_MAX = 2048  # of an error text: escaping may triple it, and some clients allow 8 KiB
 
 
 _OK = b"\x88" + encoded_field(b"content-type", b"application/grpc")  # \x88: status 200
@@ -90,7 +90,7 @@ class GrpcServer:
     async def close(self, patience_s: float) -> None:
         """Refuse new calls, give current ones some time, and close the connections.
 
-        Calls that may take for ever are not waited for: their clients repeat them elsewhere.
+        Calls without a time bound are not waited for: their clients repeat them elsewhere.
         """
         for connection in self._connections:
             connection.go_away()
@@ -99,7 +99,7 @@ class GrpcServer:
         await asyncio.gather(
             *(connection.close_gracefully(patience_s) for connection in self._connections)
         )
-        # Who waited for a lock must leave its line, which takes a request.
+        # A cancelled call that waited for a lock needs one more request to leave the lock's queue.
         await _finished([stream.task for stream in streams], patience_s)
 
 
@@ -134,10 +134,10 @@ class _GrpcStream(Stream):
         self._server = server
         self._metadata = metadata
         self._parts: list[bytes] = []  # of an incomplete message
-        self._missing = 0  # bytes of the same, or of its prefix
+        self._missing = 0  # bytes still needed to complete that message, or its prefix
         self._messages: list[bytes] = []  # limited by the stream's window
         self._arrived: asyncio.Event | None = None
-        self._has_begun = False  # to answer
+        self._has_begun = False  # whether the response headers were sent
         self._is_over = False
         self._caller: Caller | None = None  # kept logged in between batches
         self._deadline: asyncio.Handle | None = None

@@ -101,7 +101,7 @@ class Sentry(Hooks):
         """See Hooks."""
         job_id = JobId.parse(context.stored_id)
         job = context.job
-        steering = None
+        control_flow = None
         with self._scope(job_id, job, context.attempt) as scope, _span(job_id, job):
             if context.attempt == 1 and not job.was_started:
                 self._check_in(job_id, job, "in_progress")
@@ -113,14 +113,14 @@ class Sentry(Hooks):
                     raise
                 if isinstance(error, Suspension) and error.is_new:
                     _report_suspension(context, scope, error)
-                steering = error  # a snooze or a stop must not mark the span as failed
-        if steering is not None:
-            raise steering
+                control_flow = error  # a snooze or a stop must not mark the span as failed
+        if control_flow is not None:
+            raise control_flow
 
     @contextmanager
     def around_step(self, context: Context, step: RunningStep) -> Iterator[None]:
         """See Hooks."""
-        steering = None
+        control_flow = None
         with _step_span(step):
             try:
                 yield
@@ -128,9 +128,9 @@ class Sentry(Hooks):
                 if context.is_failure(error):
                     self._report_step(context, step, error)
                     raise
-                steering = error
-        if steering is not None:
-            raise steering
+                control_flow = error
+        if control_flow is not None:
+            raise control_flow
 
     def after_loss(self, loss: Loss) -> None:
         """See Hooks."""
@@ -141,12 +141,12 @@ class Sentry(Hooks):
     def after_outcome(self, ended: EndedJob) -> None:
         """See Hooks."""
         job = ended.job
-        is_news = ended.state is State.DEAD and __name__ not in ended.reported_by
-        if is_news or SCHEDULE_RULE in job.headers:
+        is_unreported = ended.state is State.DEAD and __name__ not in ended.reported_by
+        if is_unreported or SCHEDULE_RULE in job.headers:
             with self._scope(ended.id, job, ended.attempt) as scope:
-                if is_news and cause_codes.code_of(ended) == cause_codes.BAD_ARGUMENTS:
+                if is_unreported and cause_codes.code_of(ended) == cause_codes.BAD_ARGUMENTS:
                     _capture_cause(scope, job, "bad arguments")  # the details may quote a value
-                elif is_news:
+                elif is_unreported:
                     _capture_cause(scope, job, ended.cause)
                 status = "ok" if ended.state is State.DONE else "error"
                 self._check_in(ended.id, job, status, ended.took.total_seconds() or None)
@@ -265,6 +265,7 @@ def _report_suspension(context: Context, scope: Any, suspension: Suspension) -> 
 
 
 def _without_plumbing_variables(event: dict[str, Any], hint: object) -> dict[str, Any]:
+    """Remove local variables from the frames of coord and its libraries; they hold arguments."""
     options = sentry_sdk.get_client().options
     if options["attach_stacktrace"] and event.keys().isdisjoint(_WITHOUT_ATTACHED_STACK):
         # The SDK would attach it after all processors, with the variables of every frame.

@@ -217,7 +217,7 @@ class _Handler(BaseHTTPRequestHandler):
                 self._drain_request()
 
     def _read_head(self) -> bytes | HTTPStatus:
-        """Read the request line and headers; return an error text, or an empty one."""
+        """Return the request line and headers, an error status, or b"" if the client closed."""
         until_s = time.monotonic() + HEAD_S
         head = bytearray()
         while not any(head.find(end, -_READ_BYTES - len(end)) >= 0 for end in _HEAD_ENDS):

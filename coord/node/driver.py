@@ -69,7 +69,7 @@ from coord.wal.interfaces import Completion, SnapshotSaved, Storage
 
 _PEER_MESSAGES_PER_TURN = 512
 _LONG_TURN_MS = 50.0  # from then on, renewals are served in the pauses of an iteration
-_SLOW_TICKS = 5  # between looks at what changes seldom, such as the health of the members
+_SLOW_TICKS = 5  # ticks between checks of what rarely changes, such as the members' health
 _CHECK_BYTES = 16 * 1024  # of entries, after which a leader checks its memory at the next tick
 _QUIET_TICKS = 2  # without requests and entries, after which a node counts as idle
 _SLEEP_TICKS_MAX = 7  # longer than between two heartbeats, which wake a follower anyway
@@ -98,7 +98,12 @@ def load_store(
 
 
 class Node:
-    """One member of a cluster, over the ports it is given."""
+    """One member of a cluster, over the ports it is given.
+
+    A "turn" is one iteration of the loop. Timers count ticks, and every fifth tick is a "slow
+    tick", which runs the less urgent checks. An idle node sleeps through ticks and catches up when
+    it wakes. An idle leader without peers "rests": it sleeps until its next periodic check.
+    """
 
     def __init__(
         self,
@@ -377,7 +382,7 @@ class Node:
         self._skipped_ticks = min(self.core.ticks_until_due, _SLEEP_TICKS_MAX) - 1
 
     def _rests_alone(self) -> bool:
-        """Whether nobody awaits its heartbeats, and a slow tick has seen its last work."""
+        """Whether it leads without peers, and a slow tick has passed since it last worked."""
         worked_at_tick = self._idle_from_tick - _QUIET_TICKS
         return (
             not self._group.members.has_peers
@@ -387,9 +392,10 @@ class Node:
         )
 
     def _ticks_until_checks(self) -> int:
-        """Return how far the slow tick is that checks the disk, or sends progress to watches."""
+        """Return the ticks until the next slow tick with a disk check or watch progress."""
         due_ms = min(self._replica.maintenance.space_check_at_ms, self._frontend.progress_at_ms)
         ticks = max(ceil((due_ms - self._last_tick_ms) / self._settings.tick_ms), 1)
+        # Round up to a slow tick.
         return ticks + -(self._ticks + ticks) % _SLOW_TICKS
 
     def _make_up_ticks(self, now_ms: float) -> None:
@@ -405,6 +411,7 @@ class Node:
         self._skipped_ticks = 0
 
     def _pass_time(self, now_ms: float) -> None:
+        """If a tick is due, advance the core's timers and run the periodic work of all parts."""
         if now_ms - self._last_tick_ms < self._settings.tick_ms and not self._busy_ticks:
             return
         before = self._last_slow_tick

@@ -105,6 +105,7 @@ class Follower(Behaviour):
         return 2 * state.settings.election_ticks if state.stands_back else 0
 
     def _may_stand(self) -> bool:
+        """Whether this node may start an election."""
         state = self._state
         if state.is_installing or state.has_forgotten:
             return False  # the log is about to be replaced, or has lost its last entries
@@ -227,5 +228,6 @@ class Follower(Behaviour):
             self._reads.answer(message.context, message.index)
 
     def _head(self, to: int) -> tuple[int, int, int, int]:
+        """Return the fields that begin every message: cluster, receiver, sender and term."""
         state = self._state
         return (state.settings.cluster, to, state.node, state.term)

@@ -131,9 +131,10 @@ class SnapshotSender:
             self._fill_window(progress.node, transfer)
 
     def on_period(self, progress: Progress) -> None:
-        """Stop sending to a silent follower: at once, or if it has a part, after a long wait.
+        """Once per election timeout, abandon the transfer to a silent follower.
 
-        For others, repeat a request that may have been missed.
+        A follower that already has part of the snapshot gets much longer. For an active follower
+        that is still waiting for a snapshot, repeat the request, which may have been missed.
         """
         if progress.state is not ProgressState.SNAPSHOT:
             return

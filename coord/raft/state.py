@@ -98,7 +98,11 @@ class Behaviour:
 
 
 class State:
-    """The state that is kept across role changes. Only coord.raft uses it."""
+    """The state that is kept across role changes. Only coord.raft uses it.
+
+    Each disk write has a number, its "ticket". `promises` holds back outgoing messages until the
+    write that they depend on is durable. The "hard state" is the term and the vote.
+    """
 
     __slots__ = (
         "_acks",

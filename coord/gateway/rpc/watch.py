@@ -103,7 +103,7 @@ class _Watcher:
     watch: ClusterWatch
     complete: int
     reported_revision: int = 0
-    spoke_s: float = 0.0
+    spoke_s: float = 0.0  # when it last sent a response, on the monotonic clock
     is_canceled: bool = False
     following: asyncio.Task[None] | None = None
 
@@ -129,7 +129,7 @@ class Watch:
                 yield response
             if stream.fault is not None:
                 raise stream.fault
-            await tasks[0]  # it ended, so it says why
+            await tasks[0]  # reading requests has failed; raise its error
         finally:
             for task in tasks:
                 task.cancel()
@@ -303,6 +303,7 @@ class _Stream:
         self.outbox.close()
 
     def _stands(self, watcher: _Watcher) -> None:
+        """Confirm a watch that a member has accepted, and start forwarding its events."""
         self._was_let_in = True
         # Clients resume from this revision, so it must not be newer than the watch.
         self._respond(watcher.number, watcher.watch.revision, created=True)
@@ -327,7 +328,7 @@ class _Stream:
             self._end(watcher, error)
 
     async def _hand_on(self, watcher: _Watcher) -> bool:
-        """Return True if the queue is full, False if the watch has ended."""
+        """Forward events; return True when the outbox is full, False when the watch has ended."""
         async for batch in watcher.watch:
             if not batch.events:
                 self._on_progress(watcher, batch.revision)
@@ -380,7 +381,7 @@ class _Stream:
             if self._owed:
                 self._wanted = self._member.revision
                 watchers = self._watchers.values()
-                # The others begin in the future.
+                # A watch that is complete beyond that revision need not report.
                 self._behind = {watcher for watcher in watchers if watcher.complete <= self._wanted}
                 self._request_progress()
 

@@ -43,7 +43,14 @@ _COUNT_CREDIT_BYTES = 512  # for the entry that counts a success, until the stew
 
 @attrs.frozen
 class GrowthFilter:
-    """Judges writes by the applied state, during an alarm."""
+    """Decides which writes may be proposed during an alarm, judging by the applied state.
+
+    There are two alarm levels. At FULL, clients with `use_reserve` (workers) may still write
+    anything. At EXHAUSTED ("alarm 2"), they are limited too. A limited write is allowed if its
+    estimated growth is not positive. Deletes earn a "credit" of bytes that the same transaction may
+    write. The parameter `has_sessions` makes lease grants, claims and small keys under a short
+    lease free.
+    """
 
     store: Store
     alarm: AlarmLevel

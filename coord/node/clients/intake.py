@@ -109,6 +109,8 @@ class Intake:
     def drain_urgent(self, store: Store, now_ms: float, *, may_refuse: bool) -> None:
         """During a pause, handle what keeps sessions and connections alive, and defer the rest.
 
+        A "pause" is a break within a long store operation; see `Node._poll_while_busy`.
+
         As much is deferred as one iteration takes. With `may_refuse`, further requests are refused
         to reach the renewals behind them; their clients repeat them.
         """
@@ -150,7 +152,7 @@ class Intake:
         self._outbox.refuse(route, node_frames.encode(rejected), code)
 
     def _handle(self, arrived: list[tuple[bytes, bytes]], store: Store, now_ms: float) -> int:
-        """Return how many were requests, and not greetings or claims, which idle clients repeat."""
+        """Handle messages; count them, except greetings and claims, which idle clients repeat."""
         requests = len(arrived)
         for route, payload in arrived:
             try:

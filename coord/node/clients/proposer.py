@@ -48,7 +48,10 @@ _SEEN_MAX = 4096  # number of remembered forwards, to recognize duplicates
 
 
 class AuditLog:
-    """Follows one frame at a time, as later writes wait until a change of users is applied."""
+    """Logs changes of users and roles once they are applied.
+
+    It tracks one frame at a time, because later writes wait until such a change is applied.
+    """
 
     def __init__(self, writes: Writes, guard: Guard, report: Report) -> None:
         self._writes = writes
@@ -185,14 +188,15 @@ class Proposer:
             self._forward(self._writes.pop_renewals(lambda _: True), leader)
 
     def _admit(self, now_ms: float) -> None:
+        """Filter the collected writes by load, alarms and permissions, and propose the rest."""
         applied = self._applier.index
         batch, refused = self._admission.admit(self._writes.empty_drain(), applied)
         if refused is not None:
             self._reject(refused, ErrorCode.TOO_MANY_REQUESTS)
         if self._memory.alarm or self._directory.space_alarm:
-            for growth in self._growth_filters():
-                batch, refused = growth.screen(batch, self._refused)
-                self._reject(refused, ErrorCode.NO_SPACE, growth.detail)
+            for growth_filter in self._growth_filters():
+                batch, refused = growth_filter.screen(batch, self._refused)
+                self._reject(refused, ErrorCode.NO_SPACE, growth_filter.detail)
         if self._unauthorized.frames:
             self._unauthorized.extend(batch)
             batch, self._unauthorized = self._unauthorized, WriteBatch()

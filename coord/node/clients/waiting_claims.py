@@ -29,13 +29,15 @@ from coord.store.spans import prefix_end
 from coord.store.state_machine import Store
 from coord.transport.base import ClientListener
 
-_PROPOSED_MS = 1_000.0  # then a claim without an answer waits again, and others may get its keys
+_PROPOSED_MS = 1_000.0  # an unanswered claim is then dropped, until its client repeats it
 _SWEEP_MS = 60_000.0
 _FORESEEN_BYTES = 16 * limits.KIB  # larger frames may have to wait for their turn at the leader
 
 
 @define
 class _Held:
+    """A waiting claim, with its connection and the time when its client last repeated it."""
+
     route: bytes
     frame: ClaimFrame
     heard_ms: float
@@ -117,6 +119,7 @@ class WaitingClaims:
         has_writes = first < self._foreseen
         if not (self._to_notify or self._waits.is_concerned(store.revision, has_writes=has_writes)):
             return False
+        # Plan with the writes that are about to be proposed, so a claim can share their entry.
         frames = zip(batch.encoded[first:], batch.frames[first:], strict=True)
         ahead = [op for raw, frame in frames if len(raw) < _FORESEEN_BYTES for op in frame.ops]
         planned = self._waits.plan(store, ahead, self._is_present)

@@ -101,7 +101,7 @@ class WriteAuthorizer:
                 encoded = client_frames.encode(judged)
             screened.allowed.add(encoded, judged, origin, identity)
             if any(map(touches_system, judged.ops)):
-                self._open_from = maxsize
+                self._open_from = maxsize  # `proposed` replaces this with the entry's index
                 is_open = False
         return screened
 
@@ -146,7 +146,11 @@ class WriteAuthorizer:
         return WriteFrame(frame.writer, frame.ack_below, frame.first_seq, tuple(ops))
 
     def _keys_of(self, lease: int, name: str, store: Store, applied: int) -> Collection[bytes]:
-        """Return the keys of a lease that this user may not be allowed to write."""
+        """Return the keys of a lease whose permissions must be checked for this user.
+
+        There are none if this user was the last to use the lease, because they were checked then.
+        Raises _TooEarlyError if another user's write to the lease is not applied yet.
+        """
         last_name, index = self._hung.get(lease, ("", 0))
         if last_name != name and index > applied:
             self._open_from = max(self._open_from, index)
@@ -155,6 +159,7 @@ class WriteAuthorizer:
         return () if index and last_name == name else store.lease_keys(lease)
 
     def _remember(self, name: str, applied: int) -> None:
+        """Record this user as the last one to use the leases of the operation just permitted."""
         if len(self._hung) > _HUNG_MAX:
             self._hung = {lease: last for lease, last in self._hung.items() if last[1] > applied}
         for lease in self._named:

@@ -141,6 +141,7 @@ class _NeedsLostKeys(Exception):
 
 
 def _apply_beside_losses(store: Store, index: int, batch: Batch, lost: list[LostKeys]) -> None:
+    """Apply an entry to a damaged store; raise _NeedsLostKeys if lost keys may affect it."""
     ops = [op for frame in batch.frames for op in frame.ops]
     deadline_ms = store.next_deadline_ms()
     ends_lease = LeaseRevoke in map(type, ops) or (deadline_ms or inf) <= batch.time_ms
@@ -164,6 +165,7 @@ def _described(
     written_s: float,
     lost: list[LostKeys] | None = None,
 ) -> OfflineMember:
+    """Load the snapshot and apply the whole log. With `lost`, tolerate and list damaged keys."""
     store = Store()
     if image.mark is not None:
         loader = SnapshotLoader(parts=remaining_parts(disk, image.mark), lost=lost)

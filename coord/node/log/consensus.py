@@ -135,17 +135,17 @@ class Consensus:
     def send_commits(self, *, to_all: bool = False) -> None:
         """Send the commit index to followers, after the answers to clients.
 
-        An unfollowed one gets it with the next entries, or with `to_all`, at the next tick: each
-        message takes longer to send than a write to apply.
+        A follower in `unfollowed` gets it only with the next entries, or at the next tick
+        (`to_all`), because sending a message takes longer than applying a write.
         """
         commits = self._unsent_commits
         if not commits:
             return
         if to_all or not self.leads:
-            now = list(commits)
+            recipients = list(commits)
         else:
-            now = [node for node in commits if node not in self.unfollowed]
-        for node in now:
+            recipients = [node for node in commits if node not in self.unfollowed]
+        for node in recipients:
             self._send(commits.pop(node))
 
     def _move_snapshots(self, effects: Effects) -> None:

@@ -72,7 +72,12 @@ class JoinOptions:
 
 
 class Bootstrap:
-    """The join procedure of one member; call turn() until `origin` or `refusal` is set."""
+    """The join procedure of one member; call turn() until `origin` or `refusal` is set.
+
+    A "doubt" is a provisional refusal, from a member without a leader or of an older version. It
+    becomes the `refusal` if nothing clears it within `_SURE_MS`. A "seed" identifies the snapshot
+    from which a folder was restored, and is empty for other folders.
+    """
 
     def __init__(
         self,
@@ -169,7 +174,7 @@ class Bootstrap:
             self._logged_ms = now_ms
             self._report("waits without a vote", {"for": self.waits_for})
 
-    # --- hearing ----------------------------------------------------------------------------
+    # --- incoming messages ------------------------------------------------------------------
 
     def _on_join_request(self, request: JoinRequest) -> None:
         """Note another node that is not in a cluster yet."""
@@ -225,11 +230,13 @@ class Bootstrap:
             self._connect()
 
     def _doubt_for(self, reason: str) -> None:
+        """Record a provisional refusal, and start its timer unless that is running."""
         self._doubt = reason
         if self._doubt_ms is None:
             self._doubt_ms = self._clock.now_ms()
 
     def _explain(self) -> str:
+        """Return what this member is waiting for, as text for messages."""
         if self._later_member:
             later = f"an answer from {self._later_member}, a member of a running cluster"
             return self._reason or later
@@ -286,7 +293,7 @@ class Bootstrap:
         self._begin(self._draw(1, _CLUSTER_MAX), True, in_order, self._drawn.lineage, revision)
 
     def _may_have_grown(self) -> bool:
-        """Whether the cluster exists already with other members, or these may still call."""
+        """Whether a cluster with later members exists, or such members may still make contact."""
         is_listening = self._clock.now_ms() - self._began_ms < self._me.listen_ms
         if len(self._me.first_members) == 1:
             return is_listening or self._is_known
@@ -313,7 +320,7 @@ class Bootstrap:
             start_revision=start_revision,
         )
 
-    # --- knocking ---------------------------------------------------------------------------
+    # --- outgoing messages ------------------------------------------------------------------
 
     def _connect(self) -> None:
         """Connect to every known address; the numbers only distinguish the links."""

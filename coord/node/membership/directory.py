@@ -63,7 +63,7 @@ class Directory:
         self.short_of_space: tuple[int, ...] = ()
         """The members with a space alarm, ascending."""
         self.space_alarm = AlarmLevel.NONE
-        """What their disks call for."""
+        """The alarm level that the disks of those members require."""
         self.endings: dict[int, str] = {}
         """Why members have ended, if they said so and have not returned."""
         self.spared_by = 0
@@ -179,7 +179,7 @@ class Directory:
         return self._levels.keys() >= self._members.keys()
 
     def outdated(self, level: int = DIRECTORY_LEVEL) -> tuple[str, ...]:
-        """Names of members that may not support an edition; see coord.node.peers."""
+        """Names of members that may not support a feature level; see coord.node.peers."""
         return tuple(
             member.name
             for node, member in sorted(self._members.items())
@@ -187,10 +187,11 @@ class Directory:
         )
 
     def all_support(self, level: int) -> bool | None:
-        """Whether all members support an edition; None if that depends on some not heard yet.
+        """Whether all members support a feature level; None if that is not known yet.
 
-        For those, the word of another member counts. Otherwise a member that returns while one is
-        down would keep data in memory that the leader keeps on disk.
+        For members that have not introduced themselves, another member's report counts. Otherwise a
+        member that returns while one is down would keep data in memory that the leader keeps on
+        disk.
         """
         if any(self._levels.get(node, level) < level for node in self._members):
             return False

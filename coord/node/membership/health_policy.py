@@ -36,7 +36,11 @@ _DELAYING = Degradation.SLOW_DISK | Degradation.LOSSY_LINKS
 
 
 class HealthPolicy:
-    """Decides who leads, who gets entries, and whose alarm is due."""
+    """Decides who leads, who gets entries, and whose alarm is due.
+
+    "Troubles" are the reasons for which a member is degraded. To "spare" a follower is to send it
+    no entries. A member "stands back" by delaying its candidacy in elections.
+    """
 
     def __init__(
         self, settings: NodeSettings, consensus: Consensus, directory: Directory, report: Report
@@ -127,8 +131,10 @@ class HealthPolicy:
         self._awaited = {}
         for progress in core.followers:
             index, since_ms = before.get(progress.node, (0, now_ms))
-            is_there = progress.match >= index
-            self._awaited[progress.node] = (core.commit, now_ms) if is_there else (index, since_ms)
+            has_confirmed = progress.match >= index
+            self._awaited[progress.node] = (
+                (core.commit, now_ms) if has_confirmed else (index, since_ms)
+            )
         late_ms = now_ms - _STALL_TIMEOUTS * self._patience_ms
         return {node for node, (_, since_ms) in self._awaited.items() if since_ms < late_ms}
 
@@ -167,33 +173,35 @@ class HealthPolicy:
         """Decide whose full disks raise an alarm; return the members to spare in place of one."""
         full = _having(Degradation.NO_SPACE, troubles)
         full = full and full.intersection(all_nodes(members))
-        voters = full and full.intersection(all_voters(members))
+        full_voters = full and full.intersection(all_voters(members))
+        # Track since when the live members with space have not been a quorum.
         if has_quorum(members, alive - full):
             self._lacking_since_ms = None
         elif self._lacking_since_ms is None:
             self._lacking_since_ms = now_ms
         # A spared member misses the deletes that would free its disk. So disks that fill up
         # together stop together, and none is left behind for the little that the others can take.
-        following = (voters & alive) - self.spared
-        unfit = full | _having(Degradation.LOW_SPACE, troubles) if following else full
+        full_replicating = (full_voters & alive) - self.spared
+        unfit = full | _having(Degradation.LOW_SPACE, troubles) if full_replicating else full
         with_space = set(all_voters(members)) - unfit
-        is_short = bool(voters) and not has_quorum(members, with_space)
-        may_be_short = bool(voters) and not has_quorum(members, with_space - unconfirmed)
+        is_short = bool(full_voters) and not has_quorum(members, with_space)
+        may_be_short = bool(full_voters) and not has_quorum(members, with_space - unconfirmed)
         if is_short:
             self._alarm_until_ms = now_ms + _ALARM_GRACE_MS
-        is_ending = bool(following) and now_ms < self._alarm_until_ms
+        is_in_grace = bool(full_replicating) and now_ms < self._alarm_until_ms
         since_ms = self._lacking_since_ms
-        has_reserve = all(map(self._directory.has_disk_reserve.get, voters))
+        has_reserve = all(map(self._directory.has_disk_reserve.get, full_voters))
         delay_ms = _ALARM_DELAY_MS if has_reserve else self._patience_ms
         is_lasting = since_ms is not None and now_ms - since_ms >= delay_ms
-        if may_be_short or is_ending or is_lasting:
-            self.short_of_space = voters
+        # Raise the alarm, clear it, or, until the delay has passed, keep only existing alarms.
+        if may_be_short or is_in_grace or is_lasting:
+            self.short_of_space = full_voters
         elif since_ms is None:
             self.short_of_space = frozenset()
             return full
         else:
-            self.short_of_space &= voters
-        return full - voters
+            self.short_of_space &= full_voters
+        return full - full_voters
 
     def _spare(self, spared: frozenset[int]) -> None:
         if spared == self.spared:

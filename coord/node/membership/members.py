@@ -75,7 +75,10 @@ class _Change:
 
 
 class Members:
-    """The member list of a node, and the nodes that want to join."""
+    """The member list of a node, and the nodes that want to join.
+
+    A "guest" is a non-member to which this node keeps a temporary link, in order to answer it.
+    """
 
     def __init__(
         self,
@@ -376,9 +379,10 @@ class Members:
         self._changes.append(_Change(read, index, term, wanted, now_ms + _CHANGE_MS, audit))
 
     def _still_lives(self, name: str, asker: int | bytes, now_ms: float) -> bool:
-        """Whether a member has counted as alive for longer than one just stopped would.
+        """Whether a member has seemed alive to this asker for longer than a stopped one could.
 
-        Each asker waits again: the member may have stopped since another one asked.
+        The first call starts the timer. Each asker has its own, because the member may have stopped
+        since another one asked.
         """
         self._doubted = {who: ms for who, ms in self._doubted.items() if now_ms - ms < _CHANGE_MS}
         since_ms = self._doubted.pop((name, asker), now_ms)
@@ -405,7 +409,7 @@ class Members:
         if not self._changes:
             return []
         done: list[tuple[WaitingRead, Reply]] = []
-        going = []
+        pending = []
         current = self._consensus.soft_state
         for change in self._changes:
             if self._applier.index >= change.index and self._is_in_force(change):
@@ -422,16 +426,16 @@ class Members:
                     self._report("members may change", change.audit)
                 done.append((change.read, refusal))
             else:
-                going.append(change)
-        self._changes = going
+                pending.append(change)
+        self._changes = pending
         return done
 
     def _is_in_force(self, change: _Change) -> bool:
         # Later lists are based on this one, unless another leader never had it.
-        leads_on = self._consensus.soft_state.term == change.term
-        return leads_on or self._applier.membership == change.wanted
+        is_same_term = self._consensus.soft_state.term == change.term
+        return is_same_term or self._applier.membership == change.wanted
 
-    # --- at the door ------------------------------------------------------------------------
+    # --- messages from peers ----------------------------------------------------------------
 
     def on_peer_frame(self, frame: NodeFrame, now_ms: float) -> None:
         """Handle a message about membership."""
@@ -533,26 +537,26 @@ class Members:
         members = self._consensus.core.membership
         known = {member.name: member for member in self._directory.members.values()}
         known |= {member.name: member for member in members.directory}
-        held = known.get(request.name)
+        namesake = known.get(request.name)
         if not self._consensus.serves:
-            if self._consensus.soft_state.leader or held is None or not held.node:
+            if self._consensus.soft_state.leader or namesake is None or not namesake.node:
                 # An older version shows the last answer, whoever has sent it.
-                approval = self._missing_approval(request, held)
+                approval = self._missing_approval(request, namesake)
                 return JoinDecision.WAIT, approval or ASK_THE_LEADER
-            if held.node == self._settings.node:
-                return JoinDecision.DOUBTED, _name_in_use(held)
-            return JoinDecision.DOUBTED, _data_lost(held)
+            if namesake.node == self._settings.node:
+                return JoinDecision.DOUBTED, _name_in_use(namesake)
+            return JoinDecision.DOUBTED, _data_lost(namesake)
         if request.sender in all_nodes(members):
             return JoinDecision.WAIT, "the change to be committed"
-        if held is not None and held.node:
-            return self._refuse_namesake(held, request.sender, now_ms)
-        if held is None and request.first_names:
+        if namesake is not None and namesake.node:
+            return self._refuse_namesake(namesake, request.sender, now_ms)
+        if namesake is None and request.first_names:
             return JoinDecision.REFUSED, (
                 f"this cluster is already running and has no member {request.name}: start "
                 f"it with --join, or run `coord member add {request.name} {request.address}` "
                 "first"
             )
-        if approval := self._missing_approval(request, held):
+        if approval := self._missing_approval(request, namesake):
             return JoinDecision.WAIT, approval
         levels = (BUDGET_LEVEL, COUNT_LEVEL)
         if any(request.level < level and self._directory.all_support(level) for level in levels):
@@ -565,7 +569,7 @@ class Members:
                 f"the version of {request.name} keeps large values in memory, and those of this "
                 f"cluster would not fit: upgrade it to coord {VERSION} and start it again"
             )
-        return self._admit(request, held)
+        return self._admit(request, namesake)
 
     def _missing_approval(self, request: JoinRequest, expected: Member | None) -> str:
         """Return what root must do before a node gets all data; "" if nothing."""

@@ -15,7 +15,7 @@ from coord.store.state_machine import Store
 from coord.transport.beat import next_beat_ms
 
 _COMPACTION_SLACK = 4  # compact only when the limit is exceeded by a quarter, not at each entry
-_ALARM_SHARE = 64  # share of the history that is kept while a disk is full
+_ALARM_SHARE = 64  # the history limit is divided by this while a disk is full
 _MEMORY_ALARM_SHARE = 4  # the same while memory is short
 _RESERVE_SHARE = 16  # of a full disk's reserve, at most: the history must fit into a snapshot
 _EXPECTED_MS = 2000.0  # for a compaction to arrive
@@ -89,6 +89,7 @@ class Maintenance:
         return Compact(target)
 
     def _beyond_revisions(self, store: Store) -> int:
+        """Return the revision to compact to for the limit on revisions; 0 if none is due."""
         keep = self._settings.history_revisions
         kept = store.revision - max(store.compact_revision, 1)
         if keep == 0 or kept < keep + keep // _COMPACTION_SLACK:
@@ -113,6 +114,7 @@ class Maintenance:
         return min(usual // _ALARM_SHARE, self._settings.disk_reserve_bytes // _RESERVE_SHARE)
 
     def _beyond_disk(self, store: Store) -> int:
+        """Return the revision to compact to while a disk is full; 0 if none is due."""
         most = self._full_disk_history_bytes
         footprint = store.footprint
         if max(footprint.past_bytes, footprint.archive_bytes + footprint.unarchived_bytes) <= most:
@@ -121,6 +123,7 @@ class Maintenance:
         return max(unarchived, min(store.archived_revision + 1, store.revision))
 
     def _beyond_bytes(self, store: Store, plan: MemoryPlan, alarm: AlarmLevel) -> int:
+        """Return the revision to compact to for the limit on bytes; 0 if none is due."""
         most = self._settings.history_bytes
         if alarm:
             most = min(most or limits.HISTORY_BYTES, plan.history_bytes // _MEMORY_ALARM_SHARE)
@@ -132,6 +135,7 @@ class Maintenance:
         target = store.footprint.compactable_to(kept_bytes)
         if alarm:
             return target
+        # Keep a mass deletion ("bulky" revision) for a while, so that watches can still read it.
         bulky = store.bulky_revision
         start = store.footprint.mass_deletion_start(target, kept_bytes)
         if bulky <= target <= bulky + 1:

@@ -24,11 +24,11 @@ from coord.wal.interfaces import SnapshotSaved, Storage
 _TIMED_TICKS = 5  # a longer iteration does not advance cluster time further
 _TIDY_ITEMS = 500
 _CHECK_REVISIONS = 50  # fewer can wait for a slow tick
-_UNAPPLIED_PARTS = 6  # entries that wait to be applied may take one such part of the memory
+_UNAPPLIED_PARTS = 6  # entries that wait to be applied may take a sixth of the memory
 _UNAPPLIED_BYTES_MAX = 128 * 1024 * 1024  # while it catches up, also without a memory limit
 _UNAPPLIED_ENTRIES_MAX = 40_000  # likewise; a small entry takes more memory than its payload
 _BEHIND_ENTRIES = 8
-_CATCH_UP_PARTS = 32  # missed entries are applied in slices of one such part of the limit for data
+_CATCH_UP_PARTS = 32  # missed entries are applied in slices of 1/32 of the limit for data
 _FORMAT_WAIT_TICKS = 125  # members announce their feature levels every 50 ticks
 _SECOND_STORE_SHARE = 0.25  # of the limit for data: a larger store is freed before another loads
 _TIGHT_SHARE = 0.75  # of the limit for data, from which keys are packed without being idle
@@ -37,7 +37,12 @@ _WAIT_MS_MAX = 2_000.0  # after so long, some of it is let in, so that no reques
 
 
 class Replica:
-    """Keeps the store in step with the log, and the log short."""
+    """Keeps the store in step with the log, and the log short.
+
+    Memory is "tight" above `_TIGHT_SHARE` of the limit for data, and "short" above `_SHORT_SHARE`.
+    "Making room" means that new data waits while packing or a snapshot frees memory. "Replay" means
+    applying a backlog of entries, after a restart or an absence.
+    """
 
     def __init__(
         self,
@@ -99,7 +104,7 @@ class Replica:
 
     @property
     def _holds_entries(self) -> bool:
-        """A leader lets large writes wait. A follower that is slower must let the entries wait."""
+        """Whether to postpone applying entries, to save memory. A leader delays writes instead."""
         must_wait = self.is_making_room or self._is_replay_paused
         # A member that is elected during its replay has no writes to hold back yet.
         paces_writes = self._consensus.leads and not self._has_replay_backlog
@@ -220,6 +225,7 @@ class Replica:
             self._check_backlog()
             self._record_catch_up(now_ms)
         self._check_large_values()
+        # Relieve memory pressure: evict saved history, and pack keys.
         held_bytes = footprint.held_bytes
         is_tight = held_bytes > _TIGHT_SHARE * self.plan.full_bytes
         if is_tight and self.snapshotter.is_incremental:
@@ -253,9 +259,10 @@ class Replica:
         self._more_to_tidy = True
         if not self.is_making_room:
             self._waits_since_ms = now_ms
-        is_at_work = is_packing or self.snapshotter.frees_memory
+        # Let new data wait, for a limited time, only while something is freeing memory.
+        is_freeing_memory = is_packing or self.snapshotter.frees_memory
         self.is_making_room = (
-            is_short and is_at_work and now_ms < self._waits_since_ms + _WAIT_MS_MAX
+            is_short and is_freeing_memory and now_ms < self._waits_since_ms + _WAIT_MS_MAX
         )
         self._check_replay_pause(held_bytes)
 

@@ -60,11 +60,14 @@ _URGENT_SHARE = 32  # of the limit for data, which is worth a snapshot while mem
 _TRY_AGAIN_MS = 5_000  # after a snapshot has failed for lack of space; doubled each time
 _TRY_AGAIN_MS_MAX = 60_000
 _UNFIT_MS = 1_000  # before a snapshot that does not fit is reported: a compaction may be on its way
-_FREED_SHARE = 4  # a snapshot is due if it would free one such part of the space
+_FREED_SHARE = 4  # a snapshot is due if it would free a quarter of the store's disk space
 
 
 class Snapshotter:
-    """At most one snapshot being written, and the newest one that is durable."""
+    """At most one snapshot being written, and the newest one that is durable.
+
+    See `snapshotter_state` for the formats and the terms of its fields.
+    """
 
     def __init__(
         self, settings: NodeSettings, storage: Storage, newest: SnapshotMeta | None
@@ -132,6 +135,7 @@ class Snapshotter:
         return Format.PLAIN
 
     def _all_read(self, wanted: Format) -> bool | None:
+        """Whether all members can read a format; None if that is not known yet."""
         if wanted is Format.LARGE:
             return self.memory.needs_large_format or self.readable.large
         readable = self.readable
@@ -361,7 +365,10 @@ class Snapshotter:
         return store.packed_count > self._settings.packing.unpacked_keys
 
     def _may_try(self, store: Store) -> bool:
-        """After a failure, wait for more space or less data, or pause: a quota is not visible."""
+        """Whether to try again after a failure: once there is more room, or after a pause.
+
+        The pause is needed because a raised disk quota does not show in the free space.
+        """
         failure = self._failure
         if failure is None or (
             self._demand.min_index > self._newest.index and not failure.outgrown_bytes
@@ -392,7 +399,10 @@ class Snapshotter:
         return False
 
     def _ask_for_reserve(self, store: Store) -> None:
-        """Ask for the log's reserve, but only after deletes: until then, it would not come back."""
+        """Ask the storage to release the log's reserved space, if enough data was deleted.
+
+        Without deletes, the snapshot would not free enough to restore that reserve.
+        """
         deleted_bytes = self._deletes.peak_disk_bytes - store.footprint.disk_bytes
         if deleted_bytes >= self._deletes.reserve_asked_at_bytes + self._worthwhile_bytes:
             self._deletes.reserve_asked_at_bytes = deleted_bytes
@@ -412,6 +422,7 @@ class Snapshotter:
         return min(self.disk.free_bytes - reserve_bytes - own_bytes, _COPY_BYTES_MAX)
 
     def _room_bytes(self) -> int:
+        """Return the disk space that a snapshot may use."""
         reserve_bytes = self._settings.disk_reserve_bytes
         if self.disk.is_nearly_full:
             reserve_bytes //= _ALARM_SHARE  # the log it replaces is larger
@@ -435,7 +446,8 @@ class Snapshotter:
         ):
             store, _ = self._current.increment
             self.abandon()
-            if self._current.copies_parts:  # the next one does not, and may fit
+            if self._current.copies_parts:
+                # Copying part files took too much room. The next attempt copies none.
                 self._failure = Failure(0, 0, 0.0, self.replay.now_ms)
             else:
                 self._fail(outgrown_bytes=room_bytes)

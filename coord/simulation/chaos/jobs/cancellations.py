@@ -105,14 +105,14 @@ class StopLog:
         self, entries: Mapping[JobId, Entry], effects: Effects, frozen: Container[str]
     ) -> tuple[Counter[str], list[str]]:
         """Return counters and errors; `frozen` are workers that could not hear for a while."""
-        wrong = [
+        unfinished = [
             f"{pipeline_id} has not ended"
             for pipeline_id in self._acknowledged
             if pipeline_id not in self._ended
         ]
         counts = self._counts.copy()
         late_ms = []
-        barred = []
+        violations = []
         for job_id, entry in entries.items():
             pipeline_id, _ = stage_of(entry.job.group) or (job_id, "")
             if pipeline_id not in self._known_unix_ms:
@@ -129,16 +129,18 @@ class StopLog:
             for attempt, unix_ms in effects.begun.get(job_id, ()):
                 if (after_ms := unix_ms - known_unix_ms) <= 0:
                     continue
+                # A late start is excused if its worker held the claim at the stop, and could not
+                # have learned of the stop yet.
                 if attempt in holders and (after_ms < HEARD_MS_MAX or holders[attempt] in frozen):
                     late_ms.append(after_ms)
                 else:
-                    barred.append(
+                    violations.append(
                         f"job {job_id} began {after_ms} ms after the stop of {pipeline_id}"
                     )
-        counts["begun in spite of a stop"] = len(barred)
+        counts["begun in spite of a stop"] = len(violations)
         counts["begun before their worker heard the stop"] = len(late_ms)
         counts["begun before their worker heard, ms late, max"] = max(late_ms, default=0)
-        return counts, wrong + barred
+        return counts, unfinished + violations
 
 
 async def start_and_stop(client: aio.Client, log: StopLog, seed: int, until_s: float) -> None:

@@ -89,6 +89,7 @@ class Nemesis:
         await asyncio.gather(*self._continuing)
 
     async def _wait_for_progress(self, number: int, enqueued: Sized, began_s: float) -> None:
+        """Delay fault `number` until its share of jobs is enqueued and three workers are live."""
         plan = self._plan
         share = plan.jobs_min * (number - 1) * plan.hit_every_s / plan.seconds
         while time.monotonic() < began_s + plan.seconds + plan.settle_s:
@@ -132,6 +133,7 @@ class Nemesis:
         return self._rng.choice(serving) if len(serving) > 2 else None
 
     def _able(self) -> list[Member]:
+        """Return the workers that are running, not stopped, and registered as live."""
         running = (
             member for member in self._fleet.members if member.is_alive and not member.stopped
         )
@@ -180,10 +182,13 @@ class Nemesis:
         except CoordError:
             return None
         pids = list(filter(None, map(self._cluster.pid, names)))
-        for number, then_s in ((signal.SIGSTOP, 1.5 * self._plan.ttl_s), (signal.SIGCONT, 0)):
+        for signal_number, then_s in (
+            (signal.SIGSTOP, 1.5 * self._plan.ttl_s),
+            (signal.SIGCONT, 0),
+        ):
             for pid in pids:
                 with contextlib.suppress(ProcessLookupError):
-                    os.kill(pid, number)
+                    os.kill(pid, signal_number)
             await asyncio.sleep(then_s)
         return ", ".join(names)
 

@@ -42,7 +42,7 @@ def operator_name(machine: int) -> str:
 
 
 class Operator:
-    """See above."""
+    """Changes the members of a simulated cluster; each machine has at most one task ("errand")."""
 
     def __init__(
         self,
@@ -207,8 +207,8 @@ class Operator:
             await pause(_AGAIN_S)
         if host.has_lost:
             return  # it is about to be replaced
-        gone = host.holds
-        self._losses.leaving.add(gone)
+        removed_node = host.holds
+        self._losses.leaving.add(removed_node)
         self._unwanted.add(host.id)
         ask = lambda: client.remove_member(host.name, timeout_ms=_ASK_MS)  # noqa: E731
         if not await self._insist(ask, _PATIENCE_S):
@@ -216,7 +216,7 @@ class Operator:
             self._unwanted.discard(host.id)
             return
         await pause(_GOES_S)
-        if host.holds != gone:
+        if host.holds != removed_node:
             self._unwanted.discard(host.id)  # with a new disk, it has returned as another member
         elif host.options is not None:
             host.crash()  # it cannot reach anybody who knows of the removal

@@ -137,11 +137,14 @@ class RaftChecks:
         self._members: dict[int, _Member] = {}
         self._leaders: dict[int, int] = {}
         self._votes: dict[tuple[int, int], set[int]] = {}
+        # The last committed member list.
         self._ruling: _List | None = None
         self.first_list = Membership(())
         """The first members of the cluster."""
+        # Hashes of the log up to an entry: by (index, term), and for committed entries by index.
         self._prefixes: dict[tuple[int, int], int] = {}
         self._committed = {0: EMPTY}
+        # The term in which each entry was committed, counted from the base.
         self._committed_in: list[int] = [0]
         self._states: dict[int, int | bytes] = {}
         self.log: list[Entry] = []
@@ -458,24 +461,27 @@ class RaftChecks:
                 f"election: only {sorted(voted)} voted for {node} of {member.before(term)}"
             )
         # A late vote may arrive after later terms have committed more entries; these do not count.
-        owed = bisect_left(self._committed_in, term) - 1 + self._base.index
-        if member.log.base < owed and member.log.hash_at(owed) != self._committed[owed]:
-            raise Violation(f"leader completeness: node {node}, term {term}, at {owed}")
+        required_index = bisect_left(self._committed_in, term) - 1 + self._base.index
+        if (
+            member.log.base < required_index
+            and member.log.hash_at(required_index) != self._committed[required_index]
+        ):
+            raise Violation(f"leader completeness: node {node}, term {term}, at {required_index}")
 
     def _check_commit(self, node: int, member: _Member, commit: int, term: int) -> None:
         if commit > member.log.last:
             raise Violation(f"node {node}: commit {commit} beyond log {member.log.last}")
         for index in range(max(member.commit, member.log.base) + 1, commit + 1):
-            held = member.log.hash_at(index)
-            assert held is not None
+            prefix_hash = member.log.hash_at(index)
+            assert prefix_hash is not None
             if index <= self.committed:
-                if held != self._committed[index]:
+                if prefix_hash != self._committed[index]:
                     raise Violation(f"state machine safety: node {node} differs at {index}")
                 continue
             entry = member.log.entry_at(index)
             assert entry is not None
-            self._check_quorum(node, member, index, held)
-            self._committed[index] = held
+            self._check_quorum(node, member, index, prefix_hash)
+            self._committed[index] = prefix_hash
             self._committed_in.append(max(term, self._committed_in[-1]))
             self.log.append(entry)
             self._ruling = next(

@@ -56,8 +56,8 @@ class LeaseBook:
 
     def deadline_ms(self, lease: int, revision: int) -> int:
         """Return the expiry time of `lease` in cluster time, as known just before `revision`."""
-        signs = [sign for sign in self.signs[lease] if sign.revision_before < revision]
-        return max(sign.time_ms for sign in signs) + self.ttl_ms[lease]
+        renewals = [renewal for renewal in self.signs[lease] if renewal.revision_before < revision]
+        return max(renewal.time_ms for renewal in renewals) + self.ttl_ms[lease]
 
 
 def check_lease_ends(replay: Replay, book: LeaseBook) -> int:
@@ -148,6 +148,7 @@ def check_sessions(
 
 
 def _at(call: Call, replay: Replay) -> int:
+    """Return the store's revision just before a call took effect; 0 if it never did."""
     effects = [effect for number in call.numbers for effect in replay.effects.get(number, ())]
     return effects[0].revision_before if effects else 0
 
@@ -165,7 +166,7 @@ def check_claims(
     Returns:
         The number of claims, and of those returned.
     """
-    places: dict[bytes, int] = {}
+    copies: dict[bytes, int] = {}
     claimed = returned = 0
     for revision in sorted(events):
         for event in events[revision]:
@@ -174,7 +175,7 @@ def check_claims(
                 continue
             # A job is identified by its value, which never changes and is unique.
             value = event.kv.value if event.kind is EventKind.PUT else _before(event).value
-            places[value] = places.get(value, 0) + (1 if event.kind is EventKind.PUT else -1)
+            copies[value] = copies.get(value, 0) + (1 if event.kind is EventKind.PUT else -1)
             claimed += event.cause is Cause.CLAIMED and event.kind is EventKind.PUT
             returned += event.cause is Cause.GIVEN_BACK and event.kind is EventKind.PUT
         for event in events[revision]:
@@ -182,8 +183,8 @@ def check_claims(
                 continue
             value = event.kv.value if event.kind is EventKind.PUT else _before(event).value
             finished = event.cause in {Cause.DELETED, Cause.WRITTEN}
-            if places[value] not in ({0, 1} if finished else {1}):
-                raise Violation(f"claims: {value!r} is in {places[value]} places at {revision}")
+            if copies[value] not in ({0, 1} if finished else {1}):
+                raise Violation(f"claims: {value!r} is in {copies[value]} places at {revision}")
             if event.cause in {Cause.EXPIRED, Cause.REVOKED}:
                 raise Violation(f"claims: {event} was dropped with its lease at {revision}")
     return claimed, returned

@@ -54,6 +54,8 @@ from coord.protocol.requests import (
 
 
 class _No(Exception):
+    """An operation fails with this error code."""
+
     def __init__(self, code: ErrorCode) -> None:
         super().__init__(code)
         self.code = code
@@ -67,7 +69,7 @@ def covers(key: bytes, start: bytes, range_end: bytes) -> bool:
 
 
 def _beside_writes(op: Any) -> Any:
-    """Return a write whose reads select no values, as those of older members."""
+    """Return a write without the `value_prefix` filters of its reads, as older members see it."""
     if isinstance(op, Range):
         return replace(op, value_prefix=b"")
     if isinstance(op, Txn):
@@ -139,6 +141,7 @@ class DumbStore:
 
     @property
     def _shown(self) -> int:
+        """The revision for a reply, which includes the current operation's changes."""
         return self.revision + bool(self.made)
 
     def _do(self, op: Any, lease_id: int = 0) -> Any:

@@ -121,12 +121,12 @@ def check_watch(record: WatchRecord, truth: Truth, *, healed: bool) -> None:
     if last > truth.revision:
         raise WatchViolation(f"reliable: complete to {last}, but {truth.revision} is the newest")
     for revision in range(first, last + 1):
-        owed = matching(record.wish, truth.events.get(revision, ()))
+        expected = matching(record.wish, truth.events.get(revision, ()))
         received = delivered.pop(revision, [])
-        if received != owed and not (
-            revision in truth.compactions and _bare(received) == _bare(owed)
+        if received != expected and not (
+            revision in truth.compactions and _bare(received) == _bare(expected)
         ):
-            _explain(record, revision, owed, received)
+            _explain(record, revision, expected, received)
     if delivered:
         raise WatchViolation(f"resumable: told of {sorted(delivered)} outside {first}..{last}")
 
@@ -162,6 +162,7 @@ def _delivered_by_revision(record: WatchRecord) -> dict[int, list[Event]]:
 def _first_owed(
     record: WatchRecord, truth: Truth, delivered: Mapping[int, list[Event]]
 ) -> int | None:
+    """Return the first revision that the watch must receive; None if that is unknown."""
     if record.wish.start_revision:
         return record.wish.start_revision
     # From now on: the start is only known from the first event. It cannot be later than the time at
