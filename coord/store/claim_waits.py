@@ -56,7 +56,12 @@ class _Wait:
 
 @define
 class _Supply:
-    """The keys of one source that are not promised, and the claims that may want them."""
+    """The keys of one source that are not promised, and the claims that may want them.
+
+    `stored` keys are in the store. Keys `under_way` come from writes that were passed to earlier
+    plans and are not applied yet. `arriving` keys come from the writes passed to this plan.
+    `rivals` is the number of waiting claims that share them.
+    """
 
     stored: int
     under_way: int
@@ -65,7 +70,12 @@ class _Supply:
 
 
 class ClaimWaits:
-    """The waiting claims of one member, at most one for each claimer."""
+    """The waiting claims of one member, at most one for each claimer.
+
+    A "folder" is the key prefix of one queue. Its subfolder `source` has the keys to claim, and the
+    folder is closed while its subfolder `unless` has any key. Folders of a lower "rank" are served
+    first. A stored key is "promised" from when a claim is planned for it until `remove`.
+    """
 
     def __init__(self) -> None:
         self._groups: dict[bytes, _Group] = {}
@@ -172,6 +182,7 @@ class ClaimWaits:
         """Plan the claims that are due, and leave in `arriving` what they do not take."""
         due = self._due
         self._due = {}
+        # Merge the waiting lines of all groups, so that claims are served in order of arrival.
         lines = (iter(group.waits.values()) for group in due if group not in self._searching)
         heads = [(wait.arrival, wait, line) for line in lines if (wait := next(line, None))]
         heapify(heads)
@@ -280,6 +291,7 @@ class ClaimWaits:
             self._due[group] = None
 
     def _follow(self, store: Store) -> None:
+        """Mark the folders that have changed since the last call, or search again if unknown."""
         known = self._revision
         self._revision = store.revision
         if not self._groups or known == self._revision:
@@ -308,7 +320,7 @@ class ClaimWaits:
         return arriving
 
     def _touch(self, subfolder: bytes) -> None:
-        """Have all groups that serve its folder look at that again."""
+        """Make all groups that serve the subfolder's parent check it for keys again."""
         folder = subfolder[: subfolder.rfind(b"/", 0, -1) + 1]
         for group, rank in self._serving(folder).items():
             group.stocked.setdefault(rank, {})[folder] = None
@@ -377,6 +389,7 @@ class ClaimWaits:
                 share = min(max(share, fitting), most, _size(supplies[folder]))
                 self._promise(wait, folder + group.sources.source, supplies[folder], share)
                 shares.append((folder, share))
+                # Move the folder to the end, so that the folders of a rank take turns.
                 line[folder] = line.pop(folder)
             if not line:
                 del group.stocked[rank]

@@ -68,7 +68,14 @@ class _Step:
 
 
 class Footprint:
-    """The estimated memory used by a store."""
+    """The estimated memory used by a store.
+
+    The properties use these terms. "Live" data is the current keys, and "past" data is the history.
+    A change "makes" a new version and "replaces" the old one; its "own" bytes are the overhead of
+    its record. "Evicted" history is only in the archive on disk. "Pinned" history is compacted or
+    evicted, but not freed yet, for example because a snapshot still reads it. A "run" is a large
+    delete; see `history.Run`.
+    """
 
     def __init__(self, space: Keyspace, writers: Writers | None = None) -> None:
         self._writers = Writers() if writers is None else writers
@@ -80,7 +87,7 @@ class Footprint:
         self._counted_large_bytes = 0  # replaced by the next revision, and in no step yet
         self._steps: deque[_Step] = deque()
         self._replaced_bytes = self._own_bytes = 0  # of all steps
-        # The last one with a run. It ends its step, so that `held_bytes` drops both together.
+        # The last revision with a run. It ends its step, so that `held_bytes` drops both together.
         self._run_revision = 0
         self._saved_revision = 0  # of the last snapshot; it ends its step too
         self._evicted_bytes = 0  # of the steps that are only in the archive
@@ -93,7 +100,7 @@ class Footprint:
         self.made_bytes = 0
         """Size of their new keys and values."""
         self.saved_totals = (0, 0)
-        """These two when the newest incremental snapshot began."""
+        """`changes` and `made_bytes` when the newest incremental snapshot began."""
         self.saved_large_bytes = 0
         """`LargeValues.added_bytes` when the newest snapshot began that moved them to disk."""
 
@@ -147,7 +154,7 @@ class Footprint:
         return max(self.snapshot_bytes - saved_bytes, 0) + packed.stored_bytes + packed.saved_bytes
 
     def unsaved_keys_bytes(self, group_bytes: int = 0) -> int:
-        """Estimate the keys in the next incremental snapshot, if each change rewrites so much."""
+        """Estimate the next incremental snapshot's keys, if each change rewrites `group_bytes`."""
         size_bytes = self._unpacked_bytes(_ROW_BYTES)
         if self._space.archive.last:
             changes, made_bytes = self.saved_totals
@@ -330,6 +337,7 @@ class Footprint:
         A revision of very many changes takes several calls.
         """
         history = self._space.history
+        # The first call measures the current keys. Later calls only add the changes.
         if self._live_bytes < 0:
             self._space.removals.finish()
             self._live_revision = history.revision
@@ -376,6 +384,7 @@ class Footprint:
         return 0
 
     def _forget(self, compact_revision: int) -> None:
+        """Subtract the compacted steps, and the pinned ones that are no longer needed."""
         steps = self._steps
         while steps and steps[0].last < compact_revision:
             step = steps.popleft()
@@ -486,6 +495,7 @@ class Footprint:
         return replaced_bytes, made_bytes
 
     def _add(self, revision: int, own_bytes: int, replaced_bytes: int, made_bytes: int) -> None:
+        """Add counted revisions to the last step, or start a new step with them."""
         step = _Step(revision, replaced_bytes, own_bytes, made_bytes, self._counted_large_bytes)
         self._counted_large_bytes = 0
         self._past_large_bytes += step.large_bytes

@@ -122,6 +122,7 @@ class FrozenScan(Generic[K, T, V]):
 
     def take(self, limit: int) -> list[V]:
         """Return the next values, at most twice `limit`; sets `done` at the end."""
+        # Take the next keys of the table as it is now. This slice covers the keys below `high`.
         keys: list[K] = self._order.slice(self._low, None, limit)
         is_last_slice = len(keys) < limit
         high = self._low if is_last_slice else self._next_key(keys[-1])
@@ -133,6 +134,7 @@ class FrozenScan(Generic[K, T, V]):
                 high = removed[0][0][0]
                 is_last_slice = False
                 keys = [key for key in keys if key < high]
+        # Add the keys that have changed since the start, which the table may no longer have.
         changed = self._changed_heap
         changed_keys: list[K] = []
         while changed and (is_last_slice or changed[0] < high) and len(changed_keys) < limit:
@@ -145,6 +147,7 @@ class FrozenScan(Generic[K, T, V]):
             keys = sorted(set(keys + changed_keys))
         self._low = high
         self.done = is_last_slice
+        # Use the saved value of each changed key, and skip keys that were created since the start.
         if not self._old_values or self._old_values.keys().isdisjoint(keys):
             return list(map(self._freeze, keys, map(self._table.__getitem__, keys)))
         rows: list[V] = []

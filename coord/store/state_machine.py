@@ -86,7 +86,7 @@ _SORTED_CHANGES = 8192  # changes sorted by one call: a few milliseconds
 # More than the grants that fit into one entry: ENTRY_BYTES_MAX / 3 bytes is 2 ** 22.
 _GRANTS_BITS = 22
 _RENEWALS = {LeaseKeepAlive}
-_KEPT_ANSWERS = 2  # so many of the largest size are stored for repeated writes
+_KEPT_ANSWERS = 2  # stored large answers may total this many times the largest answer allowed
 _OPERATION_WORK = 4
 _DEFERRED = ErrorReply(int(ErrorCode.LOST_ANSWER), "repeat the request: its entry was too costly")
 """Not stored: clients of every version send the operation again under the same number."""
@@ -336,9 +336,11 @@ class Store:
             return (_writer_expired("it is not registered"),) * len(frame.ops)
         self._writers.acknowledge(frame.writer, frame.ack_below)
         fits = writer.kept + len(frame.ops) <= limits.WRITER_PENDING_MAX
+        # The usual case: all numbers are new, so no stored answer has to be looked up.
         if frame.first_seq >= writer.expected and fits:
             replies = tuple(self._run(frame.ops))
             if account.is_spent:
+                # The budget ran out. Record one by one, to skip the deferred operations.
                 for number, reply in enumerate(replies, frame.first_seq):
                     self._record(writer, number, (reply,))
             else:
@@ -387,6 +389,7 @@ class Store:
         return replies
 
     def _next_general(self, rest: Iterator[WriteOp], replies: list[Reply]) -> WriteOp | None:
+        """Apply leading simple puts on the fast path; return the next operation that needs more."""
         if self._state.alarms or self._space.account.is_spent or self.stop_revision:
             return next(rest, None)
         return put_plainly(self._space, rest, replies)
@@ -412,6 +415,7 @@ class Store:
         return reply
 
     def _load(self, reply: Reply) -> Reply:
+        """Return a reply with the contents of its large values, which may be on disk."""
         return load_reply(reply) if self._space.large_values.count else reply
 
     # --- operations beside those on keys ----------------------------------------------------

@@ -86,7 +86,7 @@ class WatchIndex:
 
     @property
     def starts(self) -> tuple[bytes, ...] | None:
-        """How all watched keys begin; None if there are too many ways for a quick test."""
+        """Prefixes that cover all watched keys; None if there are too many for a quick test."""
         if len(self._groups) > _STARTS_MAX:
             return None
         if self._starts is None:
@@ -165,7 +165,7 @@ class WatchIndex:
             events: of one revision or several, in order, with `prev_kv` filled.
 
         Returns:
-            One sighting per group with matching events, oldest group first.
+            One batch per group with matching events, oldest group first.
         """
         if not self._specs:
             return []

@@ -28,7 +28,7 @@ from coord.wal.watermark import Watermark, WatermarkFile
 RESERVE_NAME = "reserve"
 _ROOM_BYTES = 1 * limits.KIB  # space for a hard state in a record of entries
 _MEAN_RECORDS = 32  # the moving average of record sizes follows about this many
-_EARLY_SHARE = 8  # of its size, from which a snapshot ends a segment, so that it can be removed
+_EARLY_SHARE = 8  # a snapshot ends a segment that is at least 1/8 full, so that it can be removed
 
 
 @attrs.frozen
@@ -79,7 +79,11 @@ class LogState(msgspec.Struct, frozen=True):
 
 
 class Log:
-    """The write side of the log."""
+    """The write side of the log.
+
+    The "reserve" is a file that only occupies space, and is deleted when the disk is full so that
+    writes can continue. A "mark" is a log item that says which snapshot replaces older entries.
+    """
 
     def __init__(
         self,

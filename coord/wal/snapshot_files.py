@@ -56,7 +56,7 @@ _PREFIX = "snapshot-"
 _GRACE_CHECKS = 3  # for a leader to learn of a new snapshot, and no longer ask for the previous one
 _PIN_CHECKS = 60  # about a minute, which is longer than a leader waits for a silent follower
 _ACTIVE_CHECKS = 5  # without a chunk, after which a transfer counts as interrupted
-_OVERHEAD_PARTS = 256  # a file system may need one such part more than the size of the files
+_OVERHEAD_PARTS = 256  # allow 1/256 of the size of the files for the file system's overhead
 
 
 def is_snapshot_name(name: str) -> bool:
@@ -98,7 +98,7 @@ class _IncomingSnapshot:
         return {file_id: files[file_id] for file_id, _ in self.parts or () if file_id in files}
 
     def needed_offset(self, total_bytes: int) -> int:
-        """Return the offset of the next byte that cannot be skipped, as the last one cannot."""
+        """Return the next offset to request. Reused files are skipped, but never the last byte."""
         offset = self.size_bytes
         start = self._own_bytes(total_bytes)
         for file_id, size_bytes in self.parts or ():
@@ -114,6 +114,7 @@ class _IncomingSnapshot:
         total_bytes = received.total_bytes
         self.size_bytes = offset + len(chunk)
         self.idle_checks = 0
+        # First, the bytes of the snapshot file itself.
         if own := chunk[: max(self._own_bytes(total_bytes) - offset, 0)]:
             self.file.write(offset, [own])
             if self.size_bytes - self.synced_bytes >= SYNC_STEP_BYTES:
@@ -124,8 +125,10 @@ class _IncomingSnapshot:
                 self.parts = read_head(self.file).parts
                 same = set(_sizes(existing)).intersection(self.parts)
                 self.reused = {file_id: existing[file_id] for file_id, _ in same}
+            # Until the header was known, bytes of part files may have been written to this file.
             if self.size_bytes > self._own_bytes(total_bytes):
                 self.file.truncate(self._own_bytes(total_bytes))
+        # Then the bytes of the part files. `start` is relative to this chunk.
         start = self._own_bytes(total_bytes) - offset
         for file_id, size_bytes in self.parts or ():
             piece = chunk[max(start, 0) : max(start + size_bytes, 0)]
@@ -136,11 +139,17 @@ class _IncomingSnapshot:
         self.written_bytes = min(self.size_bytes, self._own_bytes(total_bytes)) + parts_bytes
 
     def _own_bytes(self, total_bytes: int) -> int:
+        """Return the size of the snapshot file itself, which precedes the parts in the stream."""
         return max(total_bytes - sum([size_bytes for _, size_bytes in self.parts or ()]), 0)
 
 
 class SnapshotFiles:
-    """The snapshot files of one directory."""
+    """The snapshot files of one directory.
+
+    A "mark" is the log's record of a snapshot. A peer "pins" the snapshot that it is reading, which
+    keeps the file open after it was replaced. Timeouts are counted in "checks", which happen once a
+    second.
+    """
 
     def __init__(self, disk: Disk, identity: Identity, current: SnapshotMark | None) -> None:
         """Open the directory; `current` is the snapshot recorded in the log.

@@ -38,7 +38,7 @@ from coord.wal.snapshot_files import SnapshotFiles, is_snapshot_name
 from coord.wal.watermark import WATERMARK_NAME
 
 RESERVE_MARKER_NAME = "reserve-created"
-"""An empty file that tells a borrowed reserve from one for which the disk was always too small."""
+"""An empty file which shows that a missing reserve was deleted for space, and had once fitted."""
 _SMALL_SNAPSHOT_SHARE = 8  # of the reserve
 _LOG_SHARE = 4  # of the free space, while the reserve is borrowed
 _TEMPORARY_SUFFIX = ".tmp"
@@ -95,7 +95,7 @@ class Wal:
 
     @property
     def kept_bytes_max(self) -> int:
-        """The budget of a member that is behind. If it missed more, the snapshot is smaller."""
+        """The most log to keep for a lagging member; beyond that, sending a snapshot is cheaper."""
         mark = self.snapshot_files.current
         snapshot_bytes = 0 if mark is None else self.snapshot_files.total_bytes(mark)
         return max(snapshot_bytes, self.settings.kept_bytes_min)
@@ -127,7 +127,7 @@ class Wal:
         )
 
     def free_bytes(self) -> int:
-        """Free space for this process. While the reserve is borrowed, the log keeps a quarter.
+        """Free space for this process. While the reserve is used up, a quarter is kept for the log.
 
         If the reserve does not fit although the system reports enough, a quota hides the space.
         """
@@ -139,7 +139,7 @@ class Wal:
         return free_bytes - free_bytes // _LOG_SHARE
 
     def make_room_for_snapshot(self, *, follows_deletes: bool = False) -> None:
-        """After one has failed: give up the log's reserve, if not even a small one would fit.
+        """After a failed snapshot, delete the log's reserve if not even a small snapshot fits.
 
         Only a snapshot frees the space of deleted keys. One that follows deletes therefore gets the
         reserve unless there is so much space that it would be recreated immediately.

@@ -43,7 +43,7 @@ from coord.wal.interfaces import SnapshotSaved
 _TICK_MS = 10.0
 _CLUSTER = 7
 _HEAL_MS = 15_000.0
-_ASSASSINATED = 0.8  # of leaders, if there is an assassin
+_ASSASSINATED = 0.8  # the share of new leaders that crash, if `assassin` is set
 _KEPT_ENTRIES = 3  # entries kept behind a snapshot for slow followers
 
 
@@ -90,7 +90,7 @@ class RaftProcess:
         self._saving = False
         self._saved = meta.index
         self._wanted = 0
-        self._asked: dict[int, int] = {}
+        self._asked: dict[int, int] = {}  # by read: the commit index when it was requested
         self._contexts = ports.draw(0, 2**30) << 32
         self._last_tick_ms = ports.clock.now_ms()
         if meta.index:
@@ -303,6 +303,7 @@ class RaftWorld:
             self._stalk(number, process.core.term)
 
     def _stalk(self, number: int, term: int) -> None:
+        """Usually schedule a crash of a leader that is seen for the first time in its term."""
         if (number, term) == self._last_leader or self.schedule.now_ms > self.swarm.fault_ms:
             return
         self._last_leader = (number, term)

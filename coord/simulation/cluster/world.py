@@ -278,6 +278,7 @@ class World:
         raise Violation(f"liveness: {self._standing()} {_SETTLE_MS} ms after the last request")
 
     def _at_rest(self) -> bool:
+        """Whether one leader serves, all members are up to date, and no work is pending."""
         running = [(host, host.process) for host in self.hosts if host.options is not None]
         live = [(host, node) for host, node in running if node is not None]
         if not self.operator.is_idle or len(live) < len(running):
@@ -307,10 +308,13 @@ class World:
         """Whether the members are exactly the running nodes, and all intended voters vote."""
         members = leader.core.membership
         members_by_node = {member.node: member for member in members.directory}
-        learners = all(members_by_node[learner].is_observer for learner in members.learners)
-        return learners and sorted(members_by_node) == sorted(nodes)
+        learners_are_observers = all(
+            members_by_node[learner].is_observer for learner in members.learners
+        )
+        return learners_are_observers and sorted(members_by_node) == sorted(nodes)
 
     def _standing(self) -> str:
+        """Describe the state of each machine, for the message of a violation."""
         descriptions = []
         for host in self.hosts:
             node = host.process

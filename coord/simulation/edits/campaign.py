@@ -25,6 +25,9 @@ def play(case: Case) -> CaseResult:
     """Compare each run with the model, and with the check of its release.
 
     A suspended job must have done nothing, and must go on when it gets its old release back.
+
+    The "check" is the dry run that predicts whether a release would suspend the job. A run is one
+    replay of the durable function.
     """
     worker = MemoryWorker(case)
     model = Model(case)
@@ -42,7 +45,7 @@ def play(case: Case) -> CaseResult:
         reason = _difference(worker, model, state, expected)
         if state == "suspended" and (release is old or case.edit in HARMLESS):
             reason = reason or f"needlessly suspended: {worker.fault}"
-        # No check sees a mistake in code that the job has yet to come to.
+        # The dry run cannot find a bug in code that the job has not reached yet.
         is_unseen = worker.has_begun and case.edit in _FAULTS
         is_foreseen = "drop" in forecast.choices and case.edit == "signal class"
         is_predicted = forecast.outcome == "suspended"

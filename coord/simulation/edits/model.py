@@ -19,7 +19,7 @@ from coord.simulation.edits.programs import (
 )
 
 Key = tuple[int, str]  # a site, and the items or rounds of the loops around it
-Meaning = tuple[object, ...]  # a call, whatever release makes it
+Meaning = tuple[object, ...]  # the identity of a call, which is the same across releases
 OWN_VALUE = "its own value"  # of a draw: the same as before, and unlike that of any other
 
 
@@ -28,7 +28,12 @@ class _Stop(Exception):
 
 
 class Model:
-    """Interprets programs, and makes each call once. `results` are those of the last run."""
+    """Interprets programs, and makes each call once. `results` are those of the last run.
+
+    A run "meets" a call when it reaches a statement with the same `Meaning`. The calls that earlier
+    runs began and this run has not reached yet are "unmet". A statement is "marked" if the code
+    declares it as added or removed. A "round" is one iteration of `flow.loop`.
+    """
 
     def __init__(self, case: Case) -> None:
         self.effects: list[str] = []
@@ -108,6 +113,7 @@ class Model:
         self.results[call.site, items if call.kind in WORK else rounds] = self._ended[meaning]
 
     def _begin(self, *, is_marked: bool, is_child: bool = False) -> None:
+        """Before a new call, end the run if the job must be suspended or cancelled instead."""
         if self._unmet and not is_marked:
             raise _Stop("suspended")
         # An added call runs even then: a cancellation waits for the end of the journal.
@@ -120,7 +126,11 @@ class Model:
         return self._cancel_hour is not None and self._cancel_hour <= self._hour
 
     def _wait(self) -> NoReturn:
-        """End the run at a wait. An added one takes a cancellation if only waits are behind it."""
+        """End the run at a wait.
+
+        A cancellation takes effect here only if all unmet calls are unfinished waits, and no
+        finished round is unmet.
+        """
         waits = self._deadlines.keys() - self._ended.keys() - self._children.keys()
         if self._is_cancelled and self._unmet <= waits and not self._unmet_rounds:
             self._unmet.clear()

@@ -1,4 +1,4 @@
-"""Draws a case: a program, an edit of it, and the events of its life."""
+"""Draws a test case: a durable function, an edit of its code, and the events while it runs."""
 
 from collections.abc import Iterator
 from random import Random
@@ -45,7 +45,12 @@ class Statement:
 
 @frozen
 class Release:
-    """A program, how it is spelt, and its setting. With `reads_data`, its numbers are not code."""
+    """One version of a program.
+
+    `spelling` selects a way to write the same program (one of SPELLINGS), and `setting` selects its
+    "if" branches. With `reads_data`, arguments, times and loop items come from the global DATA
+    instead of literals.
+    """
 
     program: list[Statement]
     spelling: str = ""

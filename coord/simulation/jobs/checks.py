@@ -44,7 +44,7 @@ class JobLog:
         self._places = places
         self._shut: dict[str, set[bytes]] = defaultdict(set)
         self._batch_gates: set[bytes] = set()
-        """The gates that let jobs pass which were claimed before, named as under `shut`."""
+        """The gates that do not hold back jobs that were claimed before, as "gate-NAME"."""
         self._batch_revisions: dict[bytes, int] = {}
         self._made: dict[str, JobId] = {}
         self._rates: dict[str, _Rate] = {}
@@ -72,8 +72,9 @@ class JobLog:
         )
 
     def _take(self, revision: int, events: Sequence[Event]) -> None:
-        spotted = [(event, parse_job_key(self._places, event.kv.key)) for event in events]
-        changes = [(event, job_key) for event, job_key in spotted if job_key is not None]
+        """Check the events of one revision, and update the known closures and rates."""
+        parsed = [(event, parse_job_key(self._places, event.kv.key)) for event in events]
+        changes = [(event, job_key) for event, job_key in parsed if job_key is not None]
         now_ms = self._observations.seen_ms[revision]
         self._check_times(revision, changes, now_ms)
         were_ready = {
@@ -95,7 +96,7 @@ class JobLog:
                     rate.let_go(job_key, is_unused=is_unused)
             if job_key.kind is Kind.READY and event.cause is Cause.EXPIRED:
                 self.counts["claims that ended with a lease"] += 1
-        for event, other in spotted:
+        for event, other in parsed:
             if other is None:
                 self._note_closures_and_rules(event, now_ms)
 
@@ -205,9 +206,9 @@ class JobLog:
         self._check_orders()
         self._check_receipts()
         self._check_attempts()
-        offices = key_lifetimes(self._observations.events, self._places.steward)
-        self.counts["stewards' places in line"] = len(offices)
-        self.counts["stewards lost"] = sum(event.cause is Cause.EXPIRED for event in offices)
+        steward_keys = key_lifetimes(self._observations.events, self._places.steward)
+        self.counts["stewards' places in line"] = len(steward_keys)
+        self.counts["stewards lost"] = sum(event.cause is Cause.EXPIRED for event in steward_keys)
 
     def _check_orders(self) -> None:
         for order in self._observations.journal.orders:
@@ -269,8 +270,8 @@ class _Rate:
         self._passed += 1
         self._admitted.add(job_key.job)
         rule = self._rule
-        last_ms = now_ms * _FASTEST - self._since_ms * _SLOWEST
-        most = rule.burst_max + rule.rate * last_ms / rule.period_ms + 1
+        elapsed_ms = now_ms * _FASTEST - self._since_ms * _SLOWEST
+        most = rule.burst_max + rule.rate * elapsed_ms / rule.period_ms + 1
         if self._passed > most:
             raise Violation(
                 f"{job_key} at {now_ms}: {self._passed} passed, {most:.1f} may ({rule})"

@@ -27,8 +27,8 @@ from coord.workers.limits.rule import Limit
 from coord.workers.limits.store import LimitStore, read_limits
 
 TICK_MS = 100
-HOLD_TICKS_MAX = 3  # of a job, and between two tokens
-_BACKLOG = 4  # waiting jobs of a noisy lane
+HOLD_TICKS_MAX = 3  # the longest run of a job, and the longest time between two tokens
+_BACKLOG = 4  # waiting jobs of a "noisy" lane, which is refilled at every tick
 
 
 class _Run:
@@ -65,13 +65,14 @@ class _Run:
     async def _run_terms(self) -> None:
         for name in self._ruled:
             await self._set_rule(name)
-        # Changes of rules and urgent jobs void the bound, so the long term has none.
-        for ticks, unrest in ((20, 0.3), (20, 0.3), (120, 0.0)):
+        # Each round has a new steward. Changed rules and urgent jobs would reset the bound on the
+        # waiting time, so the last, long round has no disturbances.
+        for ticks, disturbance_rate in ((20, 0.3), (20, 0.3), (120, 0.0)):
             self.rules.restart()
             async with at_work(self._world, AdmissionChore):
                 await self._check()
                 for _ in range(ticks):
-                    await self._tick(unrest)
+                    await self._tick(disturbance_rate)
 
     async def _tick(self, unrest: float) -> None:
         rng = self._rng

@@ -18,7 +18,7 @@ from coord.workers.limits.store import LimitView
 
 
 class Lane(NamedTuple):
-    """What jobs have in common that are admitted in order of arrival."""
+    """The jobs with the same limits and priority, which are admitted in order of arrival."""
 
     limits: frozenset[str]
     priority: int
@@ -26,6 +26,8 @@ class Lane(NamedTuple):
 
 @define
 class _Turn:
+    """A lane's wait for its next admission, and how often other lanes were served meanwhile."""
+
     since_unix_ms: int
     served_before: Counter[Lane] = field(factory=Counter)
 
@@ -110,7 +112,10 @@ class FairnessRules:
         self._overtaken.discard(lane)
 
     def _check_order(self, lane: Lane, rivals: list[Lane], rooms: Mapping[str, float]) -> None:
-        """Check the lanes that were served, with slots that were all this one lacked."""
+        """Check that no rival was served unfairly while this lane could have used its slots.
+
+        A rival of lower priority must not go first at all, and one of equal priority only once.
+        """
         before = self._turns[lane].served_before
         reserved = int(self._may_reserve)
         for rival in rivals:
@@ -121,6 +126,7 @@ class FairnessRules:
                     raise Violation(f"{rival} was served out of turn, before {lane}")
 
     def _check_bound(self, lane: Lane, now_unix_ms: int) -> None:
+        """Check that a lane does not starve. Its wait restarts while a more urgent lane waits."""
         turn = self._turns.setdefault(lane, _Turn(now_unix_ms))
         if any(other.priority > lane.priority for other in self.waiting):
             turn.since_unix_ms = now_unix_ms

@@ -74,6 +74,7 @@ class FlowRules:
         return gone
 
     def _record(self, parts: list[str], event: Event) -> Record | None:
+        """Check a change of a job's journal; return the record if one was written."""
         _, job, place, *path = parts
         name = "/".join(path)
         records = self._records[job]
@@ -97,6 +98,7 @@ class FlowRules:
         return record
 
     def _check_sleep(self, job_id: str, value: bytes) -> None:
+        """Check that a job does not start to wait for a signal that has already arrived."""
         job = decode_job(value)
         if job is None or not job.is_durable or job.tries:
             return
@@ -108,6 +110,11 @@ class FlowRules:
     def _check_taken(
         self, job: str, name: str, number: str, written: list[Record | None] | None
     ) -> None:
+        """Check that a deleted signal was the oldest, and is in one of the `written` records.
+
+        `written` is None if the job has ended or is not held; its signals may then be deleted
+        freely.
+        """
         waiting = self._signals[job, name]
         is_first = number == min(waiting)
         signal = decode_signal(waiting.pop(number))

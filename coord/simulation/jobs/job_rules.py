@@ -105,9 +105,10 @@ class JobRules:
         ]
 
     def _take(self, event: Event, job_key: JobKey | None) -> None:
+        """Apply one event to the model's keys, and to its counts of unique keys and admissions."""
         key = event.kv.key
         is_put = event.kind is EventKind.PUT
-        step = is_put - (key in self._keys)
+        count_change = is_put - (key in self._keys)
         if is_put:
             self._keys[key] = event.kv
         else:
@@ -119,27 +120,27 @@ class JobRules:
         else:
             self._job_keys[job_key.job].pop(key, None)
         if job_key.kind is Kind.UNIQUE:
-            self._unique[job_key.of] += step
+            self._unique[job_key.of] += count_change
         elif job_key.kind is Kind.ADMITTED:
-            self._admitted[job_key.of] += step
+            self._admitted[job_key.of] += count_change
 
     def _check_job(self, job_id: JobId, changes: list[tuple[Event, JobKey]]) -> None:
-        standing = [
+        locations = [
             (key, job_key)
             for key, job_key in self._job_keys[job_id].items()
             if job_key.kind in _PLACES
         ]
-        if len(standing) > 1:
-            self._fail(job_id, f"stands in {[key for key, _ in standing]}")
+        if len(locations) > 1:
+            self._fail(job_id, f"stands in {[key for key, _ in locations]}")
         outcome = self._ending(job_id)
         state: Stand = Gone.GONE
-        if standing:
-            state = _PLACES[standing[0][1].kind]
+        if locations:
+            state = _PLACES[locations[0][1].kind]
             if outcome is not None and state is not State.DEAD:
                 self._fail(job_id, f"is {state.value} and has ended")
         elif outcome is not None:
             state = outcome.state
-        job = decode_job(self._keys[standing[0][0]].value) if standing else None
+        job = decode_job(self._keys[locations[0][0]].value) if locations else None
         self._check_error(job_id, state, job)
         before = self.jobs.get(job_id)
         was_over = before is not None and (before.state in ENDED or before.state is Gone.GONE)
@@ -165,6 +166,7 @@ class JobRules:
     def _move(
         self, job_id: JobId, state: Stand, job: Job | None, changes: list[tuple[Event, JobKey]]
     ) -> Entry | None:
+        """Check and record a job's change of state; return its entry, if the job is known."""
         entry = self.jobs.get(job_id)
         if entry is None:
             if state is Gone.GONE:
@@ -198,6 +200,7 @@ class JobRules:
     def _note(
         self, job_id: JobId, entry: Entry, state: Stand, changes: list[tuple[Event, JobKey]]
     ) -> None:
+        """Record the claims, outcomes and replays of one revision in a job's entry."""
         for event, job_key in changes:
             if event.kind is not EventKind.PUT:
                 continue
@@ -277,6 +280,7 @@ class JobRules:
         return run is not None and run.cause == "backfill" and job_key.of == unique_of(run.schedule)
 
     def _check_shared(self, job_keys: list[JobKey]) -> None:
+        """Check the rules that span several jobs: unique keys and concurrency limits."""
         for job_key in job_keys:
             if (
                 job_key.kind is Kind.UNIQUE
@@ -289,8 +293,10 @@ class JobRules:
             kvs = {name: self._keys.get(self._places.rule(name)) for name in rule_names(job_key.of)}
             rules = {name: stored_rule(name, kv) for name, kv in kvs.items() if kv}
             rule = rule_for(job_key.of, rules).rule
-            more = self._keys.get(self._places.admitted(job_key.of) + str(job_key.job).encode())
-            grew = more is not None and more.create_revision == self.revision
+            admission = self._keys.get(
+                self._places.admitted(job_key.of) + str(job_key.job).encode()
+            )
+            grew = admission is not None and admission.create_revision == self.revision
             if rule and rule.concurrency and grew and self._admitted[job_key.of] > rule.concurrency:
                 self._fail(
                     job_key.job, f"is one too many under {job_key.of}: {self._admitted[job_key.of]}"

@@ -3,7 +3,7 @@
 1. A lost claim counts as an attempt only if its worker had announced the start. A lost worker
    leaves at most two announced last attempts for each slot without an outcome.
 2. A job with one attempt does not run again after a lost claim under which it had begun.
-3. A worker that goes on never gives up claims that the cluster still has.
+3. A worker that keeps running never gives up claims that the cluster still has.
 4. The loss of a worker that has started several suspects uses up the last attempt of none.
 """
 
@@ -21,10 +21,18 @@ from coord.workers.worker_registry import WorkerEntry, read_entry
 
 
 class LossRules:
-    """The rules described in the module; `feed` takes whole revisions, from the first."""
+    """The rules described in the module; `feed` takes whole revisions, from the first.
+
+    A worker "announces" a start by writing it to the held job. A "suspect" is a job that was
+    started again after a crash, which it may have caused.
+    """
 
     def __init__(self, places: Places, *, history_revisions: int = 100_000) -> None:
-        """Prepare; at least `history_revisions` are kept, and older proof of a loss is gone."""
+        """Start without jobs.
+
+        The store keeps at least `history_revisions` of history. After that, workers can no longer
+        find out whether a job had started under a lost claim.
+        """
         self._history_revisions = history_revisions
         self._reclaimed: dict[JobId, int] = {}
         """When jobs were claimed again whose losses no worker has written down yet."""
@@ -105,6 +113,7 @@ class LossRules:
         return wrong
 
     def _note_proof(self, job_id: JobId, event: Event) -> None:
+        """Note jobs whose lost claim may have been compacted before a worker examined it."""
         revision = event.kv.mod_revision
         if event.cause is Cause.CLAIMED and event.kv.claims > 1:
             self._reclaimed.setdefault(job_id, revision)

@@ -290,8 +290,8 @@ class PipelineLog:
 
     def _take_run(self, pipeline_id: str, kv: KeyValue) -> None:
         run = decode_run(kv.value)
-        for name, at in run.stages.items() if run else ():
-            self._has_ended[group_of(pipeline_id, name)] = at.state in STAGE_ENDED
+        for name, progress in run.stages.items() if run else ():
+            self._has_ended[group_of(pipeline_id, name)] = progress.state in STAGE_ENDED
         if run is not None and run.retries > self._retries[pipeline_id]:
             self._retries[pipeline_id] = run.retries
             self._stops.pop(
@@ -329,11 +329,13 @@ class PipelineLog:
                 self.dropped += 1
 
     def _has_run_on(self, ended: KeyValue, outcome: JobOutcome, stop_revision: int) -> bool:
-        """Tell whether a last claim only continues one from before a stop, lost with its lease."""
+        """Tell whether a job began before a stop, and was claimed again only after a lost lease."""
         job = JobId.parse(ended.key.rpartition(b"/")[2].decode())
         worker = outcome.worker
         claims = self._lives[self._space.queue(job.queue).held + f"{worker}/{job.item}".encode()]
         leases = self._lives[self._space.workers + worker.encode()]
+        # Go back through the worker's claims of this job. Each must have ended together with the
+        # worker's registration, which means that its lease was lost.
         first = outcome.token
         for lost, claimed in reversed(claims.items()):
             if lost < first and first > stop_revision:

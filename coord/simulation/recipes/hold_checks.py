@@ -30,7 +30,11 @@ _PACE = 0.06  # largest difference between clocks, as a share of a time to live
 
 @attrs.frozen
 class Line:
-    """How one thing is held: its places in line, how many hold at once, and who blocks whom."""
+    """A resource with a waiting line, such as a lock.
+
+    Each contender has a key under `folder`, its "place" in the line. Up to `holders` hold the
+    resource at once. `blocks` tells whether an earlier place keeps a later one waiting.
+    """
 
     name: str
     folder: bytes
@@ -102,6 +106,7 @@ def check_observers(told: Observations, line: Line) -> dict[str, int]:
 
 
 def _turn(line: Line, places: Sequence[KeyLifetime], life: KeyLifetime) -> int:
+    """Return the revision from which a place in the line was entitled to hold the resource."""
     return turn_of(life, places, line.holders, lambda earlier: line.blocks(earlier, life))
 
 

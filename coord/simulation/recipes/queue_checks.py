@@ -54,8 +54,9 @@ class QueueLog:
         return value[2 + int.from_bytes(value[:2]) :] if self.has_names else value
 
     def _step(self, revision: int, queue_events: list[Event]) -> None:
-        line = sorted(self.ready)
-        left = {*self.ready, *self.held}
+        """Apply one revision, and check that claims were in order and that no item vanished."""
+        ready_before = sorted(self.ready)
+        unsettled_before = {*self.ready, *self.held}
         claimed: list[str] = []
         for event in queue_events:
             place, _, rest = event.kv.key.removeprefix(self.prefix).partition(b"/")
@@ -71,12 +72,12 @@ class QueueLog:
                 self.dead[item] = revision
         for shard in sorted({_shard_of(item) for item in claimed}):
             taken = sorted(item for item in claimed if _shard_of(item) == shard)
-            first = [item for item in line if _shard_of(item) == shard][: len(taken)]
+            first = [item for item in ready_before if _shard_of(item) == shard][: len(taken)]
             if taken != first:
                 raise Violation(f"queue: at {revision}, {taken} were taken before {first}")
         if claimed and not self.claimed_at:
             self.claimed_at = revision
-        for item in sorted(left - {*self.ready, *self.held}):
+        for item in sorted(unsettled_before - {*self.ready, *self.held}):
             settled_at = self.done[item][1] if item in self.done else self.dead.get(item)
             if settled_at != revision:
                 raise Violation(f"queue: {item} vanished at {revision}")
@@ -147,6 +148,7 @@ def check_queue(
 
 
 def _check_orders(log: QueueLog, journal: Journal) -> None:
+    """Check that each put is in the log at most once, and exactly once if acknowledged."""
     ids: dict[bytes, list[str]] = {}
     for item, body in log.bodies.items():
         ids.setdefault(body, []).append(item)

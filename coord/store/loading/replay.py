@@ -136,6 +136,7 @@ class Replay:
             self._undo_revision -= 1
 
     def _undo_one(self, row: Undo) -> None:
+        """Undo one change, and finish its revision if no more changes of it follow."""
         before = row.before
         flags = row.what
         older = self._older
@@ -183,6 +184,7 @@ class Replay:
         self._pending_changes.append(Change(linked_tombstone, before_of(before), cause))
 
     def _close_deletes(self) -> None:
+        """Add the collected deletes to the current revision, one by one or as a run."""
         deletes = self._deletes
         self._deletes = None
         if deletes is None:
@@ -211,6 +213,7 @@ class Replay:
         )
 
     def _close_revision(self) -> None:
+        """Turn the collected changes into a record, and continue with the previous revision."""
         self._close_deletes()
         changes = self._pending_changes
         self._pending_changes = []

@@ -72,7 +72,9 @@ class SnapshotLoader:
     ) -> None:
         self._value_writer = value_writer
         self._lost = lost
-        self._open_losses: dict[bool, int] = {}  # places in it, by whether they are of pages
+        # The positions in `lost` of ranges whose end is not known yet: at most one for packed pages
+        # (True) and one for groups of unpacked keys (False).
+        self._open_losses: dict[bool, int] = {}
         self._packing = packing or PackingSettings()
         files = {part_id: PartFile(part_id, reader) for part_id, reader in (parts or {}).items()}
         self._reader = BlockReader(allows_packed=True, files=files)
@@ -174,6 +176,7 @@ class SnapshotLoader:
                 before = [block.last for block in self._blocks[-1:]] if is_page else self._last_keys
                 self._lost.append(LostKeys(max(before, default=b""), None))
             return []
+        # The first readable part after damaged ones ends the lost range.
         if self._lost and is_page in self._open_losses:
             at = self._open_losses.pop(is_page)
             self._lost[at] = LostKeys(
@@ -301,6 +304,7 @@ class SnapshotLoader:
         return store
 
     def _fill(self, space: Keyspace) -> None:
+        """Rebuild the sorted keys, the tombstones, the keys of leases and the claims."""
         space.live = OrderedKeys.of_sorted(list(self._latest))
         space.tombstones = self._history().tombstones
         space.runs = self._history().runs

@@ -42,7 +42,7 @@ SEGMENT_CHUNKS = 16
 LEAN_BYTES = 512  # a smaller value is not worth the search for it
 _PLAIN = b"\0"
 _COMPRESSED = b"\1"
-_RETRY_CHUNKS = 32  # left as they are after one that did not compress well
+_RETRY_CHUNKS = 32  # chunks left uncompressed after one that did not compress well
 _CACHED_CHUNKS = 8
 _SLICE_KEYS = 16  # of a read; each may cost a chunk
 _INDEXED_BYTES = 64  # overhead of a change in an index
@@ -365,6 +365,8 @@ class Archive:
         sources: list[Iterator[Any]] = [
             index.next_changes(low, high, revision) for index in indexes
         ]
+        # `maxsize` sorts the versions at `last` after all changes. The first row of each key is
+        # then its next change, which has the wanted version as `before`, or else the unchanged key.
         sources.append((kv.key, maxsize, 0, kv) for kvs in at_last for kv in kvs)
         kvs: list[KeyValue] = []
         previous = None

@@ -27,7 +27,7 @@ _TIDY_KEYS = 1024  # keys added to an index by one call of tidy(): a few millise
 _ORDERS_MAX = 32  # maximum number of indexes; the least recently used one is dropped
 # An index that is behind by more than this and by more than its keys is dropped.
 _IDLE_CHANGES = 100_000
-_INDEXED_TIMES = 4  # in so many indexes a key may be on average
+_INDEXED_TIMES = 4  # the maximum number of indexes per key, on average
 _NUMBER = Struct(">Q")
 _NUMBER_BYTES = _NUMBER.size
 _GREATEST = 2**63 - 1
@@ -84,7 +84,12 @@ def _bounds(op: Range) -> tuple[int, int]:
 
 
 class KeyOrder:
-    """All keys of a range sorted by a number, and by key among equals."""
+    """All keys of a range sorted by a number, and by key among equals.
+
+    The "number" is the key's create revision, mod revision or version. For a read with
+    `value_prefix`, it is 1 for matching keys, and other keys are omitted. Each entry is the number
+    in 8 big-endian bytes followed by the key, so that byte order is the wanted order.
+    """
 
     def __init__(self, op: Range) -> None:
         self._low = op.key
@@ -189,7 +194,7 @@ class KeyOrder:
                 self.size += 1 if is_unpacked else -1
 
     def has_all_of(self, op: Range) -> bool:
-        """Whether its range includes that of a read for the same beginning of values."""
+        """Whether this index covers a read's range, and has the same `value_prefix`."""
         high = high_of(op.range_end)
         return (
             self._value_prefix == op.value_prefix
@@ -198,7 +203,7 @@ class KeyOrder:
         )
 
     def matching(self, op: Range, want: int) -> list[bytes]:
-        """Return the first or last `want` keys of a read for a beginning of values, unsorted."""
+        """Return the first or last `want` keys of a read with `value_prefix`, unsorted."""
         high = high_of(op.range_end)
         first = _MATCHING + op.key
         after = _NUMBER.pack(2) if high is None else _MATCHING + high

@@ -30,12 +30,12 @@ from coord.store.packed.table import PackedKeys
 
 CHUNK_REVISIONS = 1024
 TALLIES_MAX = 1024
-TALLY_BYTES = 256 * 1024  # replaced by the puts of one tally, before the next one begins
-BULKY_CHANGES = 10_000  # changes of such a revision should be looked up by key
+TALLY_BYTES = 256 * 1024  # a new tally begins after puts have replaced this many bytes
+BULKY_CHANGES = 10_000  # a revision with more changes is "bulky", and is searched by key
 PATIENCE_STEPS = 128  # steps backwards before it also searches forwards
 _INDEX_CHANGES = 8  # larger records are indexed by key when searched
-_PART_CHANGES = 256  # of a record with runs, fetched together
-_FOLLOWED_CHANGES = 16  # of one key, one by one
+_PART_CHANGES = 256  # changes fetched together from a record with runs
+_FOLLOWED_CHANGES = 16  # `changes_to` gives up on a key with more changes than this
 # Module constants are faster to look up than the members of an enum.
 _PUT = EventKind.PUT
 _DELETE = EventKind.DELETE
@@ -242,7 +242,11 @@ class Tally(msgspec.Struct, gc=False):
 
 
 class History:
-    """The records of all revisions from `first` on."""
+    """The records of all revisions from `first` on.
+
+    Records are stored in chunks of CHUNK_REVISIONS, and `base` is the first revision of the first
+    chunk. So with `at = revision - base`, a record is `records[at >> _SHIFT][at & _MASK]`.
+    """
 
     __slots__ = (
         "_pinned",
@@ -276,7 +280,7 @@ class History:
         self._stripped = (0, 0)  # a compacted revision, and how many of its changes are stripped
         self._pinned: list[int] = []
         self.tallies: deque[Tally] = deque(maxlen=TALLIES_MAX)
-        """The last tallies, in order. They spare the footprint looking at each change."""
+        """The last tallies, in order. With them, `Footprint` need not look at each change."""
         for _ in range(self.base, max(self.first, 2)):
             self.push(None, None)
 
@@ -395,16 +399,16 @@ class History:
         """Go back from version `kv` of a key to that at `revision`; None if it did not exist."""
         steps = 0
         patience = PATIENCE_STEPS
-        looked = revision
+        searched_until = revision
         while kv is not None and kv.mod_revision > revision:
             # For a key that changes often, the change is probably not far ahead.
             if steps == patience:
-                stop = min(looked + 2 * patience, kv.mod_revision)
-                change = self._change_in(kv.key, looked + 1, stop)
+                stop = min(searched_until + 2 * patience, kv.mod_revision)
+                change = self._change_in(kv.key, searched_until + 1, stop)
                 if change is not None:
                     kv = before_of(change)
                     break
-                looked = stop
+                searched_until = stop
                 patience = 4 * patience
             steps += 1
             kv = self._before(kv)

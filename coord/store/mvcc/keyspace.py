@@ -63,7 +63,11 @@ _lease = attrgetter("lease")
 
 
 class Keyspace:
-    """The current keys, their indexes, and the history."""
+    """The current keys, their indexes, and the history.
+
+    A "run" is a large delete, which is recorded as a sorted list of keys without a tombstone for
+    each. The "origin" of a claimed key is the name that it had before the claim.
+    """
 
     __slots__ = (
         "account",
@@ -140,7 +144,7 @@ class Keyspace:
         self.large_values = self.packed.cache.large_values
         self.archive = Archive(ArchiveCache(self.meter, self.large_values))
         self.account = Account()
-        """That of the running entry or read."""
+        """Tracks the budget of the entry or read that is being processed."""
         self.unpacked_count = 0
         """Keys that the running entry has unpacked."""
         self.rollbacks = 0
@@ -416,7 +420,7 @@ class Keyspace:
             self.leases.detach_all(lease_id, keys)
 
     def _claim(self, sources: list[bytes], targets: list[bytes], lease_id: int) -> None:
-        """Make new keys claimed ones."""
+        """Attach newly moved keys to their lease, and record their original names."""
         self._attach(lease_id, targets)
         for scan in self.origin_scans:
             for key in targets:
@@ -726,7 +730,7 @@ class Keyspace:
         return keys
 
     def unpacked(self, rows: list[KeyValue]) -> None:
-        """Take in keys that have just left the packed ones."""
+        """Add keys that were just removed from `packed` to the unpacked keys."""
         self.unpacked_count += len(rows)
         for kv in rows:
             self.latest[kv.key] = kv
@@ -736,7 +740,7 @@ class Keyspace:
         self.orders.moved(self, rows, is_unpacked=True)
 
     def _choose_lookups(self) -> None:
-        """Let a lookup be that of the dict alone, which is the fastest, while that is enough."""
+        """Use a plain dict lookup, which is fastest, unless keys are packed or being removed."""
         if self.packed.count or self.removals.left:
             self.current = partial(_current, self.latest, self.removals, self.packed)
             self.changing = self._changing

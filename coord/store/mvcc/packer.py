@@ -36,7 +36,7 @@ _PASSED_KEYS = 4096  # in one step that finds nothing to pack
 _PROBE_KEYS = 32  # of those, one in so many is looked at
 _WRITES = 4  # of blocks or of rows of new blocks, in one step
 _UNPACKED_BLOCKS = 8  # in one step
-_LEADS = 6  # so many times `lease_lead_ms` a lease must have left for its keys to be packed
+_LEADS = 6  # keys are packed only if their lease has this many times `lease_lead_ms` left
 
 
 @attrs.frozen
@@ -51,7 +51,7 @@ class PackingSettings:
     """How long before the end of a lease its keys are unpacked."""
     block_keys: int = KEYS_MAX
     hot_history_bytes: int = 16 * limits.MIB
-    """So much of the newest history, with its new values, stays in memory although on disk."""
+    """Bytes of the newest history, with its new values, that stay in memory once archived."""
 
     def is_crowded(self, unpacked_keys: int) -> bool:
         """Whether so many unpacked keys are too many."""
@@ -97,7 +97,7 @@ class Packer:
     def __init__(self, space: Keyspace) -> None:
         self._space = space
         self._next: bytes | None = None  # where the round continues; None: it is over
-        # The last round took keys below two revisions, after so many rollbacks.
+        # The last round's two revision limits and count of rollbacks; see `step`.
         self._round = (2, 2, 0)
         self._deadlines = [(0, lease) for lease in space.packed.lease_counts]
         """A heap of the leases with packed keys; a deadline is corrected when it is at the top."""
@@ -120,6 +120,8 @@ class Packer:
             idle_below = min(idle_below, kept_from)
             packs_early = space.leases.table or space.large_values.count
             below = (kept_from if packs_early else idle_below, idle_below, space.rollbacks)
+            # A round is one pass over the unpacked keys. A new one can find more to pack only if a
+            # revision limit has risen, or a rollback has left keys unpacked.
             if self._next is None and any(map(gt, below, self._round)):
                 self._next = b""
                 self._round = below
@@ -172,7 +174,7 @@ class Packer:
             self._next = next_bytes(keys[-1] if rows else self._passed(keys[-1], test))
 
     def _passed(self, first: bytes, test: Callable[[KeyValue], bool]) -> bytes:
-        """Return how far the keys are in use from one on, judging by samples.
+        """Return the key up to which packing can skip from `first`, judging by samples.
 
         In a burst most keys are new, and a round over all of them would come back too late.
         """

@@ -1,4 +1,4 @@
-"""Evaluates the compares of transactions. Summaries spare opening most packed keys."""
+"""Evaluates the compares of transactions. Block summaries avoid decoding most packed keys."""
 
 from collections.abc import Callable, Iterator
 from itertools import repeat
@@ -59,6 +59,7 @@ def holds(space: Keyspace, compare: Compare) -> bool:
         return _RELATIONS[compare.result](total, compare.value)
     if not compare.range_end:
         return _relates(compare, space.current(compare.key))
+    # A range: every key must satisfy the compare. An empty range counts as one missing key.
     low = compare.key
     high = high_of(compare.range_end)
     first = space.first(low, high, 1)
@@ -86,6 +87,7 @@ def _slices(space: Keyspace, low: bytes, high: bytes | None) -> Iterator[list[Ke
 
 
 def _summand(value: bytes) -> int:
+    """Return the decimal number at the end of a value, or 1 if there is none."""
     end = value[-_DIGITS_MAX:]
     return int(end[len(end.rstrip(b"0123456789")) :] or 1)
 

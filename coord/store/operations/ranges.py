@@ -39,8 +39,8 @@ from coord.store.selection import (
 from coord.store.sizes import check_bytes, check_count, kvs_bytes
 from coord.store.spans import high_of
 
-_BLOCK_KEYS = 256  # of the past, looked up together; deleted ones may have to be unpacked
-_STEP_WORK = 16  # of a step of a search, beside the keys that it opens
+_BLOCK_KEYS = 256  # keys read together at an old revision; deleted ones may need unpacking
+_STEP_WORK = 16  # work per step of a search, in addition to the keys that it opens
 PART_KEYS = 2048  # keys processed per part of a long read: a few milliseconds
 PART_BLOCKS = 32  # the same for packed blocks; a read that opens more is long
 FEW_KEYS = 1024  # smaller ranges are sorted each time, without an index
@@ -172,19 +172,19 @@ def _select(space: Keyspace, op: Range, is_now: bool) -> tuple[list[KeyValue], i
         return selection.result(), _count_archived(space, op)
     packed = space.packed
     high = high_of(op.range_end)
-    others = packed.count_of(op.key, high) if packed.count else 0
-    count = _count_unpacked(space, op, is_now)
-    if op.count_only or not count + others:
-        return [], count + others
-    if is_now and _is_refused(space, op, count + others):
-        space.account.check_answer(count + others)
-    if is_now and not others and (takes_first_keys(op) or _is_last_by_key(op)):
-        return _first_or_last(space, op), count  # the usual case, which copies no value
+    packed_count = packed.count_of(op.key, high) if packed.count else 0
+    unpacked_count = _count_unpacked(space, op, is_now)
+    if op.count_only or not unpacked_count + packed_count:
+        return [], unpacked_count + packed_count
+    if is_now and _is_refused(space, op, unpacked_count + packed_count):
+        space.account.check_answer(unpacked_count + packed_count)
+    if is_now and not packed_count and (takes_first_keys(op) or _is_last_by_key(op)):
+        return _first_or_last(space, op), unpacked_count  # the usual case, which copies no value
     selection = Selection(op, space.account, space.meter)
-    _select_unpacked(space, selection, is_now, count)
-    for _ in search(packed, selection) if others else ():
+    _select_unpacked(space, selection, is_now, unpacked_count)
+    for _ in search(packed, selection) if packed_count else ():
         space.meter.spend(_STEP_WORK)
-    return selection.result(), count + others
+    return selection.result(), unpacked_count + packed_count
 
 
 def _scanned_keys(space: Keyspace, op: Range, is_now: bool, count: int) -> int:
@@ -237,7 +237,7 @@ def _select_unpacked(space: Keyspace, selection: Selection, is_now: bool, count:
 
 
 def _first_or_last(space: Keyspace, op: Range) -> list[KeyValue]:
-    """Return the unpacked keys at that end of its range where a read begins."""
+    """Return the first unpacked keys of a read's range, or the last ones if it descends."""
     take = space.live.slice_last if op.sort_order is SortOrder.DESCEND else space.live.slice
     keys = take(op.key, high_of(op.range_end), _most(space, op))
     space.meter.spend(len(keys))
@@ -297,6 +297,7 @@ def _count_past(space: Keyspace, low: bytes, high: bytes | None, at: int) -> int
         and type(bulky := history.entry(history.bulky_revision)) is Record
     ):
         changes += bulky.single_count
+    # Take the cheaper way: look up each candidate key, or undo the changes since that revision.
     if now + space.deleted_count(low, high) <= changes:
         return sum(map(len, past_slices(space, low, high, at)))
     for revision in range(at + 1, space.revision + 2):
@@ -377,6 +378,7 @@ def read_in_parts(space: Keyspace, op: Range) -> Iterator[RangeReply | None]:
     if not op.range_end:
         yield read_range(space, op)
         return
+    # A read of the first or last few keys by revision or version may need an index built first.
     is_end = op.revision <= 0 and wants_an_end(op)
     if is_end and _is_long_unpacked(space, op):
         order = space.orders.order_for(op)
@@ -428,7 +430,10 @@ def _unpacked_in_parts(
 
 
 def _most(space: Keyspace, op: Range) -> int:
-    """Return one more than the limit, for `more`; or than an answer may have, to refuse it."""
+    """Return how many keys a read must fetch: one more than its answer may have.
+
+    The extra key shows whether to set `more`, or to refuse the answer as too large.
+    """
     keys_max = space.account.reply_keys
     return min(op.limit or keys_max, keys_max) + 1
 

@@ -22,11 +22,11 @@ from coord.store.packed.page import Page, pages_of
 from coord.store.scan import next_bytes
 
 BLOCK_BYTES = 32 * 1024  # of keys and values; limits the time to open a block
-# Each block costs memory, so one of large values goes on to so many keys, or bytes:
+# Each block costs memory, so a block of big values may exceed BLOCK_BYTES, up to either of these:
 _FULL_KEYS = 16
 _LARGE_BYTES = 128 * 1024
 _ADDED_BLOCKS = 4  # new blocks made by one call
-_NAMES_WORK = 32  # to open the names of a block
+_NAMES_WORK = 32  # the work charged for decoding the key names of a block
 _NAME_BYTES = 70  # overhead of a key in the list of a large removal
 _OVERHEAD_BYTES = 700  # of a block in memory
 _PLACES_BYTES = 200  # in place of a body that is on disk
@@ -51,7 +51,12 @@ def merged(some: list[KeyValue], others: list[KeyValue]) -> list[KeyValue]:
 
 
 class PackedKeys:
-    """The packed keys. Reads return new objects each time."""
+    """The packed keys. Reads return new objects each time.
+
+    Keys are compressed in blocks, and blocks are grouped in pages. A "place" is the number of a row
+    in its block. `block.gone` is a bit mask of the places whose keys were removed, and such a block
+    is "dirty" until it is rewritten.
+    """
 
     __slots__ = (
         "_dirty", "cache", "count", "large_bytes", "lease_counts", "names_bytes", "pages",
@@ -209,7 +214,7 @@ class PackedKeys:
     def beside(
         self, slices: Iterator[list[KeyValue]], low: bytes = b"", end: bytes | None = None
     ) -> Iterator[list[KeyValue]]:
-        """Merge the packed keys of a range into ascending slices of its others; see `merged`."""
+        """Merge the packed keys of a range into ascending slices of its unpacked keys."""
         for others in slices:
             if not others:
                 yield others
@@ -404,6 +409,7 @@ class PackedKeys:
         return at_page, bisect_left(self.pages[at_page].blocks, key, key=_last)
 
     def _account(self, blocks: list[PackedBlock], sign: int) -> None:
+        """Add blocks to the counts and sizes (`sign` 1), or subtract them (`sign` -1)."""
         for block in blocks:
             self.count += sign * block.count
             self.plain_bytes += sign * block.count * block.key_bytes

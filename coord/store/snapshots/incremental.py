@@ -61,6 +61,9 @@ T = TypeVar("T")
 class IncrementalSnapshot:
     """A snapshot that is being written.
 
+    A "part" is a piece of data in a part file, which later snapshots can refer to instead of
+    writing it again. The "ledger" lists the parts that a snapshot uses.
+
     Args:
         state: captured now.
         footprint: of that state; it must have counted all changes.
@@ -106,7 +109,7 @@ class IncrementalSnapshot:
         self._segments: list[Segment] = []
         # By the identity of the originals, which the contents keep alive.
         self._pages: dict[int, Page] = {}
-        self._blocks: dict[int, PackedBlock] = {}  # by that of `rest`
+        self._blocks: dict[int, PackedBlock] = {}  # by the identity of the original's `rest`
 
     def chunks(self) -> Iterator[SnapshotChunk]:
         """Yield the chunks, each after a few milliseconds at most; some are empty."""
@@ -173,6 +176,7 @@ class IncrementalSnapshot:
         return replace(page, blocks=blocks)
 
     def _list(self) -> Iterator[Block]:
+        """Yield the blocks of the snapshot file itself: small tables, and references to parts."""
         ledger = self._ledger
         yield from self._contents.tables()
         yield from _listed(
@@ -212,6 +216,7 @@ class IncrementalSnapshot:
         return locations
 
     def _keep_history(self) -> Iterator[int]:
+        """Take over the history that is already archived, without compacted segments."""
         for segment in self._contents.archive.since(self._contents.head.compact_revision):
             chunks: list[Chunk] = []
             for chunk in segment.chunks:
@@ -236,6 +241,7 @@ class IncrementalSnapshot:
         return [Chunk(chunk.start, part, large)]
 
     def _write_history(self) -> Iterator[int]:
+        """Archive the changes since the previous snapshot."""
         chunks: list[Chunk] = []
         last = 0
         unarchived = self._contents.unarchived_changes(self._is_lean)
@@ -286,6 +292,7 @@ class IncrementalSnapshot:
         return work
 
     def _write_keys(self) -> Iterator[int]:
+        """Write the unpacked keys in groups, and reuse the parts of unchanged groups."""
         for rows in _grouped(self._contents.unpacked_slices(), self._separates_values):
             group: list[KeyValue] | LargeKeyGroup = rows
             identity: list[object] = [[kv.key for kv in rows], [kv.mod_revision for kv in rows]]

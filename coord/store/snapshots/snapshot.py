@@ -222,6 +222,7 @@ class Contents:
         return map(self._key_block, self._grouped(self.packed.beside(self._key_slices), _key_sizes))
 
     def _as_they_are(self) -> Iterator[Block]:
+        """Yield the keys for format 2: packed blocks without decoding, then the other keys."""
         for blocks in self._grouped((page.blocks for page in self.packed.pages), _block_sizes):
             yield PackedRows([stored_fields(block.in_memory()) for block in blocks])
         yield from self.packed_leases()
@@ -313,6 +314,7 @@ class Contents:
                 yield True
 
     def _linked(self, key: bytes) -> KeyValue | None:
+        """Return a key's tombstone if its last evicted change is a delete; see `_find_links`."""
         return tombstone(key, self._deleted[key]) if key in self._deleted else None
 
     def _evicted_undo_slices(
@@ -322,7 +324,7 @@ class Contents:
         self._deleted = {}
         chunks = self.archive.chunks(self.head.compact_revision, self._first - 1, backwards=True)
         rows: list[Undo | bytes] = []
-        later = size_bytes = 0  # the revision of the previous step
+        previous_revision = size_bytes = 0
         for change, earlier in pairwise(chain(chain.from_iterable(chunks), [None])):
             assert change is not None
             kv = change.kv
@@ -331,11 +333,11 @@ class Contents:
             if before is None and (kv.key, revision) in links:
                 before = tombstone(kv.key, links[kv.key, revision])
             has_more = earlier is not None and earlier.kv.mod_revision == revision
-            if has_more or later == revision or change.cause is not plain_cause(kv):
+            if has_more or previous_revision == revision or change.cause is not plain_cause(kv):
                 rows.append(self._undo(kv, before, change.cause, has_more))
             else:
                 rows.append(self._undo_plain(kv, before))
-            later = revision
+            previous_revision = revision
             size_bytes = size_bytes + (len(before.value) if before else 0)
             if len(rows) >= _SLICE_ROWS or size_bytes >= self._chunk_bytes:
                 yield rows
@@ -396,7 +398,10 @@ class Contents:
 
 
 def _lean_changes(changes: list[Change], revision: int) -> Iterable[Change]:
-    """A value that its own revision replaces again cannot be looked up by revision, and stays."""
+    """Omit the new values that a lean archive can find elsewhere; see archive.py.
+
+    A value that is replaced within the same revision cannot be looked up later, so it is kept.
+    """
     if len(changes) > _LEAN_CHANGES_MAX:
         return changes
     if max(map(len, map(_new_value, changes)), default=0) < archive.LEAN_BYTES:

@@ -36,7 +36,10 @@ ENDS = [b"", b"", b"\0", b"a\0", b"b", b"c0", b"q0", b"q/3", b"s", b"\xff\xff"]
 
 
 class Draws:
-    """Draws operations that are likely to have an effect in the current state of the store."""
+    """Draws operations that are likely to have an effect in the current state of the store.
+
+    `twin` is the reference model of that store, from which existing keys and leases are chosen.
+    """
 
     def __init__(self, random: Random, twin: DumbStore) -> None:
         self._random = random
@@ -46,6 +49,7 @@ class Draws:
         return choices[self._random.randrange(len(choices))]
 
     def _often(self, outcome: Any, instead: Any, odds: int = 3) -> Any:
+        """Return `outcome`, except that once in `odds` times return `instead`."""
         return instead if self._random.randrange(odds) == 0 else outcome
 
     def key(self) -> bytes:

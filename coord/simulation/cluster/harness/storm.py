@@ -55,7 +55,7 @@ class FaultProfile:
 
     @classmethod
     def drawn(cls, luck: random.Random) -> "FaultProfile":
-        """Draw a character."""
+        """Draw the cluster size and the fault rates of one run."""
         return cls(
             size=luck.choice([1, 2, 3, 3, 3, 4, 5]),
             loss=luck.choice([0, 0.02, 0.2]),
@@ -69,7 +69,7 @@ class FaultProfile:
 
 
 class Storm:
-    """One seed."""
+    """The run of one seed: a phase of random faults, and then a phase of recovery."""
 
     def __init__(self, seed: int) -> None:
         self._rng = rng = random.Random(seed)
@@ -114,6 +114,7 @@ class Storm:
         self._acts[bisect(self._bounds, self._rng.random())]()
 
     def _alive(self) -> int:
+        """Return a random running node, or 0 if all are down."""
         alive = sorted(self.group.cores)
         return self._rng.choice(alive) if alive else 0
 
@@ -148,24 +149,24 @@ class Storm:
         if not node:
             return
         rng = self._rng
-        now = self.group.cores[node].membership
+        current = self.group.cores[node].membership
         target = rng.choice(self.group.nodes)
-        voters = set(now.voters)
-        learners = set(now.learners)
-        outgoing = now.outgoing
+        voters = set(current.voters)
+        learners = set(current.learners)
+        outgoing = current.outgoing
         voters.discard(target)
         learners.discard(target)
         role = rng.choice(["voter", "learner", "nobody", "as it is"])
-        if role == "voter" or (role == "as it is" and target in now.voters):
+        if role == "voter" or (role == "as it is" and target in current.voters):
             voters.add(target)
         elif role == "learner":
             learners.add(target)
         if outgoing:
             outgoing = () if rng.random() < 0.8 else outgoing
-            voters = set(now.voters)
-            learners = set(now.learners)
+            voters = set(current.voters)
+            learners = set(current.learners)
         elif rng.random() < 0.3:
-            outgoing = now.voters
+            outgoing = current.voters
             learners -= set(outgoing)
         members = Membership(tuple(sorted(voters)), tuple(sorted(learners)), outgoing)
         proposed = self.group.step(node, ProposeMembership(members)).proposed
@@ -209,6 +210,7 @@ class Storm:
             group.deliver(place, again=rng.random() < self._character.doubling)
 
     def _calm(self) -> None:
+        """End all faults, and check that the group elects a leader, commits, reads and agrees."""
         group = self.group
         group.heal()
         for node in group.nodes:

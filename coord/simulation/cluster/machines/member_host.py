@@ -40,7 +40,7 @@ def unix_ms(schedule: Schedule) -> int:
 
 
 class MemberHost(Host[Node, WalMachine]):
-    """Create it; for arguments not described here, see Host.
+    """A machine that runs one member. For arguments not described here, see Host.
 
     Args:
         settings: of the node, except for those stored in its folder.
@@ -64,7 +64,7 @@ class MemberHost(Host[Node, WalMachine]):
         self.started_with: JoinOptions | None = None
         """The options of its latest start; a running member does not see changes of `options`."""
         self.clusters: list[int] = []
-        """The members it joined or created the cluster with."""
+        """The ID of the cluster, for each time that it joined or created one."""
         self.has_lost = False
         """Whether its disk was replaced since it last joined a cluster."""
         self.is_damaged = False
@@ -197,6 +197,7 @@ class MemberHost(Host[Node, WalMachine]):
             self._end_damaged(damage)
 
     def _arrive(self, bootstrap: Bootstrap) -> None:
+        """Run one step of finding or creating the cluster, before the node exists."""
         if bootstrap.origin is None:
             try:
                 bootstrap.turn()
@@ -228,7 +229,8 @@ class MemberHost(Host[Node, WalMachine]):
             self._die(reason)
 
     def _end_second_cluster(self, later_members: set[str]) -> None:
-        """Check that it could not know better (see docs/internals/consensus.md), and stop it."""
+        """Stop a member that founds a second cluster; fail if it could have noticed the first."""
+        # docs/internals/consensus.md explains when this cannot be avoided.
         if later_members:
             raise Violation(f"{self.name} creates a second cluster beside {sorted(later_members)}")
         if self.clock.now_ms() < self._listens_until_ms:

@@ -82,7 +82,11 @@ def _key(number: int) -> bytes:
 
 
 class Producer(Workload):
-    """Adds keys until that succeeds after its clean-up; its client must have a single lane."""
+    """Adds keys until a write succeeds after its deletes.
+
+    `has_returned` means that such a write has succeeded. The client must send one request at a time
+    (a single lane).
+    """
 
     def __init__(self, rng: Random) -> None:
         super().__init__("bulk", 1, rng)
@@ -133,7 +137,7 @@ class Producer(Workload):
 
 
 class FillingWorld(World):
-    """A world with small disks: alike, or one of them much smaller or larger."""
+    """A world with small disks. One of them may be much smaller or larger than the others."""
 
     def __init__(self, seed: int, swarm: Swarm, trace: Trace | None = None) -> None:
         super().__init__(seed, swarm, trace)
@@ -162,7 +166,7 @@ class FillingWorld(World):
             super().run(plan)
 
     def heal(self) -> None:
-        """Wait for the way out first; only then do the disks become large."""
+        """Wait until the deletes have made writes succeed again, and only then enlarge disks."""
         producer = self._producer
         schedule = self.schedule
         while not producer.has_cleaned_up:

@@ -123,7 +123,7 @@ class Application:
     # --- calls ----------------------------------------------------------------------------------
 
     def request(self, label: str, way: EnqueueMethod) -> Request:
-        """Draw the call with a label and note it, unless that is done."""
+        """Return the request with this label; draw and record it if it is new."""
         record = self._record
         features = self._record.plan.features
         if label in record.requests:
@@ -213,24 +213,27 @@ class Application:
             return outcome
 
     def _maybe_fail(self, start: Start) -> None:
-        way = self._rng.random()
-        if way > 0.3 and self._record.requests[start.label].retry_for_ms:
+        roll = self._rng.random()
+        if roll > 0.3 and self._record.requests[start.label].retry_for_ms:
             start.fate = StartOutcome.FAILED
             raise Retry("on purpose", after_ms=self._rng.choice((None, 1, 20, 300)))
-        if way < 0.12:
+        if roll < 0.12:
             start.fate = StartOutcome.FAILED
             raise Retry("on purpose")
-        if way < 0.15:
+        if roll < 0.15:
             start.fate = StartOutcome.HOPELESS
             raise NoRetry("on purpose")
-        if way < 0.19:
+        if roll < 0.19:
             start.fate = StartOutcome.SNOOZED
             raise Snooze(self._rng.randrange(200))
 
     def _may_breed(self, start: Start, rng: Random) -> bool:
+        """Decide at random whether a job creates another; one created by a job never does."""
         return _OFFSPRING not in start.label and rng.random() < 0.3
 
     async def _conduct(self, flow: AsyncFlow, start: Start) -> int:
+        """Run the body of a durable function: a step, an undo, then a child, signal or sleep."""
+
         async def step() -> int:
             start.step_attempts += 1
             await self._take_time()

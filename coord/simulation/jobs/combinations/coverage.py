@@ -40,7 +40,7 @@ def count_pairs(record: Record) -> Counter[str]:
 
 
 def uncovered(totals: Mapping[str, int]) -> list[Pair]:
-    """Return the pairs that have neither met nor are refused."""
+    """Return the pairs that have never acted on the same job, although they can be combined."""
     pairs = pairs_of(JobFeature)
     return [pair for pair in pairs if pair not in REFUSED and not totals.get(pair_name(pair))]
 

@@ -63,7 +63,10 @@ def check_gates(record: Record) -> None:
 
 
 def holding_back(history: History, queue: str, stay: Stay, revision: int) -> list[str]:
-    """Return what closes a queue to a job: all but the batch gates that have released it."""
+    """Return the pause and the gates that keep a job from being claimed.
+
+    A batch gate (`rearm="empty"`) does not count if it has released this job.
+    """
     reasons = []
     for why in history.closed_by(queue, revision):
         gate = history.gate(why.removeprefix(GATE), revision)
@@ -73,10 +76,12 @@ def holding_back(history: History, queue: str, stay: Stay, revision: int) -> lis
 
 
 def _is_member(stay: Stay, state: GateState) -> bool:
+    """Tell whether a job was already waiting when the gate fixed its latest batch."""
     return 0 < stay.in_line_since <= state.batch_revision
 
 
 def _may_return(stay: Stay, gate: Gate, state: GateState) -> bool:
+    """Tell whether a batch gate lets a job pass again because it was claimed before."""
     is_batch = gate.rearm == "empty" and state.openings > 0
     return is_batch and stay.was_claimed and not gate.hold_returned
 
@@ -84,7 +89,11 @@ def _may_return(stay: Stay, gate: Gate, state: GateState) -> bool:
 def unreleased(
     record: Record, gate: Gate, revision: int, *, members: bool = False
 ) -> list[JobTrace]:
-    """Return the jobs that need a batch gate to open; or the `members` that keep it open."""
+    """Return the waiting jobs that are outside the latest batch of a batch gate.
+
+    With `members`, return those inside the batch instead, which keep the gate open. Jobs that may
+    pass anyway, or that are blocked by a dead job with their order key, are never included.
+    """
     _, state = record.history.gate(gate.name, revision) or (gate, GateState(False, 0))
     return [
         trace
@@ -195,14 +204,15 @@ def _check_pipeline(record: Record, pipeline_id: str, last: Run) -> None:
         run = decode_run(value or history.value(PIPELINES.end(pipeline_id), revision) or b"")
         assert run is not None, pipeline_id
         for stage in spec.stages:
-            at = run.stages[stage.name]
+            progress = run.stages[stage.name]
             waited = before is None or before.stages[stage.name].state is StageState.WAITING
             # A stage that a retry has sent back to its gate keeps the time of its last opening.
-            is_called_off = at.state is StageState.CANCELLED and (
-                before is not None and at.opened_unix_ms == before.stages[stage.name].opened_unix_ms
+            is_called_off = progress.state is StageState.CANCELLED and (
+                before is not None
+                and progress.opened_unix_ms == before.stages[stage.name].opened_unix_ms
             )
-            has_left = at.state is not StageState.WAITING and not is_called_off
-            if waited and at.opened_unix_ms and has_left:
+            has_left = progress.state is not StageState.WAITING and not is_called_off
+            if waited and progress.opened_unix_ms and has_left:
                 record.counts["stages opened"] += 1
                 if awaits_stages(stage, run) or not _was_gate_true(
                     record, pipeline_id, run, stage, started, revision
@@ -238,7 +248,12 @@ def _was_gate_true(
 
 
 def _is_past(record: Record, run: Run, stage: Stage, revision: int) -> bool:
-    """Tell whether a stage opened for its scheduled time, or is repaired behind the count."""
+    """Tell whether a stage repeats a scheduled time, and so need not count ended jobs again.
+
+    That is so if the stage has already opened for this time. It is also so for a retry, manual run
+    or backfill, if its time precedes the schedule's creation or the stage of a later run has
+    stopped waiting.
+    """
     if not (run.schedule and run.info):
         return False
     due = run.info.due_unix_ms
@@ -256,19 +271,21 @@ def _is_past(record: Record, run: Run, stage: Stage, revision: int) -> bool:
 def _check_end(record: Record, pipeline_id: str, spec: Pipeline, run: Run, revision: int) -> None:
     """Check that an ended pipeline has run all that it had to."""
     for stage in spec.stages:
-        at = run.stages[stage.name]
+        progress = run.stages[stage.name]
         stays = jobs_of(record.history, pipeline_id, stage.name, revision)
         labels = {call.args["label"] for call in stage.jobs}
         has_failures = stage.on_failure != "continue" and any(
             stay.state is not State.DONE for stay in stays
         )
         is_whole = labels <= {stay.label for stay in stays} and not has_failures
-        if any(stay.is_open for stay in stays) or (at.state is StageState.DONE and not is_whole):
+        if any(stay.is_open for stay in stays) or (
+            progress.state is StageState.DONE and not is_whole
+        ):
             raise Violation(
                 f"{pipeline_id} has ended, and its stage {stage.name} is not whole: {stays}"
             )
         is_hard = pipeline_id in record.hard_cancels or (
             bool(run.schedule) and record.plan.overlap is Overlap.CANCEL_OLD
         )
-        if stage.when == "always" and not at.opened_unix_ms and not is_hard:
+        if stage.when == "always" and not progress.opened_unix_ms and not is_hard:
             raise Violation(f"{pipeline_id} has ended without its stage {stage.name}: {run}")

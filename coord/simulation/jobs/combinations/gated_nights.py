@@ -135,6 +135,7 @@ class GatedNights:
         return [("upload", night, shop) for shop in range(self._shops)]
 
     async def _work(self, ctx: Context, what: tuple[object, ...], *needs: object) -> None:
+        """Do a piece of work, and record a violation for each of its `needs` that is not done."""
         self._faults += (
             f"{what} has begun without {need}" for need in needs if need not in self._done
         )
@@ -237,9 +238,9 @@ class GatedNights:
     async def _repair(
         self, jobs: JobStore, schedules: ScheduleStore, pipelines: PipelineStore
     ) -> None:
-        """Fix what has died, and ask for its repair in a random way; a refusal is tried again."""
+        """Fix the cause of each dead job, and rerun it in a random way, unless that is refused."""
         died = (await jobs.list("default", State.DEAD)).jobs
-        # The cause of one that was not seen before is unmended, so no earlier repair can help it.
+        # If a job's cause is still broken, its death is new, and no earlier repair covers it.
         if any(
             str(broken_work) in status.job.history[-1].cause
             for status in died

@@ -77,7 +77,7 @@ class JobTrace:
 
     @property
     def accepted(self) -> Stay:
-        """Its first stay but that of a pending spawn; see `History.accepted`."""
+        """Its first stay, or the second if it began as a pending spawn; see `History.accepted`."""
         return self.stays[1] if self.first.is_pending else self.first
 
     @property
@@ -104,7 +104,11 @@ class JobTrace:
                 yield stay
 
     def continued(self, claim: Stay) -> Stay | None:
-        """Return the claim that one continues: the same worker has lost it with its lease."""
+        """Return the earlier claim that `claim` continues, if any.
+
+        A claim continues another if the same worker lost the job with its lease, and then claimed
+        it again unchanged.
+        """
         last = [stay for stay in self.stays if stay.revision < claim.revision][-2:]
         if len(last) < 2 or last[0].worker != claim.worker or last[0].job != last[1].job:
             return None
@@ -247,6 +251,7 @@ class History:
 def _stay(
     trace: JobTrace, puts: dict[str, tuple[str, bytes]], revision: int, now_ms: float
 ) -> Stay:
+    """Return a job's new stay. `puts` has the worker and value written to each of its places."""
     if "done" in puts:
         outcome = decode_outcome(puts["done"][1])
         assert outcome is not None, puts

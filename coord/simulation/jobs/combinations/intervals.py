@@ -77,7 +77,10 @@ class Intervals:
 
     @property
     def _too_early(self) -> list[str]:
-        """The reports that lacked a load of their interval, or else the last one before it."""
+        """The reports that ran before the loads of their interval.
+
+        If an interval has no load, its report needs the last load before it.
+        """
         regular = (run for run in self._started.values() if run.cause in ("due", "buffered"))
         due_times = sorted(run.due_unix_ms for run in regular)
         violations = []
@@ -155,7 +158,7 @@ class Intervals:
                 counts["intervals: refused, as it was charged"] += 1
 
     async def _is_repaired(self, store: ScheduleStore, until_unix_ms: int) -> bool:
-        """Ask for what has failed, but never for what is missing; tell whether all is done."""
+        """Backfill the failed intervals, but not the missing ones; tell whether all is done."""
         state = (await store.find("load")).state
         if state.skipped or state.missed:
             raise Violation(f"a due time has had no run: {state}")

@@ -233,6 +233,7 @@ def _check_start(record: Record, start: Start) -> None:
 
 
 def _earliest_ms(request: Request, trace: JobTrace) -> float:
+    """Return the earliest time at which a job may start for a request."""
     due_ms = request.at_ms + request.delay_ms
     unique = request.function.unique
     if not request.function.is_debounced or unique is None:
@@ -254,14 +255,19 @@ def _check_attempts(record: Record, trace: JobTrace) -> None:
         claim = record.claim_of(start)
         snoozes += start.fate is StartOutcome.SNOOZED
         end = next((stay for stay in trace.stays if stay.revision > claim.revision), claim)
-        row = trace.replayed(claim.revision), start.label, snoozes
-        if failures[row] >= claim.job.attempts_max:
-            raise Violation(f"{start} follows {failures[row]} failed attempts")
-        failures[row] += start.fate is StartOutcome.FAILED and end.state is State.LATER
+        # A replay, a new call's arguments or a snooze starts a new count of failures.
+        streak = trace.replayed(claim.revision), start.label, snoozes
+        if failures[streak] >= claim.job.attempts_max:
+            raise Violation(f"{start} follows {failures[streak]} failed attempts")
+        failures[streak] += start.fate is StartOutcome.FAILED and end.state is State.LATER
 
 
 def _check_retry_for(record: Record, trace: JobTrace, time_ms: int) -> None:
-    """Check that the last attempt is the first one due after the time, or follows four crashes."""
+    """Check that a job with `retry_for` is retried for that time, and no longer.
+
+    The time starts with the first failure. The last attempt is the first one that is due after it
+    has passed. A job may end earlier only by `NoRetry` or after four crashes.
+    """
     failures: list[Attempt] = []
     due_unix_ms = 0
     for before, stay in pairwise(trace.stays):
@@ -293,7 +299,7 @@ def _check_retry_for(record: Record, trace: JobTrace, time_ms: int) -> None:
 
 
 def _check_causes(trace: JobTrace, stay: Stay) -> None:
-    """Check that functions raise only what they mean to, and so that nothing is refused late."""
+    """Check that a job fails only with the errors that its function raises on purpose."""
     causes = (
         [stay.ending.cause] if stay.ending else [attempt.cause for attempt in stay.job.history[-1:]]
     )

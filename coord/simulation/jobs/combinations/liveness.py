@@ -82,23 +82,27 @@ class Rest:
     # --- jobs -----------------------------------------------------------------------------------
 
     def _check_job(self, trace: JobTrace, explanation: JobExplanation) -> list[str]:
-        true = list(self._reasons(trace))
+        true_reasons = list(self._reasons(trace))
         text = "\n".join(explanation.lines())
-        if not true:
+        if not true_reasons:
             raise Violation(f"{trace.id} waits without a reason; it is explained as:\n{text}")
-        named = [
+        explained_reasons = [
             (reason.what, reason.name if reason.what in ("limit", "gate") else "")
             for reason in explanation.reasons
             if reason.what != "worker" or _NO_WORKER in reason.words
             if reason.what != "limit" or "has room" not in reason.words
         ]
-        false = [reason for reason in named if reason not in true and not self._is_full(reason)]
-        if false or not set(named) & set(true):
-            raise Violation(f"{trace.id} waits for {true}, but is explained as:\n{text}")
-        return list(dict.fromkeys(what for what, _ in true))
+        false_reasons = [
+            reason
+            for reason in explained_reasons
+            if reason not in true_reasons and not self._is_full(reason)
+        ]
+        if false_reasons or not set(explained_reasons) & set(true_reasons):
+            raise Violation(f"{trace.id} waits for {true_reasons}, but is explained as:\n{text}")
+        return list(dict.fromkeys(what for what, _ in true_reasons))
 
     def _reasons(self, trace: JobTrace) -> Iterator[_Reason]:
-        """Yield all that rightly keeps a job from running."""
+        """Yield each valid reason for which a job is not running; none if it should not wait."""
         stay = trace.last
         if stay.state is State.LATER and self._is_in_doubt(trace):
             yield "fix", ""
@@ -180,7 +184,7 @@ class Rest:
         return last.kv.mod_revision if last and last.kind is EventKind.PUT else 0
 
     def _sleeps(self, trace: JobTrace) -> bool:
-        """Tell whether a job has asked for a time that has not come, or awaits what has not."""
+        """Tell whether a job rightly waits in `later`: for a long delay, a child or a signal."""
         job = trace.last.job
         if job.due_unix_ms != UNIX_MS_MAX:
             return self._record.requests[trace.last.label].delay_ms == FAR_MS
@@ -280,6 +284,8 @@ class Rest:
                 pipeline=pipeline_id,
                 counted=counted_at,
             )
+            # `what` is what the stage waits for. None means that it has no reason to wait, or that
+            # the explanation is wrong.
             if has_jobs[stage.name] != bool(explained.open):
                 what = None
             elif has_jobs[stage.name]:

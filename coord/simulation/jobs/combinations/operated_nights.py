@@ -58,7 +58,11 @@ def run_operated(seed: int, show: Callable[[str], None] | None = None) -> Outcom
 
 
 class _Story:
-    """The application of a seed, the world in which its jobs act, and the operator."""
+    """The application of a seed, the world in which its jobs act, and the operator.
+
+    A "death" is a crash of the worker, and `cut_off` has the keys of the jobs that it held then. A
+    "release" deploys a changed version of the bill's pipeline.
+    """
 
     def __init__(self, seed: int, show: Callable[[str], None] | None) -> None:
         self.app = App()
@@ -271,7 +275,7 @@ class _Story:
         self._ask_doctor()
 
     def _stuck(self) -> tuple[str, ...]:
-        """All nights are over, so a run that is not done stays so without a repair."""
+        """Return the runs that are not done. After the last night, only a repair can help them."""
         runs = (interval for name in ("bill", "report") for interval in self._days(name))
         return tuple(
             f"pipeline {interval.id}"
@@ -307,6 +311,7 @@ class _Story:
         return bool(days)
 
     def _ways(self, kit: Kit, day: IntervalRecord) -> dict[str, Callable[[], object]]:
+        """Return the commands with which an operator could repair a day, by name."""
         app = self.app
         due = day.due
         backfill = partial(app.schedules.start_backfill, "bill", _FIRST, failed=True, missing=True)

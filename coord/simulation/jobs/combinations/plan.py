@@ -49,7 +49,7 @@ class Function:
     """A job function as it is declared.
 
     Attributes:
-        on_dead: that of its order; "" if it has none.
+        on_dead: the `on_dead` policy of its order key; "" if it has no order key.
         batch: the most jobs in one call; 0 if it takes them one by one.
         wait_ms: how long a job waits for others to share its call.
         is_new: whether only the new release has it.
@@ -111,10 +111,10 @@ class Plan:
     """All that is drawn before a run.
 
     Attributes:
-        queues: those that jobs are in from the start.
+        queues: the queues that have jobs from the start.
         job_ms: the mean duration of a job.
         is_steady: whether limits stay as they are.
-        overlap: that of the schedule, if there is one.
+        overlap: the overlap policy of the schedule, if there is one.
     """
 
     seed: int
@@ -131,7 +131,10 @@ class Plan:
 
     @property
     def has_retry_for(self) -> bool:
-        """Whether some calls have a `retry_for`. Most of their attempts fail, so few runs do."""
+        """Whether some calls have a `retry_for`.
+
+        Only a fifth of the seeds do, because most attempts of such calls fail.
+        """
         return self.seed % 10 in (3, 7)
 
     def lines(self) -> Iterator[str]:
@@ -284,11 +287,11 @@ def _seat(rng: Random, features: tuple[JobFeature, ...], queues: tuple[str, ...]
 
 
 def _faults(rng: Random, seats: tuple[Seat, ...]) -> tuple[Fault, ...]:
-    blows: list[FaultAction] = [
+    actions: list[FaultAction] = [
         action for action in FaultAction if action is not FaultAction.DEPLOY
     ]
     targets = [None, *range(len(seats))]
-    struck = [(rng.choice(blows), rng.choice(targets)) for _ in range(rng.choice((0, 2, 4, 6)))]
+    struck = [(rng.choice(actions), rng.choice(targets)) for _ in range(rng.choice((0, 2, 4, 6)))]
     struck += [
         (FaultAction.DEPLOY, n)
         for n, seat in enumerate(seats)

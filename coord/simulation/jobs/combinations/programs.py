@@ -143,6 +143,7 @@ class User:
             self._client.loss = rng.choice((0, 0.1))
 
     def _meddling(self) -> list[Act]:
+        """Return the user's interventions, such as cancels and pauses, for the run's features."""
         features = self._plan.features
         runs = RunRequests(self._schedules, self._pipelines, self._rng, self._record)
         acts: dict[JobFeature, list[Act]] = {
@@ -330,7 +331,10 @@ class User:
 
 
 def _accepted(pipeline: Pipeline) -> Pipeline:
-    """Return a pipeline without the ways to go on after a failure that its order keys rule out."""
+    """Return the pipeline, changed so that it passes validation.
+
+    A dead job may block its order key. That rules out some options that continue after a failure.
+    """
     first, second, last = pipeline.stages
     stopping = (
         replace(stage, on_failure="stop", retries=0)

@@ -61,10 +61,10 @@ class ScheduleLog:
         self._outcomes: dict[bytes, bytes] = {}
         self._backfill: Backfill | None = None
         self._backfill_revision = 0
-        self._to_fill: list[int] = []
-        self._to_continue: set[str] = set()
+        self._to_fill: list[int] = []  # the scheduled times that the backfill has yet to start
+        self._to_continue: set[str] = set()  # the earlier runs that the backfill will resume
         self._deadlines: dict[bytes, Deadline] = {}
-        self._withdrawn: set[bytes] = set()
+        self._withdrawn: set[bytes] = set()  # deadlines whose kind an edit has removed
         self._late: list[_Run] = []
         self._cut_short: dict[str, int] = {}
         """The revision at which a run has succeeded although it was asked to stop."""
@@ -161,6 +161,7 @@ class ScheduleLog:
             raise Violation(f"the retry of {pipeline} overlaps: {blocking}")
 
     def _blocking(self) -> list[_Run]:
+        """Return the unfinished runs that count for the overlap policy."""
         latest = {run.id: run for run in self._runs}  # it stands for those that it continues
         return [run for run in latest.values() if self._is_blocking(run)]
 
@@ -270,6 +271,7 @@ class ScheduleLog:
                 raise Violation(f"the due time {due} has the deadlines {kinds[due]}")
 
     def _change_deadline(self, key: bytes, value: bytes, is_reported: bool) -> None:
+        """Record a new deadline, or check that a deleted one was reported exactly if missed."""
         if new := decode(value, Deadline):
             self._deadlines[key] = new
             return
