@@ -56,6 +56,7 @@ def find_failure(
         can_wait=held.job.attempts_max - attempt > 1 and child.is_busy_shared,
         company=tuple(member.id for member in jobs_of(held)[1:]),
         error=error,
+        is_only_attempt=held.job.attempts_max == 1 and held.flow is None,
         uses_index=isinstance(outcome, Failed | Snoozed) and outcome.uses_index,
     )
 

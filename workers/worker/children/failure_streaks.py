@@ -8,7 +8,8 @@ alarms. They only postpone a replacement; `trial_rules` protects each job regard
 - A shared child that is running other jobs gets 15 seconds to recover, unless a failing job is down
   to its last attempt.
 - Until a failed job succeeds in a new child, the worker backs off for that exception type: 15
-  seconds, then 1, 4 and 15 minutes, and then an hour.
+  seconds, then 1, 4 and 15 minutes, and then an hour. Jobs with one attempt cannot show that, so
+  too many of their failures for chance end the backoff of a child in which the function has worked.
 """
 
 import math
@@ -41,6 +42,7 @@ class Failure:
         company: the other jobs of its batch call.
         error: the last line of its traceback.
         uses_index: whether the child has called `process_index` by now.
+        is_only_attempt: whether the job has no retry.
     """
 
     function: str
@@ -53,6 +55,7 @@ class Failure:
     company: tuple[str, ...] = ()
     error: str = ""
     uses_index: bool = False
+    is_only_attempt: bool = False
 
 
 @define(eq=False)
@@ -69,6 +72,7 @@ class Streak:
         is_long: whether so many count that the child is replaced if a new one does better.
         is_suspect: whether the failures would condemn the child if more jobs had caused them.
         first_attempts: how many were first attempts. Retries are more likely to have bad input.
+        only_attempts: how many of those were of jobs that have no retry.
         jobs: how often each job has failed, for up to TRACKED_MAX jobs.
         error_types: the names of the exceptions.
     """
@@ -82,6 +86,7 @@ class Streak:
     is_long: bool = False
     is_suspect: bool = False
     first_attempts: int = 0
+    only_attempts: int = 0
     jobs: Counter[str] = Factory(Counter)
     error_types: set[str] = Factory(set)
 
@@ -221,9 +226,12 @@ class ReplacementPolicy:
         """Return whether the backoff allows a replacement now; if so, count that replacement."""
         function = failure.function
         backoff = self._backoffs.setdefault((function, failure.error_type), ReplacementBackoff())
-        if not backoff.request(child, failure.ended_s):
+        streak = child.streaks[function]
+        is_losing_jobs = streak.only_attempts >= self._usual[function].unlikely_length
+        is_urgent = is_losing_jobs and function in child.succeeded_s
+        if not (backoff.request(child, failure.ended_s) or is_urgent):
             return False
-        jobs = frozenset(child.streaks[function].jobs)
+        jobs = frozenset(streak.jobs)
         self._last_replacements[function] = _Replacement(failure.ended_s, failure.error_type, jobs)
         return True
 
@@ -235,6 +243,7 @@ def _extend_streak(child: ChildRecord, failure: Failure) -> Streak:
         child.streaks[function] = Streak(failure.ended_s, failure)
     streak = child.streaks[function]
     streak.first_attempts += failure.is_first_attempt
+    streak.only_attempts += failure.is_only_attempt
     streak.error_types.add(failure.error_type)
     streak.last_failure = failure
     jobs = (failure.job, *failure.company)

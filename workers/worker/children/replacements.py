@@ -34,7 +34,7 @@ RECENT_START_S = 60.0  # for so long, one successor shows that the others can st
 DRAIN_S = 5.0  # how long a switch waits for the jobs of the trial child
 CHECK_S = 1.0
 
-_NO_OVERLAP = Refusal(StartObstacle.RESOURCE_TAKEN, "it cannot run alongside the old one")
+_NO_OVERLAP = Refusal(StartObstacle.RESOURCE_TAKEN, "it must not run alongside the old one")
 
 log = structlog.get_logger("workers")
 
@@ -68,9 +68,7 @@ class Replacements:
         began_s = loop_time_s()
         delay_s = RETRY_S_MIN
         while effort.is_needed(loop_time_s()):
-            if self._follows_successor(effort.suspect):
-                effort.refusal = _NO_OVERLAP
-            elif self.exits_first(effort.suspect.child):
+            if self.exits_first(effort.suspect.child) or self._needs_no_proof(effort.suspect):
                 effort.refusal = await self._check_release(effort)
             else:
                 await self._try_new_child(effort)
@@ -287,12 +285,18 @@ class Replacements:
             or (holds_device and not child.is_busy_shared)
         )
 
-    def _follows_successor(self, suspect: Suspect) -> bool:
-        """Return whether a sibling's successor has just shown that this child's can start too."""
-        is_recent = loop_time_s() - self._successor_started_s < RECENT_START_S
+    def _needs_no_proof(self, suspect: Suspect) -> bool:
+        """Return whether a child exits without an extra start that shows a successor to work.
+
+        That start would double the wait. It is needless if the child has siblings and does no
+        useful work, or if a sibling's successor has just started.
+        """
+        child = suspect.child
         has_sibling = len(self._group.ready) > 1
-        takes_turns = self._hooks_take_turns(suspect.child)
-        return suspect.is_condemned and is_recent and has_sibling and takes_turns
+        if not (suspect.is_condemned and has_sibling and self._hooks_take_turns(child)):
+            return False
+        is_useful = bool(child.record.succeeded_s.keys() - child.record.streaks.keys())
+        return not is_useful or loop_time_s() - self._successor_started_s < RECENT_START_S
 
     def _hooks_take_turns(self, child: ChildProcess) -> bool:
         """Return whether the child's process hook must end before that of its successor begins."""

@@ -106,3 +106,22 @@ def test_the_startup_error_of_a_replacement_child_is_classified(error, obstacle)
 def test_attempts_that_fail_together_count_once():
     child = Child()
     assert not any(child.fail(EXPIRED, job, started_s=0) for job in range(100))
+
+
+def test_a_token_that_keeps_expiring_costs_few_jobs_without_retries():
+    policy = ReplacementPolicy()
+    for expiry in range(10):
+        now_s = 600.0 * expiry
+        child = ChildRecord(ready_s=now_s, succeeded_s={"send": now_s})
+        policy.add_success(child, "send", [f"good {expiry}"])
+        failed_s = now_s + 599
+        failures = (
+            Failure(
+                "send", f"{expiry} {n}", True, failed_s, failed_s, "Expired", is_only_attempt=True
+            )
+            for n in range(20)
+        )
+        assert any(
+            policy.add_failure(child, failure) and policy.request_replacement(child, failure)
+            for failure in failures
+        )
