@@ -22,7 +22,7 @@ TASKS = 300
 MEMORY = "memory, MiB"
 FIRST_TASK = "first task: CPU time, s"
 START = "whole start: CPU time, s"
-MOST_BESIDE_CELERY = {MEMORY: 0.7, FIRST_TASK: 1.0, START: 1.0}
+MOST_BESIDE_CELERY = {MEMORY: 0.55, FIRST_TASK: 1.0, START: 1.0}
 _DIRECT = "coord worker start -A coord.django.checked:default -Q * -c 8"
 COMMANDS = {
     "coord": f"{_DIRECT} --preload",

@@ -131,6 +131,7 @@ class ChildPool:
         self._last_run = 0
         self._launcher = Launcher(settings, self)
         self.fork_program = self._launcher.fork_program
+        self.store_declarations = self._launcher.store_declarations
         self.keep_template = self._launcher.keep_template
         self.edits = EditGate()
         self._starting_indexes: set[int] = set()

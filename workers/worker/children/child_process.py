@@ -29,6 +29,7 @@ from coord.workers.child_protocol import (
     TERM_CHECK_S,
     TERM_GRACE_S,
     Configure,
+    DeclarationReport,
     Failed,
     Frames,
     FramingError,
@@ -49,6 +50,8 @@ from coord.workers.child_protocol import (
     Spoiled,
     Stack,
     Started,
+    StoreDeclarations,
+    StoreResult,
     Tail,
     ToChild,
     Waiting,
@@ -196,6 +199,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
         """Whether it is an extra child, which runs only jobs that keep failing in the others."""
         self.skips_cleanup = False
         """Whether it is killed when it has retired, because its hooks must not clean up."""
+        self._declaration_report: asyncio.Future[DeclarationReport] | None = None
         self.cause_of_death = ""
         self.is_overgrown = False
         """Whether it was killed for its memory, which any of its jobs may have taken."""
@@ -266,6 +270,11 @@ class ChildProcess(asyncio.SubprocessProtocol):
         return self.functions is not None and not self.retiring and not self._over.done()
 
     @property
+    def is_unused(self) -> bool:
+        """Whether it is ready, has had no job, and is not storing declarations."""
+        return self.is_ready and not (self.assigned or self.ended or self._declaration_report)
+
+    @property
     def is_busy_shared(self) -> bool:
         """Whether this is a shared child with work that a job still needs."""
         stops = (held.stop for held in self.assigned.values())
@@ -314,6 +323,16 @@ class ChildProcess(asyncio.SubprocessProtocol):
                 EXIT_S, self.kill, "the child did not exit"
             )
             self._over.add_done_callback(lambda _: kill_timer.cancel())
+
+    async def store_declarations(self, request: StoreDeclarations) -> DeclarationReport:
+        """Wait for the child's report, or for its end. A cancellation does not stop the child."""
+        report: asyncio.Future[DeclarationReport] = asyncio.Future()
+        self._declaration_report = report
+        self.send([request])
+        await asyncio.wait((report, self._over), return_when=asyncio.FIRST_COMPLETED)
+        if report.done():
+            return report.result()
+        return DeclarationReport(StoreResult.CRASHED, error=self.cause_of_death)
 
     def delete_temporary_folders(self) -> None:
         """Delete, in the background, the folders that a killed child would have deleted on exit."""
@@ -543,7 +562,12 @@ class ChildProcess(asyncio.SubprocessProtocol):
             jobs = [self.assigned.pop(run) for run in message.runs if run in self.assigned]
             self._owner.on_recalled(self, jobs)
             self._fail_lost_attempts(message)
-        elif isinstance(message, Loaded):
+        else:
+            self._on_start_message(message)
+
+    def _on_start_message(self, message: FromChild) -> None:
+        """Handle a message that comes before the child's first job."""
+        if isinstance(message, Loaded):
             self.functions = message.functions
             self.application = message
             self._imported.set()
@@ -552,6 +576,9 @@ class ChildProcess(asyncio.SubprocessProtocol):
         elif isinstance(message, NotLoaded):
             self.not_loaded = message.why
             self.has_import_error = message.is_import_error
+        elif isinstance(message, DeclarationReport) and self._declaration_report is not None:
+            self._declaration_report.set_result(message)
+            self._declaration_report = None
 
     def _on_lingering(self, message: Lingering) -> None:
         held = self.assigned.get(message.outcome.run)

@@ -11,7 +11,6 @@ import asyncio
 import sys
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
-from typing import cast
 from weakref import WeakKeyDictionary
 
 from coord.client.concurrency.shield import outlasting
@@ -20,10 +19,8 @@ from coord.process.spare import has_spare
 from coord.workers.child_protocol import (
     PROGRAM_INDEX,
     DeclarationReport,
-    FromChild,
     Loaded,
     StoreDeclarations,
-    StoreResult,
 )
 from coord.workers.errors import AppNotLoaded
 from coord.workers.worker.children.candidate import Candidate
@@ -37,34 +34,6 @@ from coord.workers.worker.children.fork_servers import (
 )
 from coord.workers.worker.children.forked_program import ForkedProgram
 from coord.workers.worker.settings import PoolSettings
-
-
-class _Child(ChildProcess):
-    """A child that can also store the declarations of its application."""
-
-    _report: asyncio.Future[DeclarationReport] | None = None
-
-    @property
-    def is_unused(self) -> bool:
-        """Whether it is ready, has had no job, and is not storing declarations."""
-        return self.is_ready and not (self.assigned or self.ended or self._report)
-
-    async def store_declarations(self, request: StoreDeclarations) -> DeclarationReport:
-        """Wait for the child's report, or for its end. A cancellation does not stop the child."""
-        report: asyncio.Future[DeclarationReport] = asyncio.Future()
-        self._report = report
-        self.send([request])
-        await asyncio.wait((report, self._over), return_when=asyncio.FIRST_COMPLETED)
-        if report.done():
-            return report.result()
-        return DeclarationReport(StoreResult.CRASHED, error=self.cause_of_death)
-
-    def _take(self, message: FromChild) -> None:
-        if not isinstance(message, DeclarationReport):
-            super()._take(message)
-        elif self._report is not None:
-            self._report.set_result(message)
-            self._report = None
 
 
 class Launcher:
@@ -81,7 +50,7 @@ class Launcher:
         self._keeps_template = False
         self._template_packages: dict[str, int] | None = None
         """The result of `package_times` when the template started; None if it is outdated."""
-        self._child_packages: WeakKeyDictionary[_Child, dict[str, int]] = WeakKeyDictionary()
+        self._child_packages: WeakKeyDictionary[ChildProcess, dict[str, int]] = WeakKeyDictionary()
         """The result of `package_times` when each child, or its fork server, started."""
         self._is_outdated = True
         self._fork_lock = asyncio.Lock()
@@ -115,7 +84,7 @@ class Launcher:
         """Start a child; `owner.on_loaded` is called once it is ready, except for a candidate."""
         async with self._fork_lock:
             if (server := await self._ensure_server()) is not None:
-                child = _Child(
+                child = ChildProcess(
                     self._owner, self._echo, concurrent=concurrent, is_candidate=is_candidate
                 )
                 self._child_packages[child] = server.packages
@@ -145,7 +114,7 @@ class Launcher:
         """Start a child from the code on disk, without affecting how other children are started."""
         if self._preloads:
             candidate.server = await Preloader.start(self._settings, self._echo)
-            child = _Child(self._owner, self._echo, concurrent=False, is_candidate=True)
+            child = ChildProcess(self._owner, self._echo, concurrent=False, is_candidate=True)
             self._child_packages[child] = candidate.server.packages
             if await candidate.server.fork(child, index):
                 candidate.child = child
@@ -166,7 +135,7 @@ class Launcher:
     ) -> ChildProcess:
         """Start a child as a new Python process, without forking."""
         packages = package_times()
-        child = await _Child.start(
+        child = await ChildProcess.start(
             self._owner,
             self._echo,
             self._settings.app,
@@ -178,7 +147,7 @@ class Launcher:
             is_candidate=is_candidate,
             skips_hooks=skips_hooks or self._settings.skips_hooks,
         )
-        self._child_packages[cast(_Child, child)] = packages
+        self._child_packages[child] = packages
         return child
 
     async def store_declarations(
