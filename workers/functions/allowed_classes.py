@@ -254,8 +254,8 @@ def _list_fields(hint: Any) -> tuple[Field, ...]:
         names = cls._fields
         keys = range(len(names))
     return tuple(
-        Field(name, key, hints.get(name, Any), defaults.get(name))
-        for name, key in zip(names, keys, strict=True)
+        Field(name, keys[position], hints.get(name, Any), defaults.get(name))
+        for position, name in enumerate(names)
     )
 
 

@@ -329,11 +329,8 @@ class HeldJob(msgspec.Struct, eq=False):
         self.attempt = 1
 
     def reduced_to(self, job: Job) -> "HeldJob":
-        """Return a copy with a smaller value, and only what the outcome's transaction needs."""
-        return HeldJob(
-            self.id, self.kv, job, self.attempt,
-            flow=self.flow, was_aborted=self.needs_token, rewrites=self.rewrites,
-        )  # fmt: skip
+        """Return a copy with a smaller value, for the transaction that stores its outcome."""
+        return msgspec.structs.replace(self, job=job)
 
     def record_progress(self) -> None:
         """Copy the first start time and the last checkpoint into `job` for its next attempt.

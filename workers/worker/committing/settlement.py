@@ -112,7 +112,7 @@ def build_storable_txn(
     # As a last resort, store the job as dead, without its arguments.
     without_arguments = msgspec.structs.replace(held.job, history=(), args={}, tags=())
     cause = "the job's arguments are too large to store with its result"
-    reduced_held = HeldJob(held.id, held.kv, without_arguments, held.attempt)
+    reduced_held = HeldJob(held.id, held.kv, without_arguments, held.attempt, stage=held.stage)
     decision = dead_letter(reduced_held, cause, worker, now_unix_ms)
     return _build_txn_within_limit(places, worker, reduced_held, decision, lease, now_unix_ms)
 

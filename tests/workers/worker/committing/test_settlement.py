@@ -6,10 +6,12 @@ from coord.simulation.jobs.harness.job_world import JobWorld, read_held
 from coord.testing.local import in_loop
 from coord.workers.flows.messages import Leave, Sleep
 from coord.workers.flows.recorder import FlowClaim
-from coord.workers.jobs.job import FLOW, Job
+from coord.workers.jobs.job import FLOW, Attempt, Job
 from coord.workers.jobs.lifecycle.durable import FlowKeys
+from coord.workers.pipelines.keys import PIPELINE_GROUPS, PipelinePlaces
+from coord.workers.pipelines.run import StageRun
 from coord.workers.worker.committing.settlement import is_woken, settlement_txn
-from coord.workers.worker.held_job import HeldJob, SnoozeUntil
+from coord.workers.worker.held_job import HeldJob, SnoozeUntil, dead_letter
 
 
 @pytest.mark.parametrize(("arrived", "sleeps"), [("paid", False), ("other", True)])
@@ -29,3 +31,20 @@ async def test_a_job_does_not_sleep_if_its_awaited_signal_has_arrived(
     step = settlement_txn(world.places, "w", held, SnoozeUntil(2**50), 0, 0)
     reply = await world.client.txn(step.compare, step.success, step.failure)
     assert (reply.succeeded, is_woken(reply, held)) == (sleeps, not sleeps)
+
+
+@pytest.mark.parametrize("argument_bytes", [10, 700_000])
+@in_loop
+async def test_a_dead_job_stops_its_pipeline_also_if_it_must_be_reduced(argument_bytes) -> None:
+    world = JobWorld()
+    await world.enqueue(Job("f"))
+    kv = await world.claim("w")
+    job_id, *_ = read_held(world.places, kv)
+    history = (Attempt(1, "failed", "w", 0, 0, "x" * 700_000),)
+    job = Job(
+        "f", {"text": "x" * argument_bytes}, group=f"{PIPELINE_GROUPS}1.load", history=history
+    )
+    held = HeldJob(job_id, kv, job, 2, stage=StageRun(last_round=0))
+    step = settlement_txn(world.places, "w", held, dead_letter(held, "why", "w", 0), 0, 0)
+    stops = PipelinePlaces(world.places).stops_of("1")
+    assert any(getattr(op, "key", b"").startswith(stops) for op in step.success)
