@@ -103,6 +103,9 @@ class Node:
     A "turn" is one iteration of the loop. Timers count ticks, and every fifth tick is a "slow
     tick", which runs the less urgent checks. An idle node sleeps through ticks and catches up when
     it wakes. An idle leader without peers "rests": it sleeps until its next periodic check.
+
+    The "core" is the Raft state machine, and its "soft state" is the current role, term and leader.
+    A follower is "spared" while its leader says that it lags, so that clients should avoid it.
     """
 
     def __init__(
@@ -210,8 +213,8 @@ class Node:
         self._skipped_ticks = 0  # the next ones, for which an idle node does not wake
         self._last_slow_tick = 0
         self._is_resting = False  # only the check of the disk needs a slow tick
-        self._spared_by = 0
-        self._checked_bytes = 0
+        self._spared_by = 0  # `Directory.spared_by` at the last announcement to clients
+        self._checked_bytes = 0  # the applied bytes at the last memory check between slow ticks
         self.expects_more = False
         """Whether the last iteration made progress, so that more work will follow soon."""
         if recovered.note:
@@ -289,22 +292,27 @@ class Node:
         replica.time.begin_turn(now_ms, self._skipped_ticks * self._settings.tick_ms)
         if self._skipped_ticks:
             self._make_up_ticks(now_ms)
+        # Take in finished disk writes, then messages of peers, then requests of clients.
         self._poll_storage()
         self._poll_peers()
         self._write_down()
         received = frontend.receive(now_ms)
         group.is_watched = self._connections.is_followed
+        # Run the timers, then propose or forward the collected writes and start writing them.
         self._pass_time(now_ms)
         frontend.submit(now_ms)
         self._write_down()
+        # Apply committed entries, react to a new member list or leader, and answer clients.
         replica.apply(now_ms)
         group.follow(now_ms)
         self._apply_soft_state(now_ms)
         frontend.answer(now_ms)
         self._consensus.send_commits()
         self._write_down()
+        # Do one slice of long-running work: snapshots, compaction, long reads, lagging watches.
         replica.go_on()
         frontend.go_on(now_ms)
+        # Decide whether the node is idle and may sleep through the next ticks.
         index = self._applier.index
         self.expects_more = bool(received) or index != applied or index < self.core.last_index
         self._is_resting = False
@@ -366,7 +374,7 @@ class Node:
                 self._frontend.on_peer_frame(frame)
 
     def _plan_sleep(self, now_ms: float) -> None:
-        """Skip those of the next ticks that would only be counted."""
+        """Decide how many ticks an idle node can sleep through, because nothing is due in them."""
         tick_ms = self._settings.tick_ms
         needs_ticks = self._replica.needs_ticks
         if not self.leader or needs_ticks(now_ms + 2 * _SLEEP_TICKS_MAX * tick_ms):
@@ -399,7 +407,7 @@ class Node:
         return ticks + -(self._ticks + ticks) % _SLOW_TICKS
 
     def _make_up_ticks(self, now_ms: float) -> None:
-        """Give the core the ticks of a sleep, before the message that may have ended it."""
+        """Catch up on the ticks missed while asleep, before handling any new message."""
         tick_ms = self._settings.tick_ms
         ticks = min(max(int((now_ms - self._last_tick_ms) // tick_ms), 0), self._skipped_ticks)
         self._last_tick_ms += ticks * tick_ms
@@ -489,6 +497,7 @@ class Node:
             writes.take_internal(internal_frame(SetAlarm(member, False)))
 
     def _apply_soft_state(self, now_ms: float) -> None:
+        """Tell clients about a change of leader, log it, and step down unless this node leads."""
         consensus = self._consensus
         directory = self._group.directory
         if self._spared_by != directory.spared_by or consensus.soft_state_changed:

@@ -25,6 +25,9 @@ log = logging.getLogger("coord")
 class History:
     """The kept versions of a build at one revision.
 
+    A rollback publishes earlier content again under the next version number. It can "withdraw" the
+    versions that it replaces, which marks their content as bad.
+
     Attributes:
         newest: the published version; None if there is none.
         earlier: the versions before it, newest first.
@@ -60,6 +63,7 @@ class History:
         versions = self.versions
         if self.alternatives and versions[0].content.is_like(new):
             versions = versions[1:]
+        # The newest version number of each content that is not withdrawn.
         distinct: dict[tuple[str, bool], int] = {}
         for version in versions:
             content = version.content
@@ -79,10 +83,12 @@ class History:
             raise Refused("this build has no previous version", ErrorCode.KEY_NOT_FOUND)
         previous = self.earlier[0]
         same_content_text = f"version {previous.version} has the same content as {newest.version}"
+        # Without arguments, return to the previous version, even if it was withdrawn.
         if version is None and to is None:
             if newest.content.is_like(previous.content):
                 log.warning("the rollback of a build changes nothing: %s", same_content_text)
             return previous
+        # Detect a repeated call: the newest version is already the result of this rollback.
         if to is None:
             if previous.is_withdrawn and version == newest.version - 1:
                 return None
@@ -91,9 +97,11 @@ class History:
         if version not in (None, newest.version):
             detail = f"the newest version is {newest.version}, not {version}"
             raise Contended(f"{detail}; nothing was rolled back")
+        # Choose `to`, or by default the newest alternative.
         for alternative in self.alternatives:
             if to in (None, alternative.version):
                 return alternative
+        # No version is suitable; explain why.
         if to is None:
             cause = (
                 f"version {previous.version} was withdrawn"

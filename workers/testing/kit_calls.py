@@ -1,7 +1,8 @@
-"""Runs functions other than coroutines for the test kit: in this thread, while its loop is stopped.
+"""Runs synchronous job functions for the test kit, in the thread of the kit's event loop.
 
-They can thus use everything that works in a process of their own, including `asyncio.run` and the
-blocking methods of the application. These methods continue the loop on behalf of the waiting job.
+The loop is stopped before each call, so the function can use `asyncio.run` and the application's
+blocking methods, as it can in a child process. A blocking method runs the loop again until it has
+its result.
 """
 
 import asyncio
@@ -27,7 +28,14 @@ class _Call:
 
 
 class Driver:
-    """An event loop that runs only while somebody waits, and the functions called in between."""
+    """Alternates between running an event loop and calling synchronous job functions.
+
+    `drive` runs the loop. When a task awaits `place`, the call is queued and the loop stops.
+    `drive` then calls the function and resumes the loop. The function may enter `drive` again
+    through a blocking method, so calls can be nested.
+
+    `guarded` and `wait` implement `Pipe`, through which a durable function waits for the worker.
+    """
 
     def __init__(self, nest: Callable[[int], None]) -> None:
         """Create the loop.
@@ -37,13 +45,14 @@ class Driver:
         """
         self._loop = asyncio.new_event_loop()
         self._calls: deque[_Call] = deque()
+        # One future for each active `_run_loop_until`. Resolving the last one stops the loop.
         self._stops: list[asyncio.Future[None]] = []
         self._nest = nest
         self._running_count = 0
         self._host_lock = threading.Lock()
 
     async def place(self, attempt: Execution) -> object:
-        """Have the attempt's function called while the loop is stopped, and return its result."""
+        """Queue the attempt's function, stop the loop so that it is called, and await the call."""
         answer: asyncio.Future[Callable[[], object]] = self._loop.create_future()
         attempt.context.pipe = self
         self._calls.append(_Call(attempt, answer))
@@ -90,7 +99,11 @@ class Driver:
                 self._loop.run_until_complete(asyncio.wait((task,)))
 
     async def host(self, work: Coroutine[Any, Any, R]) -> R:
-        """Await a coroutine in this loop, also from another, such as that of a test client."""
+        """Run a coroutine in the kit's loop, and return its result.
+
+        The caller may be in another loop, such as that of a test client. A helper thread then
+        drives the kit's loop.
+        """
         if asyncio.get_running_loop() is self._loop:
             return await work
 

@@ -1,4 +1,8 @@
-"""Simulated programs that use pipelines, and checks: started once, in order, stopped, ended."""
+"""Simulated programs that start, cancel and retry pipelines, and the checks of their history.
+
+The checks verify that each pipeline starts once, runs its stages in order, begins no job that a
+stop forbids, and finishes. A `Play` is one simulated job space, and an `Actor` runs one program.
+"""
 
 import asyncio
 import contextlib
@@ -139,14 +143,14 @@ def meddling(play: Play) -> Program:
 
 
 async def _act(actor: Actor, store: PipelineStore, pipeline_id: str) -> None:
-    way = actor.rng.random()
-    if way < 0.2:
+    draw = actor.rng.random()
+    if draw < 0.2:
         await store.cancel(pipeline_id, "on purpose", hard=actor.rng.random() < 0.3)
         actor.count("pipelines: cancelled")
-    elif way < 0.5 and (await store.status(pipeline_id)).state is RunState.DONE:
+    elif draw < 0.5 and (await store.status(pipeline_id)).state is RunState.DONE:
         await store.retry(pipeline_id, "last", again=True, removed=())
         actor.count("pipelines: run anew")
-    elif way < 0.7:
+    elif draw < 0.7:
         await store.retry(pipeline_id, removed=())
         actor.count("pipelines: taken up again")
     else:
@@ -155,6 +159,7 @@ async def _act(actor: Actor, store: PipelineStore, pipeline_id: str) -> None:
 
 
 def _drawn(actor: Actor, name: str, now_unix_ms: int) -> Pipeline:
+    """Return a random pipeline: a list of jobs, a dependent stage, a collector and a cleanup."""
     rng = actor.rng
     waits = AnyOf((Signal(SIGNAL), Time(now_unix_ms + rng.choice((0, 300, 900)))))
     jobs = tuple(_call(actor, f"{name}/{n}") for n in range(rng.randint(1, 5)))
@@ -188,6 +193,7 @@ def _call(actor: Actor, body: str = "") -> JobTemplate:
 
 
 def _orders(play: Play) -> bytes:
+    """Return the queue name under which the journal records each start, as an `Order`."""
     return play.space + b"pipelines"
 
 
@@ -233,7 +239,17 @@ def read_pipelines(
 
 
 class PipelineLog:
-    """The pipelines in the log."""
+    """Follows the store's events in order, and checks the rules of pipelines at each event.
+
+    A "group" holds the jobs of one stage, and an "open" job is an unfinished one. A "stop" is the
+    stored notice that a pipeline was stopped by a cancellation or a failure.
+
+    Attributes:
+        started: the ID of each pipeline that was started with `once`, by that name.
+        ends: the final state of each finished pipeline, by ID.
+        dues: the ID of each scheduled pipeline, by the tags that identify its scheduled time.
+        dropped: how often a job was claimed after a stop that applies to it.
+    """
 
     def __init__(self, places: Places, *, may_overlap: bool, began: _Began | None = None) -> None:
         self.started: dict[str, str] = {}
@@ -247,8 +263,8 @@ class PipelineLog:
         self._places = PipelinePlaces(places)
         self._once = places.pipelines + b"once/"
         self._specs: dict[str, Pipeline] = {}
-        self._has_ended: dict[str, bool] = {}
-        self._open: dict[str, set[str]] = defaultdict(set)
+        self._has_ended: dict[str, bool] = {}  # by group
+        self._open: dict[str, set[str]] = defaultdict(set)  # unfinished jobs, by group
         self._began = began or {}
         self._created_at: dict[bytes, int] = {}
         self._lives: dict[bytes, dict[int, int]] = defaultdict(dict)
@@ -314,15 +330,17 @@ class PipelineLog:
 
     def _check_stop(self, group: str, kv: KeyValue) -> None:
         """Check that a job that was claimed after its pipeline stopped has not begun."""
-        family = stage_of(group)
+        pipeline_and_stage = stage_of(group)
         outcome = decode_outcome(kv.value)
-        assert family is not None
+        assert pipeline_and_stage is not None
         assert outcome is not None
-        pipeline_id, stage = family
+        pipeline_id, stage = pipeline_and_stage
         when = self._specs[pipeline_id].stage(stage).when
         for stop, revision in self._stops[pipeline_id]:
+            # Cleanup stages still run after another stage fails, and "always" after a soft stop.
             is_other_failure = when != "success" and stop.stage not in ("", stage)
             is_spared = is_other_failure or (when == "always" and stop.is_soft)
+            # The token is the revision at which the job was claimed.
             if outcome.token > revision and not is_spared:
                 if outcome.started_unix_ms and not self._has_run_on(kv, outcome, revision):
                     raise Violation(f"{kv.key!r} began after {stop} at revision {revision}")
@@ -365,9 +383,9 @@ class PipelineLog:
 
     def _check_order(self, group: str, job: str) -> None:
         """Check that a stage has no jobs while a stage it waits for has unfinished ones."""
-        family = stage_of(group)
-        assert family is not None, group
-        pipeline_id, stage = family
+        pipeline_and_stage = stage_of(group)
+        assert pipeline_and_stage is not None, group
+        pipeline_id, stage = pipeline_and_stage
         for awaited in self._specs[pipeline_id].stage(stage).awaits:
             if self._open[f"pipeline.{pipeline_id}.{awaited}"]:
                 raise Violation(f"{job} of {group} is there before {awaited} has ended")

@@ -1,7 +1,7 @@
 """Runs recipes on simulated clusters with many seeds, and counts what happened.
 
-As for the cluster alone, a failure is reported with the command that repeats it, and each event
-that the campaign is meant to test must have happened at least once.
+A campaign is a series of such runs, one per seed. A failure is reported with the command that
+repeats it. Each event that the campaign is meant to test must happen at least once.
 """
 
 import functools
@@ -40,7 +40,7 @@ FROM_BELOW = (
     "sessions",
     "sessions lost by expiry",
 )
-"""Events of the cluster itself. Each must happen in a campaign."""
+"""Events of the cluster underneath the recipes. Each must happen in a campaign."""
 
 # Programs write larger revisions than plain clients do. A connection's queue must have room for all
 # parts of one, or a watch would start again for ever. A real queue has room for 10,000.
@@ -49,7 +49,14 @@ QUEUE_MIN = 64
 
 @attrs.frozen
 class Run:
-    """Everything that is chosen at random before a run."""
+    """Everything that is chosen at random before a run.
+
+    Attributes:
+        swarm: the settings of the cluster and its network, and the rate of each kind of fault.
+        plan: the faults to inject.
+        manners: how the "players" behave: the simulated processes whose programs use the recipes.
+        parts: the recipes to test, each with its programs and its check.
+    """
 
     swarm: Swarm
     plan: tuple[Fault, ...]
@@ -71,18 +78,19 @@ def draw_run(seed: int, parts: tuple[Part, ...] = PARTS) -> Run:
     )
     behaviour = _draw_behaviour(rng, is_calm=not swarm.crashes and not swarm.loss)
     chosen = rng.sample(parts, min(len(parts), rng.choice((1, 2, 2, 3))))
-    struck = attrs.evolve(swarm, clients=behaviour.players + swarm.clients)
-    return Run(swarm, draw_plan(rng, struck), behaviour, tuple(chosen))
+    # The fault plan counts the players as clients, so that faults affect them too.
+    swarm_with_players = attrs.evolve(swarm, clients=behaviour.players + swarm.clients)
+    return Run(swarm, draw_plan(rng, swarm_with_players), behaviour, tuple(chosen))
 
 
 def _draw_behaviour(rng: Random, *, is_calm: bool) -> ProcessBehaviour:
-    blows = 0.0 if is_calm else 1.0
+    fault_factor = 0.0 if is_calm else 1.0
     return ProcessBehaviour(
         players=rng.randint(2, 5),
         ttl_ms=rng.choice((300, 600, 1_200)),
         think_ms=rng.choice((2.0, 8.0, 40.0)),
-        kills=blows * rng.choice((0.0, 0.05, 0.2)),
-        pauses=blows * rng.choice((0.0, 0.05, 0.3)),
+        kills=fault_factor * rng.choice((0.0, 0.05, 0.2)),
+        pauses=fault_factor * rng.choice((0.0, 0.05, 0.3)),
         pace=rng.choice((0.0, 0.05)),
     )
 

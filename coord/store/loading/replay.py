@@ -31,7 +31,12 @@ _RUN_BYTES = 256 * 1024  # with old values of this size, even a few deletes form
 
 
 class _Deletes:
-    """Consecutive deletes of one revision with one cause, in descending order of keys."""
+    """Consecutive deletes of one revision with one cause, in descending order of keys.
+
+    Many or large deletes become a `Run`: a sorted section of the revision's changes that needs no
+    tombstone per key. Its old values from before the revision `packs_below` may be packed into
+    blocks to save memory.
+    """
 
     def __init__(self, cause: Cause, packs_below: int) -> None:
         self.cause = cause
@@ -73,6 +78,12 @@ class _Deletes:
 class Replay:
     """Goes back from the current state and records each change.
 
+    A snapshot lists its changes newest first, each with the previous version of its key. The
+    changes of one revision become a `Record`, or just a KeyValue for a single ordinary change.
+
+    A tombstone is the version (number 0) that marks a key as deleted. It is "linked" if a later
+    change, which was already undone, has it as its previous version.
+
     Args:
         latest: every live key at `revision`; only read.
         revision: the current one.
@@ -100,7 +111,7 @@ class Replay:
         self._pending_runs: list[Run] = []  # with positions in that order
         self._deletes: _Deletes | None = None  # not in `_pending_changes` yet
         self._is_within_revision = False
-        self._bulky_revision = 0
+        self._bulky_revision = 0  # the newest with a very large record; see `Record.is_bulky`
         self._entries: list[Entry] = []
         self._prev_kvs: list[KeyValue | None] = []
         self.tombstones: dict[bytes, KeyValue] = {}
@@ -144,12 +155,14 @@ class Replay:
         is_delete = flags & UNDO_DELETE
         kv = older.pop(key, None) or self._latest.get(key)
         cause = _CAUSES.get(flags >> UNDO_CAUSE_SHIFT)
-        fits = (
+        # `kv` is the version that this change wrote. Only a delete may lack one. Otherwise it must
+        # be from this revision, and be a tombstone exactly if the change is a delete.
+        is_consistent = (
             is_delete
             if kv is None
             else kv.mod_revision == self._undo_revision and (not kv.version) == is_delete
         )
-        if cause is None or not fits:
+        if cause is None or not is_consistent:
             raise self._mismatch_error(key)
         if isinstance(before, KeyValue) and before.mod_revision >= self._compact_revision:
             older[key] = before  # no step undoes an older version
@@ -226,6 +239,7 @@ class Replay:
         else:
             record = Record(changes)
             if self._pending_runs:
+                # The changes were reversed above, so mirror the positions of the runs.
                 self.runs[:0] = record.runs = tuple(
                     replace(run, start=count - run.stop, stop=count - run.start)
                     for run in reversed(self._pending_runs)
