@@ -33,14 +33,14 @@ async def test_a_job_does_not_sleep_if_its_awaited_signal_has_arrived(
     assert (reply.succeeded, is_woken(reply, held)) == (sleeps, not sleeps)
 
 
-@pytest.mark.parametrize("argument_bytes", [10, 700_000])
+@pytest.mark.parametrize("argument_bytes", [10, 900_000])
 @in_loop
 async def test_a_dead_job_stops_its_pipeline_also_if_it_must_be_reduced(argument_bytes) -> None:
     world = JobWorld()
     await world.enqueue(Job("f"))
     kv = await world.claim("w")
     job_id, *_ = read_held(world.places, kv)
-    history = (Attempt(1, "failed", "w", 0, 0, "x" * 700_000),)
+    history = (Attempt(1, "x" * 900_000, "w", 0, 0),)
     job = Job(
         "f", {"text": "x" * argument_bytes}, group=f"{PIPELINE_GROUPS}1.load", history=history
     )
