@@ -82,8 +82,11 @@ class StageJobs:
             await commit_txns(self.tenure, txns)
         return requested_ids
 
-    async def put_back(self, jobs: Sequence[str]) -> None:
+    async def put_back(self, jobs: Sequence[str]) -> bool:
         """Return jobs that ended without success to their queues.
+
+        Returns:
+            False if a job was skipped, because it has changed since it was read.
 
         Raises:
             JobsGone: some of them are no longer stored; the message names one.
@@ -91,6 +94,7 @@ class StageJobs:
             NotLeader: this process is no longer the steward.
         """
         missing_ids: list[str] = []
+        is_complete = True
         for offset in range(0, len(jobs), JOBS_AT_ONCE):
             names = jobs[offset : offset + JOBS_AT_ONCE]
             unique_owners: dict[str, JobId] = {}
@@ -101,12 +105,13 @@ class StageJobs:
                 name for name, txn in zip(names, retry_txns, strict=True) if txn is None
             ]
             txns = [txn for txn in retry_txns if txn is not None and txn.ops]
-            await commit_txns(self.tenure, txns)
+            is_complete &= all(await commit_txns(self.tenure, txns))
         if missing_ids:
             raise JobsGone(
                 f"{len(missing_ids)} jobs are no longer stored, {missing_ids[0]} among them; "
                 "`coord pipeline give-up` skips such a job"
             )
+        return is_complete
 
     async def _build_cancel_txn(
         self, name: str, status: JobStatus | None, cause: str

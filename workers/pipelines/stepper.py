@@ -370,7 +370,9 @@ class Stepper:
             changes=changes,
         )
         try:
-            await stage_jobs.put_back(jobs)
+            if not await stage_jobs.put_back(jobs):
+                # Deleting a dead job changes no key that the cache watches.
+                self._view.mark_changed(snapshot.id)
         except (JobsGone, NotReplayable, Misuse) as error:
             await self._fail_stage(snapshot, snapshot.run, stage, str(error))
 

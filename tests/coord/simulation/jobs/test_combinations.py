@@ -38,7 +38,20 @@ def test_a_few_seeds_keep_every_promise(outcomes) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize(
     "seed",
-    [1642, 1781, 2251, 2621, 2872, 3411, 57901063, 319046234, 320310136, 730103105, 924460743],
+    [
+        1642,
+        1781,
+        2251,
+        2621,
+        2872,
+        3411,
+        57901063,
+        319046234,
+        320310136,
+        469641827,
+        730103105,
+        924460743,
+    ],
 )
 def test_rare_outcomes_that_are_right_pass_the_checks(seed: int) -> None:
     assert run_seed(seed).failure == ""
