@@ -2,6 +2,8 @@
 
 python manage.py migrate && python manage.py runserver
 python manage.py coord_worker
+
+It needs coord's extras `django` and `opentelemetry`, and the package opentelemetry-sdk.
 """
 
 import os

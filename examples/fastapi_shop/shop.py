@@ -1,6 +1,7 @@
 """A shop built with FastAPI and SQLAlchemy.
 
-Run each command in its own terminal, in this folder:
+It needs coord's extra `opentelemetry` and the packages fastapi, uvicorn, sqlalchemy and
+opentelemetry-sdk. Run each command in its own terminal, in this folder:
 
 uvicorn shop:web
 coord dev -A shop
