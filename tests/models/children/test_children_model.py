@@ -16,7 +16,8 @@ from coord.workers.worker.children import effort, trial_rules
 from coord.workers.worker.children.failure_streaks import Streak
 from coord.workers.worker.children.replacements import Replacements
 from coord.workers.worker.committing import settlement
-from tests.models.children.scenarios import EXCLUSIVE_HOOKS, Scenario
+from tests.models.children import children, world
+from tests.models.children.scenarios import EXCLUSIVE_HOOKS, JOB_GAPS_S, Scenario
 from tests.models.children.world import Measures, World
 
 pytestmark = pytest.mark.quick
@@ -139,6 +140,16 @@ def test_without_trial_children_a_worker_has_no_extra_process(kind):
     scenario = Scenario(kind, "model", "expired", 0, "quiet", 5, False, 1, 0)
     measures = World(scenario, no_trial_child=True).run()
     assert (measures.processes, measures.dead) == (3 if kind == "siblings" else 1, 0)
+
+
+@pytest.mark.parametrize(("hook", "seed"), [("none", 1), ("database", 0)])
+def test_last_attempts_avoid_the_siblings_of_a_replaced_child(hook, seed, monkeypatch):
+    # The jobs are so slow and frequent that the successor is busy when the waiting ones return.
+    monkeypatch.setattr(children, "JOB_S", 0.5)
+    monkeypatch.setitem(JOB_GAPS_S, "busy", 1.0)
+    monkeypatch.setattr(world, "LAST_JOB_S", 75.0)
+    measures = World(Scenario("siblings", hook, "expired", seed, "busy", 3, False, 1, 8)).run()
+    assert (measures.dead, measures.waiting) == (0, 0)
 
 
 def always(*_, **__):

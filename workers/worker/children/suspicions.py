@@ -21,11 +21,12 @@ from coord.workers.worker.children.effort import Effort, Refusal, Suspect, loop_
 from coord.workers.worker.children.failure_streaks import (
     Failure,
     ReplacementPolicy,
+    Streak,
 )
 from coord.workers.worker.children.launcher import Launcher
 from coord.workers.worker.children.replacements import Replacements
 from coord.workers.worker.children.start_errors import StartObstacle, read_obstacle
-from coord.workers.worker.children.trial_rules import choose_safe, find_doubts
+from coord.workers.worker.children.trial_rules import choose_safe, find_doubts, must_avoid_siblings
 from coord.workers.worker.held_call import jobs_of
 from coord.workers.worker.held_job import Answer, HeldJob
 from coord.workers.worker.settings import PoolSettings
@@ -53,6 +54,8 @@ class Suspicions:
         self._failing_since_s: dict[str, float] = {}
         """The first failure of each function since its last success in any child."""
         self._suspected_for: set[str] = set()
+        self._condemning_streaks: dict[str, Streak] = {}
+        """For each function, the failures in the last child that was condemned because of it."""
         self._effort: Effort | None = None
         self._task: asyncio.Task[None] | None = None
 
@@ -66,7 +69,7 @@ class Suspicions:
         if function in self._suspected_for:
             # What has broken one child, such as an expired token, has probably broken older ones.
             ready.sort(key=lambda child: -child.record.ready_s)
-        if doubts := find_doubts(held, ready, effort, self._now_unix_ms()):
+        if doubts := self._find_doubts(held, ready):
             failing_since_s = self._failing_since_s.get(function, math.inf)
             return choose_safe(held, doubts, ready, effort, failing_since_s)
         if effort and effort.condemns_for(function) and effort.is_starting:
@@ -79,7 +82,7 @@ class Suspicions:
         """Return whether a job that has found no room must wait for a new child; if so, get one."""
         function = held.job.name
         ready = self._group.ready
-        doubts = find_doubts(held, ready, self._effort, self._now_unix_ms())
+        doubts = self._find_doubts(held, ready)
         if not (doubts or (self._effort and self._effort.condemns_for(function))):
             return False
         children = self.choose_children(held)
@@ -102,6 +105,16 @@ class Suspicions:
         if effort is None:
             return ""
         return effort.describe_wait(now_s, has_ready_child=bool(self._group.ready))
+
+    def _find_doubts(self, held: HeldJob, ready: list[ChildProcess]) -> list[Streak]:
+        """Return the streaks that keep a job out of some children, even of a replaced child."""
+        now_unix_ms = self._now_unix_ms()
+        if doubts := find_doubts(held, ready, self._effort, now_unix_ms):
+            return doubts
+        streak = self._condemning_streaks.get(held.job.name)
+        if streak is not None and must_avoid_siblings(held, streak, ready, now_unix_ms):
+            return [streak]
+        return []
 
     # --- what outcomes show ---
 
@@ -222,6 +235,7 @@ class Suspicions:
 
     def _condemn(self, child: ChildProcess, function: str) -> None:
         log.warning("replacing a child in which a function keeps failing", name=function)
+        self._condemning_streaks[function] = child.record.streaks[function]
         if not child.concurrent:
             child.send([Recall()])
         self._suspect(Suspect(child, function, is_condemned=True))

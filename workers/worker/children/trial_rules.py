@@ -47,6 +47,25 @@ def find_doubts(
     ]
 
 
+def must_avoid_siblings(
+    held: HeldJob, streak: Streak, ready: list[ChildProcess], now_unix_ms: int
+) -> bool:
+    """Return whether a last attempt must avoid the siblings of a child that `streak` has condemned.
+
+    The jobs that have waited for the successor return together, and would spill over into siblings
+    that are probably broken too. This holds only while a child is new, which limits their wait.
+    """
+    jobs = jobs_of(held)
+    if not any(job.is_last_attempt and _is_retry(job) for job in jobs):
+        return False
+    if any(_is_late(job, now_unix_ms) for job in jobs):
+        return False
+    siblings = [child for child in ready if child.record.started_s < streak.since_s]
+    if all(_has_worked(child, held.job.name, streak.since_s) for child in siblings):
+        return False
+    return any(_is_new(child, streak.since_s) for child in ready)
+
+
 def choose_safe(
     held: HeldJob,
     doubts: list[Streak],
