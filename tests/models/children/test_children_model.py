@@ -152,6 +152,28 @@ def test_last_attempts_avoid_the_siblings_of_a_replaced_child(hook, seed, monkey
     assert (measures.dead, measures.waiting) == (0, 0)
 
 
+@pytest.mark.parametrize(("fault", "seed"), [("expired", 3), ("restart", 8)])
+def test_last_attempts_avoid_siblings_if_another_function_condemns_the_child(
+    fault, seed, monkeypatch
+):
+    # Both functions use the same token of an HTTP service.
+    find_failure = children.ModelChild._find_failure
+    monkeypatch.setattr(
+        children.ModelChild,
+        "_find_failure",
+        lambda child, _, members: find_failure(child, "work", members),
+    )
+    unavailable = "HTTPError: HTTP Error 503: Service Unavailable"
+    monkeypatch.setattr(children, "DATABASE_DOWN", unavailable)
+    monkeypatch.setitem(children.ERRORS, "outage", unavailable)
+    monkeypatch.setattr(children, "JOB_S", 0.2)
+    monkeypatch.setitem(JOB_GAPS_S, "busy", 1.0)
+    monkeypatch.setattr(world, "OTHER_GAP_S", 0.5)
+    monkeypatch.setattr(world, "LAST_JOB_S", 55.0)
+    measures = World(Scenario("siblings", "database", fault, seed, "busy", 3, False, 1, 8)).run()
+    assert (measures.dead, measures.waiting) == (0, 0)
+
+
 def always(*_, **__):
     return True
 

@@ -54,8 +54,8 @@ class Suspicions:
         self._failing_since_s: dict[str, float] = {}
         """The first failure of each function since its last success in any child."""
         self._suspected_for: set[str] = set()
-        self._condemning_streaks: dict[str, Streak] = {}
-        """For each function, the failures in the last child that was condemned because of it."""
+        self._past_streaks: dict[str, Streak] = {}
+        """For each function, its failures in the last replaced child in which it was failing."""
         self._effort: Effort | None = None
         self._task: asyncio.Task[None] | None = None
 
@@ -111,7 +111,7 @@ class Suspicions:
         now_unix_ms = self._now_unix_ms()
         if doubts := find_doubts(held, ready, self._effort, now_unix_ms):
             return doubts
-        streak = self._condemning_streaks.get(held.job.name)
+        streak = self._past_streaks.get(held.job.name)
         if streak is not None and must_avoid_siblings(held, streak, ready, now_unix_ms):
             return [streak]
         return []
@@ -235,7 +235,6 @@ class Suspicions:
 
     def _condemn(self, child: ChildProcess, function: str) -> None:
         log.warning("replacing a child in which a function keeps failing", name=function)
-        self._condemning_streaks[function] = child.record.streaks[function]
         if not child.concurrent:
             child.send([Recall()])
         self._suspect(Suspect(child, function, is_condemned=True))
@@ -261,6 +260,9 @@ class Suspicions:
         return True
 
     def _end(self, task: asyncio.Task[None]) -> None:
+        if self._effort is not None and (child := self._effort.suspect.child).retiring:
+            # One cause, such as an expired token, can break several functions.
+            self._past_streaks.update(child.record.streaks)
         self._effort = None
         self._task = None
 

@@ -50,7 +50,7 @@ def find_doubts(
 def must_avoid_siblings(
     held: HeldJob, streak: Streak, ready: list[ChildProcess], now_unix_ms: int
 ) -> bool:
-    """Return whether a last attempt must avoid the siblings of a child that `streak` has condemned.
+    """Return whether a last attempt must avoid the siblings of a replaced child with `streak`.
 
     The jobs that have waited for the successor return together, and would spill over into siblings
     that are probably broken too. This holds only while a child is new, which limits their wait.
