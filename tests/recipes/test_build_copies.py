@@ -148,8 +148,9 @@ async def test_disk_use_is_bounded_and_a_version_in_use_stays(tmp_path, monkeypa
             assert len(list(tmp_path.glob("build-*"))) <= 5
         assert content(first.loaded) == b"first"
         del first
-        await until_async(lambda: copies() == 1)
-        assert len(os.listdir(tmp_path / ".index.versions")) == 3
+        # A version's files are deleted before its folder and its lock.
+        await until_async(lambda: len(os.listdir(tmp_path / ".index.versions")) == 3)
+        assert copies() == 1
 
 
 @in_loop
