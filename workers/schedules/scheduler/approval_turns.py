@@ -36,7 +36,7 @@ def is_idle(run: Run) -> bool:
 async def plan_turn_releases(
     job_space: JobSpace, snapshot: ScheduleSnapshot, watches: ConditionWatches
 ) -> list[PendingTxn]:
-    """Free the turn of each run that waits only for approval, or whose replacement has ended.
+    """Free the turn of each run that waits only for approval, or that was replaced.
 
     Also watch the unfinished runs, so that the schedule is checked again when they progress.
     """
@@ -62,7 +62,9 @@ async def plan_turn_releases(
         approvals = [approval_names_of(stage.gate) for stage in waiting_stages]
         is_released = releases_approvals and approvals and all(approvals)
         if waiting_stages and not is_released:
-            is_released = bool((await read_replacement(job_space, pipeline, run)).state)
+            # Unless its replacement has succeeded, a run that needs no approval may still be due.
+            state = (await read_replacement(job_space, pipeline, run)).state
+            is_released = state == "done" or (bool(state) and any(approvals))
         if is_released:
             # If the approval arrives after the read and a stage opens, the run must keep its turn.
             unchanged = ops.modified(progress.key, "==", progress.mod_revision)

@@ -49,6 +49,7 @@ def test_a_few_seeds_keep_every_promise(outcomes) -> None:
         319046234,
         320310136,
         469641827,
+        469641999,
         730103105,
         924460743,
     ],
