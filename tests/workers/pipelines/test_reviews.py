@@ -251,7 +251,9 @@ def test_a_replaced_run_is_neither_approved_nor_restarted_nor_reported(shop):
 
 @pytest.mark.parametrize("gate", [Approval("go"), Signal("go")])
 @pytest.mark.parametrize("is_replacement_done", [True, False])
-def test_a_replaced_run_does_not_block_the_next_one(shop, gate, is_replacement_done):
+def test_a_replaced_run_blocks_the_next_one_only_if_it_may_still_be_due(
+    shop, gate, is_replacement_done
+):
     builder = PipelineBuilder("hourly")
     builder.stage(shop.other, gate=gate)()
     schedules = shop.app.schedules
@@ -266,7 +268,8 @@ def test_a_replaced_run_does_not_block_the_next_one(shop, gate, is_replacement_d
     else:
         shop.app.pipelines.cancel(new_id)
     shop.kit.advance(hours=1)
-    assert schedules.runs("hourly")[-1].due > old.due
+    has_next_run = schedules.runs("hourly")[-1].due > old.due
+    assert has_next_run == (is_replacement_done or isinstance(gate, Approval))
     assert bool(warnings(shop, f"pipeline {old.id}")) != is_replacement_done
 
 
