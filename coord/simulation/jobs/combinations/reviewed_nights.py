@@ -48,7 +48,9 @@ class _Story(SeededStory):
         super().__init__("reviewed", seed, show, death_rates=(0, 0, 0.004))
         self._has_versions = self._random.random() < 0.7
         self._awaited_stage = self._random.choice(("", "", "total"))
-        self._has_bug = self._random.random() < 0.3
+        # In other stories, nearly every day is disturbed, which excuses a repeated publication.
+        self._only_reviews = seed % 5 == 2
+        self._has_bug = self._random.random() < 0.3 and not self._only_reviews
         self._files: defaultdict[date, dict[str, int]] = defaultdict(dict)
         self._totals: dict[date, int] = {}
         self._published: dict[date, int] = {}
@@ -134,16 +136,10 @@ class _Story(SeededStory):
             for name in ("nightly", "report"):
                 self.app.schedules.run(name, due=day, overlap=True)
         kit.advance(minutes=2)
-        weights = {
-            self._correct: 8,
-            self._approve: 7,
-            self._reject: 3,
-            self._cancel: 1,
-            self._repair: 1,
-            self._restart: 1,
-            self._backfill: 1,
-            self._break_job: 1,
-        }
+        weights = {self._correct: 8, self._approve: 7, self._reject: 3}
+        if not self._only_reviews:
+            others = (self._cancel, self._repair, self._restart, self._backfill, self._break_job)
+            weights |= dict.fromkeys(others, 1)
         fix_at = self._random.randrange(_ACTIONS)
         for number in range(_ACTIONS):
             if number == fix_at and self._has_bug:
