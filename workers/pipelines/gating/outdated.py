@@ -637,6 +637,8 @@ async def _has_succeeded_since(
         return False
     if not leaf.stage:
         return run.revision > revision
+    if _has_started_after(run, revision):  # certain, whereas times can be equal or skewed
+        return True
     # Use the stage's own time, because the rest of its run may finish later. If the pipeline was
     # deleted, only the run's start time is known.
     return (run.stage_unix_ms or run.run.firing.fired_unix_ms) > unix_ms
