@@ -84,6 +84,8 @@ class Moment:
         batch: for a closed batch gate, its queue and the jobs in line that it holds back.
         counted: the revision up to which finished jobs were counted for an earlier opening.
         is_past: whether the run repeats a scheduled time, and so need not count ended jobs again.
+        counts_filling: whether a queue is not drained while a stage is filling it. This justifies
+            a change of a gate, but not a wait at the end of a run.
     """
 
     history: History
@@ -95,6 +97,7 @@ class Moment:
     batch: tuple[str, Sequence[JobTrace]] = ("", ())
     counted: int = 0
     is_past: bool = False
+    counts_filling: bool = False
 
     def holds(self, condition: Condition) -> bool:
         """Tell whether a condition is true."""
@@ -120,7 +123,7 @@ class Moment:
                 stays = self._in_line(queue)
                 return any(self._since_ms(stay) + for_ms <= self.now_ms for stay in stays)
             case Drained(queue):
-                return not history.jobs(revision, *IN_LINE, State.HELD, State.LATER, queue=queue)
+                return self._is_drained(queue)
             case PipelineDone(name, must_succeed):
                 run_states = [
                     run.state for run in runs(history, revision).values() if run.name == name
@@ -140,6 +143,11 @@ class Moment:
                 return run_ms(at_unix_ms) <= self.now_ms
             case _:
                 raise AssertionError(f"no run draws {condition}")
+
+    def _is_drained(self, queue: str) -> bool:
+        if self.counts_filling and self.history.is_being_filled(queue, self.revision):
+            return False
+        return not self.history.jobs(self.revision, *IN_LINE, State.HELD, State.LATER, queue=queue)
 
     def _means_in_line(self, queue: str, place: str) -> bool:
         own = self.history.gate(self.gate, self.revision) if place == "claimable" else None

@@ -1,6 +1,7 @@
 """Checks that gates and stages open and close for a reason, and that queues obey them."""
 
 from collections import Counter
+from functools import partial
 from itertools import pairwise
 
 from attrs import evolve
@@ -150,14 +151,11 @@ def _check_change(record: Record, name: str, since: int, revision: int) -> None:
             raise Violation(f"gate {name} has left {left[0].id} of its batch behind ({revision})")
         return
     # The read came at some time before the change, so the gate gets the benefit of the doubt.
+    moment_at = partial(Moment, history, gate=name, counts_filling=True)
     moments = (
-        Moment(
-            history, past_revision, now_ms, gate=name, batch=next_batch(record, gate, past_revision)
-        )
+        moment_at(past_revision, now_ms, batch=next_batch(record, gate, past_revision))
         if state.is_open
-        else Moment(
-            history, past_revision, record.cluster.seen_ms[past_revision], gate=name, is_strict=True
-        )
+        else moment_at(past_revision, record.cluster.seen_ms[past_revision], is_strict=True)
         for past_revision in range(revision - 1, since - 1, -1)
     )
     is_for_ever = gate.rearm == "never" and not state.is_open

@@ -21,7 +21,9 @@ from coord.workers.limits.rule import Limit, decode_rule
 PLACES = Places()
 GATES = GatePlaces(PLACES)
 IN_LINE = (State.READY, State.PARKED)
-_KEPT = (b"gate/now/", b"pipeline/", b"schedule/spec/", b"signal/")  # besides queues and rules
+_FILLING = b"group/@filling/"
+# The keys that are kept besides those of queues and rules.
+_KEPT = (b"gate/now/", b"pipeline/", b"schedule/spec/", b"signal/", _FILLING)
 
 
 def run_ms(unix_ms: int) -> int:
@@ -227,6 +229,11 @@ class History:
         """Return what closed a queue at a revision: "pause", and "gate-NAME" for gates."""
         keys = self._shut[queue].items()
         return [why for why, key in keys if self.value(key, revision) is not None]
+
+    def is_being_filled(self, queue: str, revision: int) -> bool:
+        """Tell whether a stage was still enqueuing or retrying its jobs in a queue."""
+        marks = self.keys(PLACES.space + _FILLING)
+        return any(self.value(mark, revision) == f"{queue}/".encode() for mark in marks)
 
     def gate(self, name: str, revision: int) -> tuple[Gate, GateState] | None:
         """Return a gate and its state at a revision; None if it did not exist."""

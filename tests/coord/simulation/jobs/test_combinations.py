@@ -48,6 +48,7 @@ def test_a_few_seeds_keep_every_promise(outcomes) -> None:
         57901063,
         319046234,
         320310136,
+        430353553,
         469641827,
         469641999,
         730103105,
