@@ -16,6 +16,7 @@ import msgspec
 from attrs import frozen
 
 from coord.client import ops
+from coord.client.capabilities import implements
 from coord.errors import ErrorCode, MaybeDone, Misuse
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Claim, Compare, DeleteRange, GiveBack, SortOrder, Txn, TxnOp
@@ -75,7 +76,7 @@ class Consumer:
         self._target = queue.held + name.encode() + b"/"
         self._gate = gate
         self._records: ExpiryLeases | None = None
-        if queue.settings.done_ttl_ms is not None and isinstance(queue.client, LeaseMaker):
+        if queue.settings.done_ttl_ms is not None and implements(queue.client, LeaseMaker):
             self._records = ExpiryLeases(queue.client, WallTimer())
         client = queue.client
         source = queue.ready

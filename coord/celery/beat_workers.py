@@ -16,6 +16,7 @@ entries.
 """
 
 import asyncio
+import logging
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
@@ -30,6 +31,8 @@ from coord.workers import Worker
 from coord.workers.worker.shutdown import Urgency
 
 TTL_MS = 10_000
+
+log = logging.getLogger("coord.celery")
 
 
 class BeatWorkers:
@@ -89,6 +92,9 @@ class BeatWorkers:
             await self._end_worker(sends)
 
     def _note_end(self, task: asyncio.Task[None]) -> None:
+        if self._decided.is_set() and not task.cancelled() and (error := task.exception()):
+            # Beat sleeps for minutes between its ticks, and only a tick can end it.
+            log.error("beat: stopped sending tasks, and exits at its next tick", exc_info=error)
         self._ended = self._ended or task
         self._decided.set()
 

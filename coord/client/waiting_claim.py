@@ -5,10 +5,11 @@ from collections import deque
 from collections.abc import Callable
 from enum import Enum
 from functools import partial
-from typing import Protocol, runtime_checkable
+from typing import Protocol
 
 import msgspec
 
+from coord.client.capabilities import implements
 from coord.client.sans_io.claims import ClaimSink
 from coord.errors import CoordError
 from coord.protocol.requests import Txn, TxnReply
@@ -105,7 +106,6 @@ class WaitingClaim:
             self._arrived.set()
 
 
-@runtime_checkable
 class _CarriesClaims(Protocol):
     def _carry_claims(
         self, sources: bytes, lease: int, target: bytes, sink: ClaimSink
@@ -120,7 +120,7 @@ def open_claim(client: object, sources: Sources, lease: int, target: bytes) -> W
     Raises:
         TypeError: the client is neither a connected one of coord nor that of a local store.
     """
-    if not isinstance(client, _CarriesClaims):
+    if not implements(client, _CarriesClaims):
         raise TypeError(
             f"a {type(client).__name__} cannot wait for jobs; use a client from `coord.aio.connect`"
         )

@@ -5,6 +5,7 @@ from typing import Protocol, runtime_checkable
 
 from attrs import evolve, field, frozen
 
+from coord.client.capabilities import implements
 from coord.doctor.clusters import own_cluster
 from coord.doctor.comparison import Comparison, HashesSlices, ask_each
 from coord.doctor.members import AsksMembers, Member, read_member_list, statuses_of
@@ -85,7 +86,7 @@ async def find_cluster_facts(
         timer: this machine's clock, also used to wait.
         compare_all: compare all data of the members, instead of the next slice.
     """
-    if not isinstance(client, ExaminesMembers):
+    if not implements(client, ExaminesMembers):
         return ClusterFacts()
     began_unix_ms = timer.now_unix_ms()
     statuses = statuses_of(members)
@@ -124,7 +125,7 @@ async def _compare(
     keys = max(status.keys for status in statuses.values())
     size_bytes = max(status.disk_used_bytes for status in statuses.values())
     may_hash_all = compare_all or (keys <= COMPARED_KEYS_MAX and size_bytes <= _COMPARED_BYTES_MAX)
-    if isinstance(client, HashesSlices):
+    if implements(client, HashesSlices):
         comparison = Comparison(client, endpoints, revision)
         start = await comparison.read_position()
         if comparison.has_error(ErrorCode.PERMISSION_DENIED) and not compare_all:

@@ -7,7 +7,7 @@ later check therefore finds a difference again, until it is repaired.
 
 import asyncio
 from collections.abc import Awaitable, Mapping
-from typing import Protocol, TypeVar, runtime_checkable
+from typing import Protocol, TypeVar
 
 from coord.errors import CoordError, ErrorCode
 from coord.protocol.limits import HASH_SLICE_BYTES
@@ -18,7 +18,6 @@ _SLICE_TIMEOUT_MS = 10_000
 T = TypeVar("T")
 
 
-@runtime_checkable
 class HashesSlices(Protocol):
     """A client that can ask single members for the hash of a slice."""
 

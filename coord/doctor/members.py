@@ -5,6 +5,7 @@ from typing import Protocol, runtime_checkable
 
 from attrs import frozen
 
+from coord.client.capabilities import implements
 from coord.errors import CoordError
 from coord.protocol.requests import MembersReply, MemberState, StatusReply
 
@@ -60,7 +61,7 @@ def statuses_of(members: Iterable[Member]) -> dict[str, StatusReply]:
 
 async def read_member_list(client: object) -> tuple[MemberState, ...]:
     """Return the members as known to the leader; none if it does not answer."""
-    if not isinstance(client, ListsMembers):
+    if not implements(client, ListsMembers):
         return ()
     try:
         return (await client.members(timeout_ms=LIST_TIMEOUT_MS)).members

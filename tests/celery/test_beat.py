@@ -1,15 +1,20 @@
 """Periodic tasks with several beats: each due time is sent once."""
 
+import asyncio
 import os
 import signal
 from collections.abc import Callable
 from pathlib import Path
 from subprocess import Popen
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 import coord
+import coord.aio
+from coord.celery.beat_workers import BeatWorkers
+from coord.celery.keys import Keys
 from coord.workers.blocking import ScheduleStore
 from tests.waiting import until
 
@@ -44,3 +49,19 @@ def test_periodic_tasks_continue_when_one_beat_is_killed(
         fired = schedules.find(name).state.firings
         until(lambda: counted() >= fired, explain)
         assert counted() == fired  # each due time once, including those before the kill
+
+
+def test_a_beat_says_at_once_that_its_worker_has_failed(broker_url, caplog):
+    def new_worker(sends):
+        return Mock(run=AsyncMock(side_effect=TypeError("broken")))
+
+    async def run_beat():
+        async with coord.aio.connect(broker_url.removeprefix("coord://")) as client:
+            workers = BeatWorkers(client, Keys(b"failing/"), AsyncMock(), new_worker)
+            await asyncio.to_thread(until, lambda: "stopped sending tasks" in caplog.text)
+            with pytest.raises(TypeError, match="broken"):
+                workers.check()
+            await workers.stop()
+
+    asyncio.run(run_beat())
+    assert "TypeError: broken" in caplog.text

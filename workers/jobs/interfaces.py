@@ -3,8 +3,9 @@
 The asyncio client of coord has them, and so has the local client of the tests.
 """
 
-from typing import TYPE_CHECKING, Protocol, cast, runtime_checkable
+from typing import TYPE_CHECKING, Protocol, cast
 
+from coord.client.capabilities import implements
 from coord.protocol.requests import LeaseGrantReply, LeaseRevokeReply, StatusReply
 from coord.recipes.parts.interfaces import SessionStore
 
@@ -13,24 +14,22 @@ if TYPE_CHECKING:
     from coord.client.client import Client
 
 
-@runtime_checkable
 class _KnowsItsUser(Protocol):
     async def whoami(self) -> str: ...
 
 
 async def user_of(client: object) -> str:
     """Return the name of a client's user; "" if it is not logged in or cannot have a user."""
-    return await client.whoami() if isinstance(client, _KnowsItsUser) else ""
+    return await client.whoami() if implements(client, _KnowsItsUser) else ""
 
 
-@runtime_checkable
 class _KnowsItsCluster(Protocol):
     async def status(self) -> StatusReply: ...
 
 
 async def cluster_of(client: object) -> int:
     """Return the ID of a client's cluster, even an in-memory one; 0 if it has none."""
-    if isinstance(client, _KnowsItsCluster):
+    if implements(client, _KnowsItsCluster):
         return (await client.status()).cluster
     return getattr(getattr(client, "cluster", None), "number", 0)
 

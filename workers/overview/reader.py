@@ -8,6 +8,7 @@ import asyncio
 import msgspec
 from attrs import evolve
 
+from coord.client.capabilities import implements
 from coord.doctor.members import AsksMembers, Member, read_member_list
 from coord.errors import CoordError
 from coord.protocol.requests import StatusReply
@@ -91,7 +92,7 @@ async def read_members(store: JobStore) -> tuple[Member, ...]:
 async def ask_members(store: JobStore) -> dict[str, StatusReply | CoordError]:
     """Return the answer of each member by its endpoint; none if the client cannot ask them."""
     client: object = store.client
-    return await client.statuses() if isinstance(client, AsksMembers) else {}
+    return await client.statuses() if implements(client, AsksMembers) else {}
 
 
 async def with_members(overview: Overview, store: JobStore) -> Overview:

@@ -21,6 +21,7 @@ from attrs import define
 from msgspec.structs import replace
 
 from coord.client import ops
+from coord.client.capabilities import implements
 from coord.client.concurrency.tasks import first_of
 from coord.doctor.members import AsksMembers
 from coord.protocol.model import EventKind, KeyValue
@@ -64,7 +65,7 @@ def allowed_bytes(budget_bytes: int, members: Iterable[StatusReply]) -> int:
 
 async def read_statuses(client: object) -> list[StatusReply]:
     """Return the statuses of the members that answer."""
-    answers = await client.statuses() if isinstance(client, AsksMembers) else {}
+    answers = await client.statuses() if implements(client, AsksMembers) else {}
     return [answer for answer in answers.values() if isinstance(answer, StatusReply)]
 
 

@@ -22,7 +22,7 @@ from coord.recipes.errors import Contended
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.jobs.calls.new_job import NewJob
-from coord.workers.jobs.interfaces import JobClient, user_of
+from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.job_space import JobSpace
 
@@ -227,9 +227,6 @@ class _ReceiptClient:
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.receipts.job_space.client, name)
-
-    async def whoami(self) -> str:  # `isinstance` with a protocol does not ask `__getattr__`
-        return await user_of(self.receipts.job_space.client)
 
     async def txn(
         self,

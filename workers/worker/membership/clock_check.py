@@ -16,10 +16,11 @@ The clocks in use:
 
 import asyncio
 from collections.abc import Mapping
-from typing import Protocol, runtime_checkable
+from typing import Protocol
 
 import structlog
 
+from coord.client.capabilities import implements
 from coord.errors import CoordError
 from coord.protocol.requests import StatusReply
 from coord.recipes.parts.timer import SteadyTimer, Timer
@@ -31,7 +32,6 @@ _STEP_MS = 1_000  # rounded to whole seconds, so that the registry entry seldom 
 log = structlog.get_logger("workers")
 
 
-@runtime_checkable
 class StatusClient(Protocol):
     """A client of a cluster that has members."""
 
@@ -42,7 +42,6 @@ class StatusClient(Protocol):
         ...
 
 
-@runtime_checkable
 class ClusterStatusClient(StatusClient, Protocol):
     """A client that can ask all members."""
 
@@ -77,7 +76,7 @@ class ClockCheck:
 
     async def run(self) -> None:
         """Compare clocks every minute until cancelled; return if the client has no `status`."""
-        if not isinstance(self._client, StatusClient):
+        if not implements(self._client, StatusClient):
             self.compared.set()
             return
         while True:
@@ -91,7 +90,7 @@ class ClockCheck:
     async def _compare(self, client: StatusClient) -> None:
         """Measure the offset from the members' clocks, and correct the steady timer."""
         asked_unix_ms = self._timer.now_unix_ms()
-        if isinstance(client, ClusterStatusClient):
+        if implements(client, ClusterStatusClient):
             answers = list((await client.statuses(timeout_ms=ASK_MS)).values())
         else:
             answers = [await client.status()]

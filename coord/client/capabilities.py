@@ -1,0 +1,21 @@
+"""Tells which optional methods a client has, even if it is a proxy for another client."""
+
+from collections.abc import Callable
+from functools import cache
+from typing import TypeGuard, TypeVar
+
+T = TypeVar("T")
+
+
+def implements(client: object, protocol: Callable[..., T]) -> TypeGuard[T]:
+    """Tell whether a client has all methods of a protocol.
+
+    Use this instead of `isinstance`, which ignores a proxy's `__getattr__` from Python 3.12 on.
+    """
+    return all(getattr(client, name, None) is not None for name in _list_methods(protocol))
+
+
+@cache
+def _list_methods(protocol: object) -> tuple[str, ...]:
+    names = (name for name in dir(protocol) if not name.startswith("__"))
+    return tuple(name for name in names if callable(getattr(protocol, name)))
