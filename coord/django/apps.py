@@ -1,6 +1,8 @@
 """The entry of coord in INSTALLED_APPS, which brings its commands and its page in the admin."""
 
 from collections.abc import Iterator
+from importlib import import_module
+from importlib.util import find_spec
 from typing import Any
 
 from django.apps import AppConfig
@@ -15,7 +17,9 @@ class CoordConfig(AppConfig):  # type: ignore[misc]
     verbose_name = "Jobs"
 
     def ready(self) -> None:
-        """Add to `manage.py check --deploy`; Django runs the other checks of a backend itself."""
+        """Add the checks of the backends to `manage.py check`."""
+        if find_spec("django.tasks"):
+            import_module("django.tasks")  # Django registers those checks only during this import
         checks.register(check_deployment, deploy=True)
 
 

@@ -121,3 +121,21 @@ def test_jobs_of_all_kinds_continue_after_the_server_has_ended_their_connections
                 " WHERE pid <> pg_backend_pid() AND backend_type = 'client backend'"
             )
             assert ended.rowcount >= 2
+
+
+def test_the_checks_run_even_if_nothing_has_imported_a_task(start, tmp_path):
+    script = """
+        from importlib.util import find_spec
+        from django.conf import settings
+        from django.core.management import execute_from_command_line
+        backport = [] if find_spec("django.tasks") else ["django_tasks"]
+        backend = {"BACKEND": "coord.django.Backend", "OPTIONS": {"enqueue": "outbox"}}
+        settings.configure(
+            INSTALLED_APPS=["coord.django", *backport],
+            DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.db"}},
+            TASKS={"default": backend},
+        )
+        execute_from_command_line(["manage.py", "check"])
+    """
+    assert start("-c", textwrap.dedent(script)).wait() == 0, (tmp_path / "log").read_text()
+    assert (tmp_path / "log").read_text().count("coord.W002") == 1
