@@ -7,12 +7,15 @@ from attrs import frozen
 
 from coord.protocol.requests import Compare
 from coord.recipes.parts.paging import read_keys
+from coord.workers.gates.windows import read_opening
 from coord.workers.jobs.fields.encoded import is_encoded
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.job_space import JobSpace
+from coord.workers.jobs.keys import is_pipeline_id
 from coord.workers.jobs.lifecycle.transitions import unchanged_since
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import RunInfo, RunOutcome
+from coord.workers.pipelines.keys import start_revision
 from coord.workers.pipelines.run import Run
 from coord.workers.timetable.intervals import NO_PIPELINE, Fired, read_fired_for
 from coord.workers.timetable.times import iso
@@ -87,6 +90,18 @@ async def read_replacement(
 async def is_replaced(job_space: JobSpace, pipeline: str, run: Run) -> bool:
     """Tell whether a later run has replaced a pipeline."""
     return bool((await read_replacement(job_space, pipeline, run)).run_id)
+
+
+async def has_replacement_opened(job_space: JobSpace, pipeline: str, run: Run, stage: str) -> bool:
+    """Tell whether a pipeline was replaced, and a stage has opened since its replacement began."""
+    assert run.info is not None
+    opening = await read_opening(job_space.client, job_space.places, run.info, stage)
+    if opening is None:
+        return False
+    run_id = (await read_replacement(job_space, pipeline, run)).run_id
+    if run_id == NO_PIPELINE or not is_pipeline_id(run_id):
+        return False
+    return opening.opened_revision > start_revision(run_id)
 
 
 async def read_later_runs(job_space: JobSpace, pipeline: str, info: RunInfo) -> list[Fired]:

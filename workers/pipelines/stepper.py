@@ -43,7 +43,7 @@ from coord.workers.pipelines.plan import (
 )
 from coord.workers.pipelines.release import BY_NUMBER, Batch, StagePages, limit_reads
 from coord.workers.pipelines.release import next_batch as next_jobs
-from coord.workers.pipelines.replacement import is_replaced, read_later_runs
+from coord.workers.pipelines.replacement import has_replacement_opened, is_replaced, read_later_runs
 from coord.workers.pipelines.results import is_mixed
 from coord.workers.pipelines.run import (
     RUN_ENDED,
@@ -456,7 +456,9 @@ class Stepper:
             if snapshot.run.stages[name].released or snapshot.run.stages[name].reviving
             if new_run.stages[name].state is not StageState.OPEN or new_run.state in RUN_ENDED
         ]
-        extra_guards, extra_ops = self._with_openings(snapshot, new_run, extra_guards, extra_ops)
+        extra_guards, extra_ops = await self._with_openings(
+            snapshot, new_run, extra_guards, extra_ops
+        )
         new_run, events = await self._announce_failures(snapshot.id, new_run)
         run_ops = noting(self._places, snapshot.id, new_run)  # stores or finalises the run
         run_ops += await self._build_repaired_failure_ops(snapshot.id, new_run)
@@ -484,7 +486,7 @@ class Stepper:
             return []
         return [ops.delete(self._places.failed_of(run.info), prefix=True)]
 
-    def _with_openings(
+    async def _with_openings(
         self, snapshot: _Snapshot, new_run: Run, guards: Sequence[Compare], txn_ops: Sequence[TxnOp]
     ) -> tuple[Sequence[Compare], Sequence[TxnOp]]:
         """Add the guards and operations that record how a scheduled run's gates stopped waiting.
@@ -496,6 +498,12 @@ class Stepper:
         opening_ops: list[TxnOp] = []
         for name in _find_stages_done_waiting(snapshot, new_run)[:GATES_A_STEP]:
             opening_txn = snapshot.observed[name].step_to(new_run.stages[name])
+            # All runs of a scheduled time share one opening, which tells what input the latest has
+            # used. If a replaced run overwrote it, the latest would no longer look outdated.
+            if opening_txn.ops and await has_replacement_opened(
+                self._job_space, snapshot.id, new_run, name
+            ):
+                continue
             guards = [*guards, *opening_txn.compare]
             opening_ops = [*opening_ops, *opening_txn.ops]
         space = self._places.space

@@ -422,6 +422,18 @@ def test_a_replaced_run_that_publishes_last_makes_its_day_outdated(shop, way):
     assert warnings(shop) == []
 
 
+def test_a_replaced_run_that_reads_a_correction_does_not_hide_it_from_the_newer_run(shop):
+    old_id = replace_waiting_run(shop)
+    new_id = shop.last_run.id
+    shop.release(recompute=0)
+    shop.send(north=9)
+    shop.app.pipelines.retry(old_id, "scan", again=True, overlap=True, allow_outdated=True)
+    shop.kit.advance(minutes=5)
+    with pytest.raises(Refused, match=r"is outdated: partition .*north"):
+        shop.app.pipelines.signal(new_id, "release")
+    assert shop.sent == [3]
+
+
 def test_a_run_whose_results_still_apply_can_be_restarted():
     with VersionedSales() as shop:
         first_id = shop.last_run.id

@@ -10,7 +10,7 @@ from coord.workers.pipelines.replacement import Replacement
 pytestmark = pytest.mark.long
 
 
-@pytest.mark.parametrize("seed", [0, 1, 264, 469641606, 469641723])
+@pytest.mark.parametrize("seed", [0, 1, 264, 430353463, 469641606, 469641723])
 def test_each_result_is_right_or_reported(seed):
     assert run_reviewed(seed).failure == ""
 
