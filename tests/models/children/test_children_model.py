@@ -135,6 +135,20 @@ def test_a_run_keeps_the_rules_and_is_no_worse_than_before(name):
     assert find_extra_costs(scenario, measures) == ChainMap(*EXTRA_COSTS.values()).get(name, {})
 
 
+def test_retries_wait_for_the_successor_if_a_new_child_fails_several_jobs():
+    # Only the job that meets the outage of 50 seconds first dies, as on 0.10.0.
+    assert World(draw("siblings model poison 41")).run().dead == 1
+
+
+def test_single_attempts_wait_while_a_broken_release_keeps_the_child_with_the_device():
+    measures = World(draw("plain gpu release+expired 43")).run()
+    assert (measures.dead, measures.waiting, measures.delay_s) == (3, 0, 0)
+
+
+def test_the_wait_of_a_last_attempt_is_reported_after_the_replacement_has_ended():
+    assert World(draw("siblings gpu restart 41")).run().silent_s <= RESOLUTION["silent_s"]
+
+
 @pytest.mark.parametrize("kind", ["siblings", "async"])
 def test_without_trial_children_a_worker_has_no_extra_process(kind):
     scenario = Scenario(kind, "model", "expired", 0, "quiet", 5, False, 1, 0)

@@ -56,6 +56,7 @@ class Effort:
         kept_until_s: until when the trial child stays for work that a successful job has left.
         is_outdated: whether a job is waiting because the trial child is not new enough.
         is_overdue: whether no new child has started for so long that jobs no longer wait for one.
+        exits_first: whether no new child may start while the suspect is running.
         has_made_room: whether the suspect was told to exit before a new child had started.
         changed: set when the task that starts the new children should look at these fields.
     """
@@ -70,6 +71,7 @@ class Effort:
     kept_until_s: float = -math.inf
     is_outdated: bool = False
     is_overdue: bool = False
+    exits_first: bool = False
     has_made_room: bool = False
     changed: asyncio.Event = Factory(asyncio.Event)
 

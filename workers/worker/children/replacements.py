@@ -68,7 +68,8 @@ class Replacements:
         began_s = loop_time_s()
         delay_s = RETRY_S_MIN
         while effort.is_needed(loop_time_s()):
-            if self.exits_first(effort.suspect.child) or self._needs_no_proof(effort.suspect):
+            effort.exits_first = self.exits_first(effort.suspect.child)
+            if effort.exits_first or self._needs_no_proof(effort.suspect):
                 effort.refusal = await self._check_release(effort)
             else:
                 await self._try_new_child(effort)

@@ -17,7 +17,7 @@ from coord.workers.worker.children.attempt_evidence import find_failure, has_suc
 from coord.workers.worker.children.candidate import CandidatePool
 from coord.workers.worker.children.child_group import ChildGroup
 from coord.workers.worker.children.child_process import ChildProcess
-from coord.workers.worker.children.effort import Effort, Refusal, Suspect, loop_time_s
+from coord.workers.worker.children.effort import WAITING_S, Effort, Refusal, Suspect, loop_time_s
 from coord.workers.worker.children.failure_streaks import (
     Failure,
     ReplacementPolicy,
@@ -56,6 +56,8 @@ class Suspicions:
         self._suspected_for: set[str] = set()
         self._past_streaks: dict[str, Streak] = {}
         """For each function, its failures in the last replaced child in which it was failing."""
+        self._last_sibling_wait = ("", -math.inf)
+        """The function and time of the last job that waited while no new child was sought."""
         self._effort: Effort | None = None
         self._task: asyncio.Task[None] | None = None
 
@@ -97,14 +99,19 @@ class Suspicions:
             effort.used_s = loop_time_s()
             effort.is_outdated = effort.trial is not None and effort.trial not in children
             effort.changed.set()
+        else:
+            self._last_sibling_wait = (function, loop_time_s())
         return True
 
     def describe_wait(self, now_s: float) -> str:
         """Return which jobs are waiting for a new child and why, or ""; any thread may ask."""
         effort = self._effort
-        if effort is None:
+        if effort is not None:
+            return effort.describe_wait(now_s, has_ready_child=bool(self._group.ready))
+        function, postponed_s = self._last_sibling_wait
+        if now_s - postponed_s >= WAITING_S:
             return ""
-        return effort.describe_wait(now_s, has_ready_child=bool(self._group.ready))
+        return f"jobs of {function} keep failing, and wait for a child process in which it works"
 
     def _find_doubts(self, held: HeldJob, ready: list[ChildProcess]) -> list[Streak]:
         """Return the streaks that keep a job out of some children, even of a replaced child."""

@@ -29,7 +29,7 @@ def find_doubts(
     if effort and not effort.is_starting and any(_is_late(job, now_unix_ms) for job in jobs):
         return []
     # If no child starts, single attempts must run, or nothing could show that the function works.
-    spares_single = effort is None or effort.is_starting
+    spares_single = effort is None or effort.is_starting or _stays_for_others(effort, held, ready)
     is_exposed = any(_is_retry(job) or (spares_single and job.is_last_attempt) for job in jobs)
     if is_exposed and effort and effort.condemns_for(function):
         return [streak for streak in streaks if streak is effort.suspect.streak]
@@ -75,16 +75,21 @@ def choose_safe(
 ) -> list[ChildProcess]:
     """Return the children that are new, or in which the function has worked despite `doubts`.
 
-    `failing_since_s` is the function's first failure since its last success in any child.
+    `failing_since_s` is the function's first failure since its last success in any child. While
+    a successor is starting, a child in which several jobs have failed no longer counts as new.
     """
     function = held.job.name
     doubts_since_s = [streak.since_s for streak in doubts]
     failing_since_s = min(failing_since_s, *doubts_since_s)
     condemned = effort.suspect.child if effort and effort.condemns_for(function) else None
+    awaits_successor = effort is not None and condemned is not None and effort.is_starting
 
     def is_safe(child: ChildProcess) -> bool:
         if _has_worked(child, function, max(doubts_since_s)):
             return True
+        streak = child.record.streaks.get(function)
+        if awaits_successor and streak is not None and streak.has_several_jobs:
+            return False
         return _is_new(child, failing_since_s) and not _may_have_lost_connection(child, held)
 
     safe = [child for child in ready if child is not condemned and is_safe(child)]
@@ -112,6 +117,14 @@ def can_run(trial: ChildProcess, old_child: ChildProcess, function: str) -> bool
         and new.functions.get(function) == old.functions.get(function)
         and new.batches.get(function) == old.batches.get(function)
     )
+
+
+def _stays_for_others(effort: Effort, held: HeldJob, ready: list[ChildProcess]) -> bool:
+    """Return whether the only child would have exited by now, but for the code on disk.
+
+    It stays for its other functions. The failing one waits, as it would without any child.
+    """
+    return effort.exits_first and effort.condemns_for(held.job.name) and len(ready) == 1
 
 
 def _is_at_risk(held: HeldJob, streaks: list[Streak], *, spares_single: bool) -> bool:
