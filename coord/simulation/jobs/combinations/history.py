@@ -42,6 +42,7 @@ class Stay:
         is_pending: whether it is a spawn that waits for the policy of its unique key.
         in_line_since: the revision since which it is ready or parked; for a claim, since which it
             was. 0 in other places.
+        is_left: whether a worker that lacks its function has parked it for another one.
     """
 
     revision: int
@@ -53,6 +54,7 @@ class Stay:
     was_claimed: bool = False
     is_pending: bool = False
     in_line_since: int = 0
+    is_left: bool = False
 
     @property
     def is_open(self) -> bool:
@@ -130,10 +132,18 @@ class JobTrace:
         return max((b.revision for a, b in steps if b.is_open and not a.is_open), default=0)
 
     def admitted(self, revision: int) -> int:
-        """Return the revision at which it last ceased to be parked, up to a revision; or 0."""
+        """Return the revision at which it last ceased to be parked, up to a revision; or 0.
+
+        A left job that a worker claims directly has kept its earlier admission.
+        """
         steps = pairwise(stay for stay in self.stays if stay.revision <= revision)
-        left = (b for a, b in steps if a.state is State.PARKED and b.state is not State.PARKED)
-        return max((stay.revision for stay in left), default=0)
+        admissions = (
+            after.revision
+            for before, after in steps
+            if before.state is State.PARKED and after.state is not State.PARKED
+            if not (before.is_left and after.state is State.HELD)
+        )
+        return max(admissions, default=0)
 
 
 class History:
@@ -154,6 +164,7 @@ class History:
         """Add one revision; return the jobs that have a new stay."""
         moves: dict[JobId, dict[str, tuple[str, bytes]]] = {}
         pending: list[str] = []
+        left_jobs: set[JobId] = set()
         for event in events:
             kv = event.kv
             is_put = event.kind is EventKind.PUT
@@ -163,6 +174,9 @@ class History:
                     puts = moves.setdefault(JobId(queue, item), {})
                     if is_put:
                         puts[place] = "".join(by), kv.value
+                    continue
+                case ["queue", queue, "left", _, "jobs", item] if is_put:
+                    left_jobs.add(JobId(queue, item))
                     continue
                 case ["spawn", _, job]:
                     pending += [job] if is_put else []
@@ -184,7 +198,8 @@ class History:
         for job_id, puts in moves.items():
             trace = self.traces.setdefault(job_id, JobTrace(job_id))
             stay = _stay(trace, puts, events[0].kv.mod_revision, now_ms)
-            trace.stays.append(evolve(stay, is_pending=True) if job_id in pending else stay)
+            stay = evolve(stay, is_pending=job_id in pending, is_left=job_id in left_jobs)
+            trace.stays.append(stay)
             self.changed_ms = now_ms
         return [self.traces[job_id] for job_id in moves]
 

@@ -51,6 +51,7 @@ def test_a_few_seeds_keep_every_promise(outcomes) -> None:
         430353553,
         469641827,
         469641999,
+        534138526,
         730103105,
         924460743,
     ],
