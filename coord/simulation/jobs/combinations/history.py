@@ -132,10 +132,13 @@ class JobTrace:
         return max((b.revision for a, b in steps if b.is_open and not a.is_open), default=0)
 
     def admitted(self, revision: int) -> int:
-        """Return the revision at which it last ceased to be parked, up to a revision; or 0.
+        """Return the revision at which it last ceased to be parked, up to a revision; or 0."""
+        steps = pairwise(stay for stay in self.stays if stay.revision <= revision)
+        left = (b for a, b in steps if a.state is State.PARKED and b.state is not State.PARKED)
+        return max((stay.revision for stay in left), default=0)
 
-        A left job that a worker claims directly has kept its earlier admission.
-        """
+    def charged(self, revision: int) -> int:
+        """Like `admitted`, but without direct claims of a left job, which take no new token."""
         steps = pairwise(stay for stay in self.stays if stay.revision <= revision)
         admissions = (
             after.revision

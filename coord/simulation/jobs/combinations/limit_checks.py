@@ -47,9 +47,9 @@ def starts_under_rates(record: Record) -> dict[tuple[str, Limit, int], list[Star
     starts_by_rule: dict[tuple[str, Limit, int], list[Start]] = defaultdict(list)
     for start in filter(record.is_valid, record.starts):
         claim = record.claim_of(start)
-        admitted = record.history.traces[start.job].admitted(claim.revision)
+        charged = record.history.traces[start.job].charged(claim.revision)
         for limit in claim.job.limits:
-            ruled = record.history.rule(limit, admitted)
+            ruled = record.history.rule(limit, charged)
             if ruled and ruled[0].rate and ruled == record.history.rule(limit, start.revision):
                 starts_by_rule[limit, *ruled].append(start)
     return starts_by_rule
