@@ -73,7 +73,7 @@ $(DEMO_VENV)/.stamp: requirements-dev.lock .ci/demo-packages .ci/set-up
 	@touch $@
 
 bytecode: $(VENV)/.stamp
-	@$(BIN)/python -m compileall -q -j 0 coord transport recipes workers
+	@$(BIN)/python -m compileall -q -j 0 coord transport recipes workers simulation
 
 $(NODE_BIN)/.stamp: .ci/console/package-lock.json
 	@command -v npm >/dev/null || { echo "checking the console's scripts needs Node.js with npm" >&2; exit 1; }
@@ -120,10 +120,10 @@ lint: $(VENV)/.stamp check-console
 	$(BIN)/lint-imports --no-cache
 
 types: $(VENV)/.stamp
-	$(BIN)/mypy coord
+	$(BIN)/mypy coord simulation
 
 types-macos: $(VENV)/.stamp
-	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin coord
+	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin coord simulation
 
 # Every test file must be importable without the extras.
 check-collection: $(VENV)/.stamp
@@ -236,40 +236,40 @@ release-check: $(VENV)/.stamp ## run all that a release must pass, or PARTS, and
 ##@ Simulations and faults
 
 sim: $(VENV)/.stamp ## simulate SEEDS (1000) clusters with faults
-	$(BIN)/python -m coord.simulation.cluster $(SEED_RANGE)
+	$(BIN)/python -m simulation.cluster $(SEED_RANGE)
 
 sim-recipes: SEEDS = 500
 sim-recipes: $(VENV)/.stamp ## simulate SEEDS (500) clusters with faults and programs that use recipes
-	$(BIN)/python -m coord.simulation.recipes $(SEED_RANGE)
+	$(BIN)/python -m simulation.recipes $(SEED_RANGE)
 
 sim-jobs: SEEDS = 500
 sim-jobs: $(VENV)/.stamp ## simulate SEEDS (500) clusters with faults, workers and stewards
-	$(BIN)/python -m coord.simulation.jobs $(SEED_RANGE)
+	$(BIN)/python -m simulation.jobs $(SEED_RANGE)
 
 sim-combinations: SEEDS = 3000
 sim-combinations: $(VENV)/.stamp ## simulate SEEDS (3000) combinations of job features with faults
 	status=0; for mode in '' --repairs --gated --operated --partitioned --unattended --reviewed --versioned; do \
-	    $(BIN)/python -m coord.simulation.jobs.combinations $$mode $(SEED_RANGE) || status=1; \
+	    $(BIN)/python -m simulation.jobs.combinations $$mode $(SEED_RANGE) || status=1; \
 	done; exit $$status
 
 sim-edits: SEEDS = 2000
 sim-edits: $(VENV)/.stamp ## edit SEEDS (2000) random durable functions between their replays
-	$(BIN)/python -m coord.simulation.edits $(SEED_RANGE)
+	$(BIN)/python -m simulation.edits $(SEED_RANGE)
 
 chaos: $(VENV)/.stamp ## kill, pause and disconnect real nodes for SECONDS (60), and check the history
-	$(BIN)/python -m coord.simulation.chaos.cluster --seconds $(SECONDS) $(OPTIONS)
+	$(BIN)/python -m simulation.chaos.cluster --seconds $(SECONDS) $(OPTIONS)
 
 chaos-jobs: $(VENV)/.stamp ## kill and pause workers, stewards and leader nodes for SECONDS (60), and check all jobs
-	$(BIN)/python -m coord.simulation.chaos.jobs --seconds $(SECONDS) $(ONE_SEED) --durable 0.04
+	$(BIN)/python -m simulation.chaos.jobs --seconds $(SECONDS) $(ONE_SEED) --durable 0.04
 
 sim-costs: $(VENV)/.stamp ## simulate what kills, cuts, a sick worker and a deployment cost in idle and discarded seconds
-	$(BIN)/python -m coord.simulation.jobs.costs
+	$(BIN)/python -m simulation.jobs.costs
 
 drill-costs: $(VENV)/.stamp ## measure the same with real processes
-	$(BIN)/python -m coord.simulation.chaos.jobs.cost_drill
+	$(BIN)/python -m simulation.chaos.jobs.cost_drill
 
 drill-jobs: $(VENV)/.stamp ## run 20,000 jobs through kills and outages, and list the dead and repeated ones
-	$(BIN)/python -m coord.simulation.chaos.jobs.drill $(ONE_SEED)
+	$(BIN)/python -m simulation.chaos.jobs.drill $(ONE_SEED)
 
 fuzz: $(VENV)/.stamp ## feed damaged input to all decoders for SECONDS (60), then run long property tests
 	$(BIN)/python tests/fuzz/fuzz_decoders.py --seconds $(SECONDS)

@@ -33,7 +33,7 @@ INTERRUPTED, NOT_RUN = "INTERRUPTED", "NOT RUN"
 ROOT_USER = "root"
 CLEAN_UP_S = 30
 SEED_END = 10**9
-PACKAGE = ("coord", "recipes", "transport", "workers")
+PACKAGE = ("coord", "recipes", "simulation", "transport", "workers")
 CORE = ("coord/raft", "coord/wal", "coord/store", "coord/node")
 # They would make a part check less, or ignore its failures.
 NARROWING = (

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from coord.errors import ErrorCode, Unavailable
-from coord.simulation.chaos.node_fleet import NodeFleet
+from simulation.chaos.node_fleet import NodeFleet
 
 _SITECUSTOMIZE = """
 import contextlib, errno, os, pathlib, types

@@ -4,7 +4,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from coord.simulation.cluster.violation import Violation
+from simulation.cluster.violation import Violation
 
 __all__ = ["Violation", "guaranteed"]
 

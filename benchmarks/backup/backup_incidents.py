@@ -32,9 +32,9 @@ from coord.protocol import limits
 from coord.protocol import requests as op
 from coord.protocol.frames import ReadFrame, ReadReply
 from coord.raft.messages import Entry, HardState, Membership, SnapshotMeta
-from coord.simulation.cluster.harness.lone_node import CLUSTER, InstantStorage, LoneNode
 from coord.store.snapshots.restart import clock_revision, renumbered, restarted
 from coord.wal.interfaces import Recovered
+from simulation.cluster.harness.lone_node import CLUSTER, InstantStorage, LoneNode
 
 DAY_MS = 86_400_000
 STEPS = 24

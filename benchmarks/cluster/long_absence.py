@@ -14,8 +14,8 @@ import coord
 from benchmarks.support.cpu_time import cpu_seconds
 from benchmarks.support.real_jobs import PATIENCE_S, await_ended, worker
 from benchmarks.support.varied_app import app, calls
-from coord.simulation.chaos.node_fleet import NodeFleet, started_fleet
 from coord.testing.local_cluster import wait_for
+from simulation.chaos.node_fleet import NodeFleet, started_fleet
 
 _NAMES = ("n1", "n2", "n3")
 # Without snapshots, the others have the whole log, as in a store that is larger than that log.

@@ -14,11 +14,11 @@ import httpx
 
 from benchmarks.console.console_pages import fill, memory_mb, served
 from coord import aio
-from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.testing.local_cluster import started_cluster
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.store import JobStore
+from simulation.jobs.harness.hand_worker import HandWorker
 from tests.workers.console.chromium import Page, chromium
 
 MINUTE_S = 60

@@ -18,8 +18,8 @@ import click
 import coord
 from benchmarks.etcd.compare_etcd import build_etcdload, missing
 from benchmarks.support.cpu_time import children
-from coord.simulation.chaos.node_fleet import NodeFleet
 from coord.testing.local_cluster import stop, wait_for
+from simulation.chaos.node_fleet import NodeFleet
 from tests.coord.gateway.servers import wait_until_served
 
 MEMBERS = ("n1", "n2", "n3")

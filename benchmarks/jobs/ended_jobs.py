@@ -34,8 +34,6 @@ from coord.node.data_folder.offline import read_offline
 from coord.node.data_folder.restore import restore_member
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compact, Put, Range, RangeReply
-from coord.simulation.chaos.node_fleet import NodeFleet
-from coord.simulation.cluster.harness.feed import Feed
 from coord.store.mvcc.packer import PackingSettings
 from coord.store.spans import prefix_end
 from coord.store.state_machine import Store
@@ -45,6 +43,8 @@ from coord.workers.jobs.job import JobId
 from coord.workers.jobs.queries.search import search
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
+from simulation.chaos.node_fleet import NodeFleet
+from simulation.cluster.harness.feed import Feed
 
 MIB = 2**20
 NAMES = ("n1", "n2", "n3")

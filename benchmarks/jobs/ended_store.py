@@ -18,7 +18,6 @@ from coord.protocol import limits
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Claim, Compact, DeleteRange, LeaseGrant, Put, Txn
 from coord.recipes.parts.expiry import KEYS_MAX as LEASE_KEYS
-from coord.simulation.cluster.harness.feed import Feed, load
 from coord.store.mvcc.leases import LeaseState
 from coord.store.packed.block import KEYS_MAX, LEASE, PackedBlock, key_hash, pack_block
 from coord.store.snapshots.blocks import (
@@ -33,6 +32,7 @@ from coord.store.snapshots.blocks import (
 )
 from coord.store.snapshots.blockstream import BlockWriter
 from coord.store.state_machine import Store
+from simulation.cluster.harness.feed import Feed, load
 
 WORKERS = 4  # each has its own leases, so a block has keys of so many
 JOB_MS = 10

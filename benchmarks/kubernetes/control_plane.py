@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.support.coord_cluster import pause
-from coord.simulation.chaos.node_fleet import NodeFleet
 from coord.testing.local_cluster import free_base_port, stop, wait_for
+from simulation.chaos.node_fleet import NodeFleet
 
 MEMBERS = ("n1", "n2", "n3")
 PROGRAMS = API_SERVER, CONTROLLERS = ("kube-apiserver", "kube-controller-manager")

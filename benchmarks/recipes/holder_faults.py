@@ -25,8 +25,8 @@ import click
 from benchmarks.recipes.holder import TTL_MS, effect_key, hold
 from coord import aio, ops
 from coord.recipes.live import Live
-from coord.simulation.cluster.harness.relay import Relay
 from coord.testing.local_cluster import started_cluster
+from simulation.cluster.harness.relay import Relay
 
 KINDS = ("lock", "office")
 FAULTS = ("killed", "frozen", "cut off")

@@ -262,37 +262,6 @@ RENAMED_IN_MOVED: dict[str, str] = {
     "coord.node.state.snapshotter": "Saving=Snapshotter",
     "coord.process.echo": "say_if_read=write_nonblocking Echo.say=write",
     "coord.recipes.parts.waits": "until_told=until_set",
-    "coord.simulation.chaos.jobs.campaign": "LOOK_S=POLL_INTERVAL_S",
-    "coord.simulation.chaos.jobs.checks": "judge=verify",
-    "coord.simulation.chaos.jobs.observer": "Witness=Observer",
-    "coord.simulation.cluster.checks.watch_checks": (
-        "WatchRecord.told=observe WatchWish=PlannedWatch"
-    ),
-    "coord.simulation.cluster.faults": "MemberWish=MemberAction Blow=FaultAction",
-    "coord.simulation.cluster.harness.storm": "Character=FaultProfile",
-    "coord.simulation.cluster.report": "tell_campaign=print_campaign tell_run=print_run",
-    "coord.simulation.cluster.workload": (
-        "Workload.told=observe ReadWish=PlannedRead Wish=PlannedRequest WriteWish=PlannedWrite"
-    ),
-    "coord.simulation.cluster.world": "World.judge=verify",
-    "coord.simulation.jobs.checks": "judged=verify_history",
-    "coord.simulation.jobs.harness.schedule_world": "ScheduleWorld.steward(term)=tenure",
-    "coord.simulation.jobs.job_keys": "Spot=JobKey spot_of=parse_job_key",
-    "coord.simulation.jobs.play": "Wish=PlannedJob",
-    "coord.simulation.recipes.cancellations": (
-        "asked=request_with_cancellations given_up=request_briefly"
-    ),
-    "coord.simulation.recipes.hold_checks": "Told=Observations",
-    "coord.simulation.recipes.holders": (
-        "Wanted=Resource Resource(wait)=acquire Resource.wait=acquire Resource(let_go)=release "
-        "Resource.let_go=release Resource(attempt)=try_acquire Resource.attempt=try_acquire "
-        "several=multi_lock reader=read_lock writer=write_lock office=elected_leader "
-        "stand=lead_with_latch contender(want)=make_resource"
-    ),
-    "coord.simulation.recipes.journal": "Glance=ProgressSample",
-    "coord.simulation.recipes.key_history": "lives=key_lifetimes Life=KeyLifetime",
-    "coord.simulation.recipes.player": "Manners=ProcessBehaviour",
-    "coord.simulation.recipes.world": "RecipeWorld.judge=verify",
     "coord.store.dedup": "Writer.keep=record",
     "coord.store.mvcc.history": "History.befores=prev_kvs",
     "coord.transport.memory_faults": "Weather=FaultRates",

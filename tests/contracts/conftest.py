@@ -9,7 +9,6 @@ from typing import Protocol, TypeVar
 
 import pytest
 
-from coord.simulation.cluster.schedule import Schedule
 from coord.transport import zeromq_node, zmtp
 from coord.transport.base import ClientListener, Dialer, PeerTransport
 from coord.transport.memory import MemoryNetwork
@@ -17,6 +16,7 @@ from coord.transport.node_transport import NodeTransport
 from coord.transport.settings import LinkSettings
 from coord.transport.zeromq_channel import ZmqDialer
 from coord.transport.zmtp_channel import ZmtpDialer
+from simulation.cluster.schedule import Schedule
 from tests.transport.certificates import Authority
 from tests.waiting import TIMEOUT_S
 

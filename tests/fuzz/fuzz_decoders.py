@@ -22,9 +22,9 @@ if importlib.util.find_spec("atheris") is not None and "--child" in sys.argv:
     import atheris  # type: ignore[import-untyped, unused-ignore]
 
     with atheris.instrument_imports(include=["coord", "transport"]):
-        from coord.simulation.cluster.harness import decoder_targets
+        from simulation.cluster.harness import decoder_targets
 else:
-    from coord.simulation.cluster.harness import decoder_targets
+    from simulation.cluster.harness import decoder_targets
 
 EXIT_FOUND = 1
 

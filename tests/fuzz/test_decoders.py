@@ -11,8 +11,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from coord.simulation.cluster.harness import decoder_targets
-from coord.simulation.cluster.harness.decoder_targets import TARGETS
+from simulation.cluster.harness import decoder_targets
+from simulation.cluster.harness.decoder_targets import TARGETS
 
 GOLDEN = Path(__file__).parents[1] / "golden"
 WIRE = ("client_frame", "node_frame", "peer_message", "batch")

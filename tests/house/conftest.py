@@ -10,7 +10,7 @@ import attrs
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-PACKAGES = ("coord", "transport", "recipes", "workers")
+PACKAGES = ("coord", "transport", "recipes", "workers", "simulation")
 
 
 @attrs.frozen
@@ -27,8 +27,8 @@ class Source:
         return ast.parse(self.text, self.path)
 
     @property
-    def is_packaged(self) -> bool:
-        """Whether users get this file."""
+    def is_source(self) -> bool:
+        """Whether this file is source code of coord or its simulators."""
         return self.path.split("/")[0] in PACKAGES
 
 

@@ -48,7 +48,7 @@ def test_only_the_zeromq_modules_of_the_transport_import_zmq(sources: list[Any])
     found = [
         source.path
         for source in sources
-        if source.is_packaged and "zmq" in source.text and "zmq" in set(_imported(source.tree))
+        if source.is_source and "zmq" in source.text and "zmq" in set(_imported(source.tree))
     ]
     assert [path for path in found if not path.startswith("transport/zeromq")] == []
 
@@ -57,7 +57,7 @@ def test_one_module_sets_the_pause_between_retries(sources: list[Any]) -> None:
     found = [
         source.path
         for source in sources
-        if source.is_packaged and "RETRY_S" in source.text
+        if source.is_source and "RETRY_S" in source.text
         for node in source.tree.body
         if isinstance(node, ast.Assign)
         if ast.unparse(node.targets[0]).lstrip("_") == "RETRY_S"

@@ -32,7 +32,13 @@ def test_every_package_folder_has_an_init_and_every_package_is_typed(
     known = set(project_files)
     for path in project_files:
         top = path.split("/")[0]
-        if path.endswith(".py") and top in {"coord", "transport", "recipes", "workers"}:
+        if path.endswith(".py") and top in {
+            "coord",
+            "transport",
+            "recipes",
+            "workers",
+            "simulation",
+        }:
             folder = path.rpartition("/")[0]
             assert f"{folder}/__init__.py" in known
             assert f"{top}/py.typed" in known

@@ -18,9 +18,9 @@ from coord.certificates import issuer
 from coord.certificates.folder import AUTHORITY, CertificateFolder
 from coord.client.config.credentials import Access
 from coord.errors import CoordError, ErrorCode, Refused
-from coord.simulation.cluster.actors.users import ROOT_PASSWORD, apply_change, users_on
 from coord.testing.local_cluster import free_base_port
 from coord.transport.zmtp_channel import ZmtpDialer
+from simulation.cluster.actors.users import ROOT_PASSWORD, apply_change, users_on
 from tests import shifted_clock
 from tests.violations import guaranteed
 from tests.waiting import until

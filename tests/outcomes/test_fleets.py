@@ -8,7 +8,6 @@ from functools import partial
 import pytest
 
 from coord.protocol.requests import LeaseRevoke
-from coord.simulation.jobs.schedule_programs import LoopTimer
 from coord.testing.local import LocalCluster
 from coord.workers import App, JobStore, Retry, State
 from coord.workers.functions.call import new_jobs
@@ -16,6 +15,7 @@ from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.testing.kit_functions import KitFunctions
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.worker import Worker
+from simulation.jobs.schedule_programs import LoopTimer
 from tests.workers.worker.running.test_hangs_and_stops import on_virtual_clock, take
 
 

@@ -11,8 +11,8 @@ from coord.raft.messages import (
     VoteReply,
     Written,
 )
-from coord.simulation.cluster.harness.cores import CoreGroup
-from coord.simulation.cluster.harness.lone_core import (
+from simulation.cluster.harness.cores import CoreGroup
+from simulation.cluster.harness.lone_core import (
     CLUSTER,
     ELECTION_TICKS,
     LoneCore,

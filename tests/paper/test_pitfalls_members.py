@@ -3,8 +3,8 @@
 import pytest
 
 from coord.raft.messages import Membership, ProposeMembership
-from coord.simulation.cluster.harness.cores import CoreGroup
-from coord.simulation.cluster.harness.lone_core import ELECTION_TICKS, lone_settings
+from simulation.cluster.harness.cores import CoreGroup
+from simulation.cluster.harness.lone_core import ELECTION_TICKS, lone_settings
 
 pytestmark = pytest.mark.quick
 

@@ -1,8 +1,8 @@
 """What Raft implementations got wrong about reads: stale answers, reused proofs."""
 
 from coord.raft.messages import AppendReply, Heartbeat, HeartbeatReply, ReadIndex, ReadIndexReply
-from coord.simulation.cluster.harness.cores import CoreGroup
-from coord.simulation.cluster.harness.lone_core import ELECTION_TICKS, LoneCore, lone_settings
+from simulation.cluster.harness.cores import CoreGroup
+from simulation.cluster.harness.lone_core import ELECTION_TICKS, LoneCore, lone_settings
 
 
 def group_of(size: int) -> CoreGroup:

@@ -9,8 +9,8 @@ from coord.raft.messages import (
     Propose,
     Received,
 )
-from coord.simulation.cluster.harness.cores import CoreGroup
-from coord.simulation.cluster.harness.lone_core import (
+from simulation.cluster.harness.cores import CoreGroup
+from simulation.cluster.harness.lone_core import (
     CLUSTER,
     ELECTION_TICKS,
     LoneCore,

@@ -10,8 +10,8 @@ from coord.raft.messages import (
     SnapshotReply,
 )
 from coord.raft.progress import ProgressState
-from coord.simulation.cluster.harness.cores import CoreGroup
-from coord.simulation.cluster.harness.lone_core import (
+from simulation.cluster.harness.cores import CoreGroup
+from simulation.cluster.harness.lone_core import (
     ELECTION_TICKS,
     HEARTBEAT_TICKS,
     lone_settings,

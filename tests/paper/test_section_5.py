@@ -21,8 +21,8 @@ from coord.raft.messages import (
     Written,
 )
 from coord.raft.settings import Restored
-from coord.simulation.cluster.harness.cores import CoreGroup
-from coord.simulation.cluster.harness.lone_core import (
+from simulation.cluster.harness.cores import CoreGroup
+from simulation.cluster.harness.lone_core import (
     CLUSTER,
     ELECTION_TICKS,
     HEARTBEAT_TICKS,

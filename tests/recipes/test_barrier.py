@@ -7,8 +7,8 @@ import pytest
 from coord.errors import Misuse
 from coord.recipes.barrier import Barrier, DoubleBarrier, Inside
 from coord.recipes.errors import BarrierFull, NotHolder, SessionLost, StillHeld
-from coord.simulation.cluster.harness.counting_client import CountingClient
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
+from simulation.cluster.harness.counting_client import CountingClient
 
 pytestmark = pytest.mark.quick
 

@@ -18,7 +18,7 @@ from coord.errors import Misuse, NotDone, Refused
 from coord.recipes import blocking
 from coord.recipes.errors import NotHolder, SessionLost, StillHeld
 from coord.recipes.gates.conditions import Signal
-from coord.simulation.cluster.harness.instant_node import InstantDialer, InstantNode
+from simulation.cluster.harness.instant_node import InstantDialer, InstantNode
 from tests.waiting import TIMEOUT_S
 
 NODE = "tcp://node:1"

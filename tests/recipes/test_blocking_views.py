@@ -13,7 +13,7 @@ from coord.client.config.settings import Settings
 from coord.recipes import blocking
 from coord.recipes.monitor import ChangeKind, KeyChange
 from coord.recipes.registry import Instance
-from coord.simulation.cluster.harness.instant_node import InstantDialer, InstantNode
+from simulation.cluster.harness.instant_node import InstantDialer, InstantNode
 from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.quick

@@ -12,8 +12,8 @@ from coord.errors import MaybeDone, Misuse
 from coord.protocol.requests import TxnReply
 from coord.recipes.counter import AtomicValue, Counter, Versioned
 from coord.recipes.errors import Contended, NotANumber
-from coord.simulation.cluster.harness.counting_client import CountingClient
 from coord.testing.local import LocalClient, LocalCluster, in_loop
+from simulation.cluster.harness.counting_client import CountingClient
 
 
 @in_loop

@@ -9,9 +9,9 @@ from coord.protocol.requests import Txn
 from coord.recipes.consumer import Consumer
 from coord.recipes.delay_queue import DelayQueue, Mover
 from coord.recipes.errors import SessionLost
-from coord.simulation.cluster.harness.counting_client import CountingClient
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
 from coord.workers.testing.hand_timer import HandTimer
+from simulation.cluster.harness.counting_client import CountingClient
 
 pytestmark = pytest.mark.quick
 

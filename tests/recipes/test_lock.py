@@ -12,8 +12,8 @@ from coord.recipes.errors import NotHolder, SessionLost, StillHeld
 from coord.recipes.lock import Lock
 from coord.recipes.parts.hold import Hold
 from coord.recipes.semaphore import Semaphore
-from coord.simulation.cluster.harness.counting_client import CountingClient
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
+from simulation.cluster.harness.counting_client import CountingClient
 
 
 async def queued(lock: Lock, session: LocalSession) -> asyncio.Task[Hold]:

@@ -22,8 +22,8 @@ from coord.recipes.latch import Latch
 from coord.recipes.live import Live
 from coord.recipes.partitioner import Partitioner
 from coord.recipes.queue import Queue, QueueSettings
-from coord.simulation.cluster.harness.instant_node import InstantDialer, InstantNode
 from coord.testing.local import LocalCluster, in_loop
+from simulation.cluster.harness.instant_node import InstantDialer, InstantNode
 
 NODE = "tcp://node:1"
 

@@ -13,7 +13,7 @@ from coord.recipes.board import Notice, NoticeBoard
 from coord.recipes.config import Config
 from coord.recipes.monitor import ChangeKind, KeyChange, Monitor
 from coord.recipes.registry import Instance, Registry
-from coord.simulation.cluster.harness.instant_node import InstantDialer, InstantNode
+from simulation.cluster.harness.instant_node import InstantDialer, InstantNode
 
 pytestmark = pytest.mark.quick
 

@@ -18,7 +18,7 @@ from coord.recipes.election import Election
 from coord.recipes.errors import SessionLost
 from coord.recipes.lock import Lock
 from coord.recipes.queue import Queue
-from coord.simulation.cluster.harness.instant_node import InstantDialer, InstantNode
+from simulation.cluster.harness.instant_node import InstantDialer, InstantNode
 
 pytestmark = pytest.mark.quick
 

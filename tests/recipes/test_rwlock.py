@@ -13,8 +13,8 @@ from coord.recipes.lock import Lock
 from coord.recipes.parts.hold import Hold
 from coord.recipes.rwlock import RWLock
 from coord.recipes.semaphore import Semaphore
-from coord.simulation.cluster.harness.counting_client import CountingClient
 from coord.testing.local import LocalCluster, LocalSession, in_loop, settle
+from simulation.cluster.harness.counting_client import CountingClient
 
 
 async def reading(lock: RWLock, session: LocalSession) -> asyncio.Task[Hold]:

@@ -11,8 +11,8 @@ from coord.errors import Misuse
 from coord.recipes.errors import LimitMismatch, NotHolder, SessionLost, StillHeld
 from coord.recipes.parts.hold import Hold
 from coord.recipes.semaphore import Semaphore
-from coord.simulation.cluster.harness.counting_client import CountingClient
 from coord.testing.local import LocalCluster, LocalSession, in_loop, settle
+from simulation.cluster.harness.counting_client import CountingClient
 
 
 async def queued(semaphore: Semaphore, session: LocalSession) -> asyncio.Task[Hold]:

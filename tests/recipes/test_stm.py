@@ -11,8 +11,8 @@ from coord.errors import MaybeDone, Misuse
 from coord.protocol.requests import Compact
 from coord.recipes.errors import Contended
 from coord.recipes.stm import Isolation, Transaction, transact
-from coord.simulation.cluster.harness.counting_client import CountingClient
 from coord.testing.local import LocalClient, LocalCluster, in_loop
+from simulation.cluster.harness.counting_client import CountingClient
 
 pytestmark = pytest.mark.quick
 

@@ -11,7 +11,7 @@ import tarfile
 import tempfile
 from pathlib import Path
 
-from coord.simulation.chaos.node_fleet import NodeFleet
+from simulation.chaos.node_fleet import NodeFleet
 from tests.releases.shop_site import PREVIOUS, ShopSite, extract_previous
 
 # With so little data, a member would otherwise save no snapshot and no part files.

@@ -18,8 +18,8 @@ from pathlib import Path
 import coord
 from coord.client import ops
 from coord.protocol.limits import MIB
-from coord.simulation.chaos.node_fleet import NodeFleet
 from coord.testing.local_cluster import wait_for
+from simulation.chaos.node_fleet import NodeFleet
 from tests.releases import replay
 from tests.releases.record_data import SMALL
 from tests.releases.shop_site import PATIENCE_S, PREVIOUS, extract_previous

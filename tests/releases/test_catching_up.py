@@ -5,7 +5,7 @@ import os
 import pytest
 
 import coord
-from coord.simulation.chaos.node_fleet import NodeFleet
+from simulation.chaos.node_fleet import NodeFleet
 from tests.waiting import TIMEOUT_S, until
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.simulation.chaos.node_fleet import NodeFleet
+from simulation.chaos.node_fleet import NodeFleet
 from tests.releases.shop_site import ROOT, ShopSite
 
 pytestmark = [pytest.mark.integration, pytest.mark.campaign, pytest.mark.timeout(600)]

@@ -8,8 +8,8 @@ import pytest
 
 import coord
 from coord.protocol.limits import MIB
-from coord.simulation.chaos.node_fleet import NodeFleet
 from coord.testing.local_cluster import wait_for
+from simulation.chaos.node_fleet import NodeFleet
 from tests.releases.record_data import SMALL
 from tests.releases.replay import replayed
 from tests.releases.shop_site import PATIENCE_S, ROOT

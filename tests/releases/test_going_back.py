@@ -3,7 +3,7 @@
 import pytest
 
 import coord
-from coord.simulation.chaos.node_fleet import NodeFleet
+from simulation.chaos.node_fleet import NodeFleet
 from tests.releases.shop_site import PATIENCE_S, PREVIOUS
 
 pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(300)]

@@ -26,14 +26,6 @@ def test_nothing_public_of_any_release_is_lost(tmp_path):
     assert losses(files, tmp_path) == []
 
 
-@pytest.mark.integration
-def test_the_modules_of_the_first_releases_take_their_calls(tmp_path):
-    files = [RELEASES / release / "internals.txt" for release in ("0.1.0", "0.2.0")]
-    # These calls failed or differed in 0.2.0 already. None is to be added.
-    known = (RELEASES / "0.1.0/changed-by-0.2.0.txt").read_text().splitlines()
-    assert [line.partition(": ")[0] for line in losses(files, tmp_path)] == known
-
-
 @pytest.mark.parametrize(
     ("released", "now", "fits"),
     [

@@ -10,8 +10,8 @@ import pytest
 
 import coord
 from coord.errors import CoordError
-from coord.simulation.chaos.node_fleet import NodeFleet
 from coord.testing.local_cluster import wait_for
+from simulation.chaos.node_fleet import NodeFleet
 from tests.releases.record_data import SMALL
 from tests.releases.shop_site import PATIENCE_S, PREVIOUS, ROOT, ShopSite
 from tests.violations import guaranteed

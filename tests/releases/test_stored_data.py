@@ -6,7 +6,7 @@ import tarfile
 import pytest
 
 import coord
-from coord.simulation.chaos.node_fleet import NodeFleet
+from simulation.chaos.node_fleet import NodeFleet
 from tests.releases.released_examples import release_number
 from tests.releases.shop_site import ROOT, ShopSite
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.simulation.cluster.harness.scenario import check_file, run_text
+from simulation.cluster.harness.scenario import check_file, run_text
 
 SCENARIOS = sorted(Path(__file__).parent.glob("*.txt"))
 

@@ -4,9 +4,9 @@ from random import Random
 
 import pytest
 
-from coord.simulation.cluster.schedule import Schedule
 from coord.transport.base import LinkEvent, SendResult
 from coord.transport.memory import FaultRates, MemoryNetwork, MemoryPeers
+from simulation.cluster.schedule import Schedule
 
 pytestmark = pytest.mark.quick
 

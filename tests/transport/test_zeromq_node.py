@@ -10,7 +10,6 @@ from dataclasses import replace
 import pytest
 import zmq
 
-from coord.simulation.cluster.harness.listening_node import ListeningNode
 from coord.transport import zeromq_port
 from coord.transport.base import LinkEvent, SendResult, TransportError
 from coord.transport.framing import CLIENT_HEADER
@@ -19,6 +18,7 @@ from coord.transport.settings import LinkSettings, TlsFiles
 from coord.transport.zeromq_channel import ZmqDialer
 from coord.transport.zeromq_node import open_node_transport
 from coord.transport.zmtp_wire import GREETING, ready
+from simulation.cluster.harness.listening_node import ListeningNode
 from tests.waiting import TIMEOUT_S, until
 
 pytestmark = pytest.mark.integration

@@ -17,7 +17,6 @@ from pathlib import Path
 import pytest
 
 from coord.process.usage import open_files
-from coord.simulation.cluster.harness.listening_node import ListeningNode
 from coord.transport import zmtp_listener
 from coord.transport.base import LinkEvent, SendResult
 from coord.transport.settings import LinkSettings
@@ -25,6 +24,7 @@ from coord.transport.zmtp import open_node_transport
 from coord.transport.zmtp_channel import ZmtpDialer
 from coord.transport.zmtp_connection import READ_BYTES, Connection
 from coord.transport.zmtp_wire import GREETING, Decoder, message_head, ping, ready
+from simulation.cluster.harness.listening_node import ListeningNode
 from tests.transport.certificates import Authority
 
 SETTINGS = LinkSettings(

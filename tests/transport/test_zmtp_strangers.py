@@ -12,11 +12,11 @@ from itertools import islice
 import pytest
 import zmq
 
-from coord.simulation.cluster.harness.listening_node import ListeningNode
 from coord.transport.base import LinkEvent, SendResult
 from coord.transport.settings import LinkSettings
 from coord.transport.zeromq_channel import ZmqDialer
 from coord.transport.zmtp_wire import GREETING, ready
+from simulation.cluster.harness.listening_node import ListeningNode
 
 SETTINGS = LinkSettings(
     receive_bytes_max=1000, send_bytes_max=1000, handshake_ms=300, reconnect_ms=10

@@ -1,4 +1,4 @@
-"""Tools for testing an application's jobs. coord's own simulators are in `coord.simulation`.
+"""Tools for testing an application's jobs.
 
 kit                          the test kit: no processes, no cluster, a controlled clock
 kit_world                    its store, worker, steward and relays

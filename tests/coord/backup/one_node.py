@@ -13,7 +13,7 @@ from coord.client import ops
 from coord.errors import ErrorCode, error_from
 from coord.protocol import requests as op
 from coord.protocol.frames import ReadFrame, ReadReply
-from coord.simulation.cluster.harness import lone_node
+from simulation.cluster.harness import lone_node
 
 START_MS = 1_700_000_000_000
 DAY_MS = 86_400_000

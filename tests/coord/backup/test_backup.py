@@ -20,9 +20,9 @@ from coord.errors import Corruption, ErrorCode, Misuse, NotDone, Unavailable, er
 from coord.protocol import limits
 from coord.protocol import requests as op
 from coord.protocol.model import KeyValue
-from coord.simulation.cluster.harness import lone_node
 from coord.wal.identity import IDENTITY_NAME
 from coord.wal.spool import Spool
+from simulation.cluster.harness import lone_node
 from tests.coord.backup.one_node import DAY_MS, START_MS, Cluster, faults, objects
 
 GOLDEN = Path(__file__).parents[2] / "golden/backup-1.json"

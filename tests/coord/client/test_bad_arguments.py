@@ -12,7 +12,7 @@ from coord.client import ops
 from coord.client.client import Client
 from coord.errors import Misuse
 from coord.protocol.requests import Put, TxnOp
-from coord.simulation.cluster.harness.instant_node import InstantNode
+from simulation.cluster.harness.instant_node import InstantNode
 from tests.coord.client.with_node import run
 
 _TOO_LARGE = 2**64

@@ -15,7 +15,7 @@ from coord.client.config.settings import Settings
 from coord.errors import HistoryCompacted, Misuse, Unavailable
 from coord.protocol.frames import WriteFrame
 from coord.protocol.requests import LeaseRevoke
-from coord.simulation.cluster.harness.instant_node import InstantDialer, InstantNode
+from simulation.cluster.harness.instant_node import InstantDialer, InstantNode
 from tests.waiting import TIMEOUT_S
 
 NODE = "tcp://node:1"

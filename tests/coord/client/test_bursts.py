@@ -8,7 +8,7 @@ from coord.errors import ErrorCode, Unavailable
 from coord.protocol import limits
 from coord.protocol.frames import ReadReply, WatchCreate, WatchCreated, work_of
 from coord.protocol.requests import LeaseKeepAlive, Put, Range, RangeReply, Txn, WriteOp
-from coord.simulation.cluster.harness.client_script import Answer, Bench, puts, writing
+from simulation.cluster.harness.client_script import Answer, Bench, puts, writing
 
 A, B = "tcp://a:1", "tcp://b:1"
 

@@ -21,8 +21,8 @@ from coord.errors import (
 )
 from coord.protocol.frames import WriteFrame
 from coord.protocol.requests import LeaseRevoke, LeaseTimeToLive, LeaseTimeToLiveReply, RangeReply
-from coord.simulation.cluster.harness.instant_node import InstantDialer, InstantNode
 from coord.testing.local import settle
+from simulation.cluster.harness.instant_node import InstantDialer, InstantNode
 from tests.coord.client.with_node import NOBODY, NODE, run
 from tests.waiting import until_async
 

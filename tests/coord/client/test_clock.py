@@ -14,7 +14,7 @@ from coord.client.concurrency.portal import Portal
 from coord.client.config.settings import Settings
 from coord.client.sans_io.leases import LeaseKeeper
 from coord.recipes.latch import Latch
-from coord.simulation.cluster.harness.instant_node import InstantDialer, InstantNode
+from simulation.cluster.harness.instant_node import InstantDialer, InstantNode
 
 NODE = "tcp://node:1"
 

@@ -7,8 +7,8 @@ import pytest
 
 from coord.client.client import Client
 from coord.client.sans_io.core import ClientCore
-from coord.simulation.cluster.harness.instant_node import InstantChannel, InstantNode
 from coord.transport.base import LinkEvent
+from simulation.cluster.harness.instant_node import InstantChannel, InstantNode
 from tests.coord.client.with_node import run
 
 

@@ -18,7 +18,7 @@ from coord.protocol.requests import (
     SortTarget,
     WriteOp,
 )
-from coord.simulation.cluster.harness.instant_node import InstantNode
+from simulation.cluster.harness.instant_node import InstantNode
 
 VALUE_BYTES = 100
 

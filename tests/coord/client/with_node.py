@@ -7,7 +7,7 @@ from typing import Any
 
 from coord.client.client import Client
 from coord.client.config.settings import Settings
-from coord.simulation.cluster.harness.instant_node import InstantDialer, InstantNode
+from simulation.cluster.harness.instant_node import InstantDialer, InstantNode
 
 NODE, NOBODY = "tcp://node:1", "tcp://nobody:1"
 Script = Callable[[Client, InstantNode], Coroutine[Any, Any, None]]

@@ -7,7 +7,7 @@ from coord.client.auth import Auth
 from coord.errors import ErrorCode, error_from
 from coord.protocol.frames import ReadFrame, ReadReply
 from coord.protocol.requests import ErrorReply, Range
-from coord.simulation.cluster.harness.lone_node import LoneNode
+from simulation.cluster.harness.lone_node import LoneNode
 
 
 class NodeClient:

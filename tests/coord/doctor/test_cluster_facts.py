@@ -9,9 +9,9 @@ from coord.doctor.cluster_facts import ClockReading, find_cluster_facts
 from coord.doctor.members import Member
 from coord.errors import ErrorCode, Refused, error_from
 from coord.protocol.requests import HashReply, MembersReply, StatusReply
-from coord.simulation.jobs.harness.samples import status
 from coord.testing.local import in_loop, settle
 from coord.workers.testing.hand_timer import HandTimer
+from simulation.jobs.harness.samples import status
 
 pytestmark = pytest.mark.quick
 

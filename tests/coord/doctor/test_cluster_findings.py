@@ -17,8 +17,8 @@ from coord.protocol.requests import (
     PeerStatus,
     StatusReply,
 )
-from coord.simulation.jobs.harness.samples import status
 from coord.version import VERSION
+from simulation.jobs.harness.samples import status
 
 pytestmark = pytest.mark.quick
 

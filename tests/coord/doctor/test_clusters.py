@@ -4,7 +4,7 @@ from typing import Any
 
 from coord.doctor.clusters import foreigners
 from coord.protocol.requests import Caller
-from coord.simulation.jobs.harness.samples import status
+from simulation.jobs.harness.samples import status
 
 
 def _told(**answers: Any) -> list[str]:

@@ -9,7 +9,7 @@ from coord.errors import ErrorCode, error_from
 from coord.protocol.codec import client_frames
 from coord.protocol.frames import ReadFrame
 from coord.protocol.requests import HashState, Put
-from coord.simulation.jobs.harness.samples import status
+from simulation.jobs.harness.samples import status
 from tests.coord.backup.one_node import Cluster
 
 pytestmark = pytest.mark.quick

@@ -9,7 +9,7 @@ from coord.doctor.cluster_facts import ClusterFacts
 from coord.doctor.cluster_findings import cluster_findings
 from coord.doctor.members import Member
 from coord.protocol.requests import MemberStatus, PeerStatus, StatusReply
-from coord.simulation.jobs.harness.samples import status
+from simulation.jobs.harness.samples import status
 
 pytestmark = pytest.mark.quick
 

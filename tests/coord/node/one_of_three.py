@@ -28,11 +28,11 @@ from coord.raft.messages import (
     Vote,
     VoteReply,
 )
-from coord.simulation.cluster.harness.listener import RecordingListener
-from coord.simulation.cluster.harness.lone_node import InstantStorage
 from coord.store.mvcc.packer import PackingSettings
 from coord.transport.base import PeerState
 from coord.version import VERSION
+from simulation.cluster.harness.listener import RecordingListener
+from simulation.cluster.harness.lone_node import InstantStorage
 
 ROUTE = b"route"
 FRAME = WriteFrame(5, 1, 1, (Put(b"k"),))

@@ -47,12 +47,12 @@ from coord.protocol.requests import (
     StatusReply,
     Txn,
 )
-from coord.simulation.cluster.harness.lone_node import CLUSTER, WRITER, LoneNode
 from coord.store.loading.restore import SnapshotLoader
 from coord.store.meter import PAUSE_WORK
 from coord.store.operations import ranges
 from coord.store.scan import FrozenScan
 from coord.store.state_machine import Store
+from simulation.cluster.harness.lone_node import CLUSTER, WRITER, LoneNode
 
 pytestmark = pytest.mark.quick
 

@@ -8,7 +8,7 @@ from coord.protocol.frames import PROTOCOL_VERSION, Hello, WatchCreate
 from coord.protocol.limits import ELECTION_TICKS, HEARTBEAT_TICKS, TICK_MS
 from coord.protocol.requests import LeaseGrant, Put
 from coord.raft.messages import Heartbeat
-from coord.simulation.cluster.harness.lone_node import LoneNode
+from simulation.cluster.harness.lone_node import LoneNode
 from tests.coord.node.one_of_three import Follower, Leader
 
 

@@ -6,7 +6,7 @@ from coord.errors import ErrorCode, error_from
 from coord.node.refusals import refusal_of
 from coord.protocol.frames import ReadReply, WriteFrame, WriteReply
 from coord.protocol.requests import ErrorReply, LeaseGrant, LeaseGrantReply
-from coord.simulation.cluster.harness.lone_node import WRITER, LoneNode
+from simulation.cluster.harness.lone_node import WRITER, LoneNode
 
 _NOT_UTF8 = b"\x92\x01\xa2\xff\xfe"
 _NO_TIMESTAMP = b"\x92\x01\xc7\x0c\xff" + b"\xff" * 12

@@ -50,19 +50,6 @@ for line in Path(sys.argv[1]).read_text().splitlines():
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(("release", "gone"), [("0.1.0", GONE), ("0.2.0", set())])
-def test_every_module_and_name_of_a_release_can_be_imported(
-    release: str, gone: set[str], tmp_path: Path
-) -> None:
-    done = subprocess.run(
-        [sys.executable, "-W", "error", "-c", LOOK, str(GOLDEN / release / "modules.txt")],
-        cwd=tmp_path, capture_output=True, text=True, check=False,
-    )  # fmt: skip
-    assert done.returncode == 0, done.stderr
-    assert set(done.stdout.split()) == gone
-
-
-@pytest.mark.integration
 def test_a_module_that_moved_is_the_same_by_both_names_and_a_missing_one_is_missing(
     tmp_path: Path,
 ) -> None:

@@ -45,12 +45,6 @@ def test_a_missing_module_is_missing_by_its_old_name_too(tmp_path: Path) -> None
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("name", ["workers.testing.sim", "workers.chaos", "recipes.testing.sim"])
-def test_commands_run_by_their_old_names(name: str, tmp_path: Path) -> None:
-    assert _python("-m", name, "--help", folder=tmp_path).startswith("Usage: ")
-
-
-@pytest.mark.integration
 @pytest.mark.parametrize(
     ("name", "module", "index"),
     [

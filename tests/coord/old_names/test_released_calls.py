@@ -14,14 +14,14 @@ from coord.protocol.codec import client_frames
 from coord.protocol.frames import WriteFrame
 from coord.protocol.model import Cause, KeyValue
 from coord.protocol.requests import Put
-from coord.simulation.cluster.actors.users import users_on
-from coord.simulation.cluster.harness.lone_node import LoneNode
 from coord.store.meter import PAUSE_WORK
 from coord.store.mvcc.history import History
 from coord.store.mvcc.leases import Leases
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.store import JobStore
+from simulation.cluster.actors.users import users_on
+from simulation.cluster.harness.lone_node import LoneNode
 from tests.coord.node.one_of_three import OneOfThree
 from tests.releases.interface import resolve
 

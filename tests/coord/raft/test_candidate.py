@@ -14,7 +14,7 @@ from coord.raft.messages import (
     Vote,
     VoteReply,
 )
-from coord.simulation.cluster.harness.lone_core import CLUSTER, ELECTION_TICKS, LoneCore, entries_of
+from simulation.cluster.harness.lone_core import CLUSTER, ELECTION_TICKS, LoneCore, entries_of
 
 pytestmark = pytest.mark.quick
 

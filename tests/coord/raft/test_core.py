@@ -22,7 +22,7 @@ from coord.raft.messages import (
     Written,
 )
 from coord.raft.settings import Restored
-from coord.simulation.cluster.harness.lone_core import (
+from simulation.cluster.harness.lone_core import (
     ELECTION_TICKS,
     LoneCore,
     entries_of,

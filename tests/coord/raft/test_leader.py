@@ -19,7 +19,7 @@ from coord.raft.messages import (
     Transfer,
     VoteReply,
 )
-from coord.simulation.cluster.harness.lone_core import (
+from simulation.cluster.harness.lone_core import (
     CLUSTER,
     ELECTION_TICKS,
     HEARTBEAT_TICKS,

@@ -10,7 +10,7 @@ from coord.raft.messages import (
     PreVoteReply,
     Role,
 )
-from coord.simulation.cluster.harness.lone_core import ELECTION_TICKS, LoneCore
+from simulation.cluster.harness.lone_core import ELECTION_TICKS, LoneCore
 
 pytestmark = pytest.mark.quick
 

@@ -5,7 +5,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from coord.raft.log import NO_TERM, Log
-from coord.simulation.cluster.harness.lone_core import entries_of
+from simulation.cluster.harness.lone_core import entries_of
 
 
 def make(*terms: int, base: int = 0, base_term: int = 0) -> Log:

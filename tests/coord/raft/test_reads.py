@@ -9,7 +9,7 @@ from coord.raft.messages import (
     ReadIndex,
     ReadIndexReply,
 )
-from coord.simulation.cluster.harness.lone_core import (
+from simulation.cluster.harness.lone_core import (
     CLUSTER,
     ELECTION_TICKS,
     HEARTBEAT_TICKS,

@@ -4,7 +4,7 @@ import pytest
 
 from coord.raft.messages import Append, AppendReply, HeartbeatReply, Message, Propose
 from coord.raft.progress import ProgressState
-from coord.simulation.cluster.harness.lone_core import HEARTBEAT_TICKS, LoneCore
+from simulation.cluster.harness.lone_core import HEARTBEAT_TICKS, LoneCore
 
 pytestmark = pytest.mark.quick
 

@@ -3,7 +3,7 @@
 import pytest
 
 from coord.raft.messages import Effects, Transfer
-from coord.simulation.cluster.harness.cores import CoreGroup
+from simulation.cluster.harness.cores import CoreGroup
 
 
 def _rolled_back(commits: int) -> tuple[CoreGroup, list[int]]:

@@ -15,8 +15,8 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition,
 from coord.protocol.ids import NodeId
 from coord.raft.membership import all_nodes
 from coord.raft.messages import Membership, ProposeMembership, Transfer
-from coord.simulation.cluster.harness.cores import CoreGroup
-from coord.simulation.cluster.harness.storm import Storm, storm_settings
+from simulation.cluster.harness.cores import CoreGroup
+from simulation.cluster.harness.storm import Storm, storm_settings
 
 STEPS = 2500
 ANY = st.integers(0, 1_000_000)

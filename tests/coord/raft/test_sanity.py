@@ -46,7 +46,7 @@ from coord.raft.messages import (
 )
 from coord.raft.sanity import NUMBER_MAX, is_sensible
 from coord.raft.settings import Restored
-from coord.simulation.cluster.harness.lone_core import CLUSTER, LoneCore, entries_of, lone_settings
+from simulation.cluster.harness.lone_core import CLUSTER, LoneCore, entries_of, lone_settings
 
 KINDS: tuple[type[Any], ...] = (
     PreVote,

@@ -30,7 +30,7 @@ from coord.raft.messages import (
     Vote,
 )
 from coord.raft.progress import ProgressState
-from coord.simulation.cluster.harness.lone_core import (
+from simulation.cluster.harness.lone_core import (
     CLUSTER,
     ELECTION_TICKS,
     HEARTBEAT_TICKS,

@@ -17,8 +17,8 @@ from coord.raft.messages import (
     TimeoutNow,
     Transfer,
 )
-from coord.simulation.cluster.harness.cores import CoreGroup
-from coord.simulation.cluster.harness.lone_core import ELECTION_TICKS, LoneCore
+from simulation.cluster.harness.cores import CoreGroup
+from simulation.cluster.harness.lone_core import ELECTION_TICKS, LoneCore
 
 
 def _sparing() -> CoreGroup:

@@ -3,7 +3,7 @@
 import pytest
 
 from coord.raft.messages import Heartbeat, PreVote, PreVoteReply, Role, Vote, VoteReply
-from coord.simulation.cluster.harness.lone_core import CLUSTER, ELECTION_TICKS, LoneCore
+from simulation.cluster.harness.lone_core import CLUSTER, ELECTION_TICKS, LoneCore
 
 pytestmark = pytest.mark.quick
 

@@ -15,13 +15,13 @@ from coord.raft.messages import (
     SnapshotInstalled,
     SnapshotMeta,
 )
-from coord.simulation.cluster.machines.disk import SimulatedDisk
-from coord.simulation.cluster.machines.storage import SimulatedStorage
 from coord.store.mvcc.packer import PackingSettings
 from coord.store.state_machine import Store
 from coord.wal.identity import Identity
 from coord.wal.interfaces import Completion, SnapshotSaved
 from coord.wal.part_files import is_part_name
+from simulation.cluster.machines.disk import SimulatedDisk
+from simulation.cluster.machines.storage import SimulatedStorage
 
 OWNER = Identity(ClusterId(7), NodeId(1))
 

@@ -32,13 +32,13 @@ from coord.protocol.requests import (
     SortTarget,
     Txn,
 )
-from coord.simulation.cluster.harness.feed import Feed, load
 from coord.store import budget, dedup
 from coord.store.loading import replay
 from coord.store.mvcc import keyspace
 from coord.store.mvcc.packer import PackingSettings
 from coord.store.packed import page
 from coord.store.state_machine import Store
+from simulation.cluster.harness.feed import Feed, load
 
 GOLDEN = json.loads((Path(__file__).parents[2] / "golden" / "entries-2.json").read_text())
 ALL = Range(b"k", b"l")

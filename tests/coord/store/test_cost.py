@@ -30,7 +30,6 @@ from coord.protocol.requests import (
     SortTarget,
     Txn,
 )
-from coord.simulation.cluster.harness.feed import Feed, load
 from coord.store.dedup import INTERNAL_WRITER
 from coord.store.loading.restore import SnapshotLoader
 from coord.store.meter import PAUSE_WORK
@@ -38,6 +37,7 @@ from coord.store.mvcc import keyspace
 from coord.store.mvcc.packer import PackingSettings
 from coord.store.packed import block
 from coord.wal.snapshot import CHUNK_BYTES_MAX
+from simulation.cluster.harness.feed import Feed, load
 
 KEYS, VALUE = 2000, bytes(8000)  # 16 MB when they are unpacked
 ALLOWED_BYTES = 6 * MIB

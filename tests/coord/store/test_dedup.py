@@ -16,8 +16,8 @@ from coord.protocol.requests import (
     WriteOp,
     WriterReply,
 )
-from coord.simulation.cluster.harness.feed import Feed
 from coord.store.dedup import Writer, freeze_writer
+from simulation.cluster.harness.feed import Feed
 
 pytestmark = pytest.mark.quick
 

@@ -19,13 +19,13 @@ from coord.protocol.requests import (
     SortTarget,
     TxnReply,
 )
-from coord.simulation.cluster.checks.reference_store import DumbStore
-from coord.simulation.cluster.harness.feed import Feed, load
-from coord.simulation.cluster.harness.store_ops import Draws
 from coord.store import footprint, order
 from coord.store.mvcc import by_number, history, keyspace, leases
 from coord.store.operations import ranges, reads
 from coord.store.snapshots.snapshot import Snapshot
+from simulation.cluster.checks.reference_store import DumbStore
+from simulation.cluster.harness.feed import Feed, load
+from simulation.cluster.harness.store_ops import Draws
 
 
 def plain(reply: Any) -> Any:

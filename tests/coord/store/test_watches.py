@@ -6,10 +6,10 @@ import pytest
 
 from coord.protocol.model import Cause, Event, EventKind, KeyValue
 from coord.protocol.requests import Put, Txn
-from coord.simulation.cluster.checks.reference_store import covers
-from coord.simulation.cluster.harness.feed import Feed
 from coord.store.spans import prefix_end
 from coord.store.watches import EventBatch, WatchIndex, WatchSpec, select
+from simulation.cluster.checks.reference_store import covers
+from simulation.cluster.harness.feed import Feed
 
 OLD = KeyValue(b"old", b"", 1, 1, 1)
 

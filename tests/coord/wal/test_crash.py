@@ -12,11 +12,11 @@ from random import Random
 
 import pytest
 
-from coord.simulation.cluster.harness.log_driver import LogDriver, raw_snapshot
-from coord.simulation.cluster.harness.logs import OWNER, entry, meta, reopen, write
-from coord.simulation.cluster.machines.disk import SimulatedCrash, SimulatedDisk
-from coord.simulation.cluster.machines.storage import SimulatedStorage
 from coord.wal.interfaces import SnapshotSaved
+from simulation.cluster.harness.log_driver import LogDriver, raw_snapshot
+from simulation.cluster.harness.logs import OWNER, entry, meta, reopen, write
+from simulation.cluster.machines.disk import SimulatedCrash, SimulatedDisk
+from simulation.cluster.machines.storage import SimulatedStorage
 
 Script = Callable[[LogDriver], None]
 

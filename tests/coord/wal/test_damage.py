@@ -4,17 +4,6 @@ import pytest
 
 from coord.errors import Corruption
 from coord.raft.messages import HardState
-from coord.simulation.cluster.harness.logs import (
-    OWNER,
-    TINY_FILES,
-    entry,
-    meta,
-    reopen,
-    save_snapshot,
-    tear,
-    write,
-)
-from coord.simulation.cluster.machines.disk import SimulatedDisk
 from coord.wal import record
 from coord.wal.interfaces import Recovered
 from coord.wal.items import Marked, decode_items
@@ -26,6 +15,17 @@ from coord.wal.segment import (
     segment_number,
 )
 from coord.wal.wal import Wal
+from simulation.cluster.harness.logs import (
+    OWNER,
+    TINY_FILES,
+    entry,
+    meta,
+    reopen,
+    save_snapshot,
+    tear,
+    write,
+)
+from simulation.cluster.machines.disk import SimulatedDisk
 
 
 def opened(disk: SimulatedDisk) -> Wal:

@@ -23,9 +23,6 @@ from coord.raft.messages import (
     SnapshotMeta,
     Write,
 )
-from coord.simulation.cluster.harness.log_driver import raw_snapshot
-from coord.simulation.cluster.harness.logs import OWNER
-from coord.simulation.cluster.machines.disk import SimulatedDisk
 from coord.wal import record
 from coord.wal.identity import decode_identity, encode_identity
 from coord.wal.items import SnapshotMark, decode_items, encode_entry_head, encode_hard_state
@@ -37,6 +34,9 @@ from coord.wal.snapshot import read_chunks, read_head
 from coord.wal.snapshot_files import SnapshotFiles, open_chunks
 from coord.wal.wal import Wal
 from coord.wal.watermark import Watermark, decode_watermark, encode_watermark
+from simulation.cluster.harness.log_driver import raw_snapshot
+from simulation.cluster.harness.logs import OWNER
+from simulation.cluster.machines.disk import SimulatedDisk
 
 GOLDEN = Path(__file__).parents[2] / "golden" / "wal"
 LINK = Link(log=0x1122334455667788, sequence=3, previous=0xDEADBEEF)

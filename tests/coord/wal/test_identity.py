@@ -6,7 +6,11 @@ import pytest
 
 from coord.errors import Corruption, Misuse, Unavailable
 from coord.protocol.ids import ClusterId, NodeId
-from coord.simulation.cluster.harness.logs import (
+from coord.wal.disk import RealDisk
+from coord.wal.identity import IDENTITY_NAME, Identity, decode_identity, encode_identity
+from coord.wal.segment import segment_name
+from coord.wal.wal import Wal
+from simulation.cluster.harness.logs import (
     OWNER,
     TINY_FILES,
     entry,
@@ -15,11 +19,7 @@ from coord.simulation.cluster.harness.logs import (
     save_snapshot,
     write,
 )
-from coord.simulation.cluster.machines.disk import SimulatedDisk
-from coord.wal.disk import RealDisk
-from coord.wal.identity import IDENTITY_NAME, Identity, decode_identity, encode_identity
-from coord.wal.segment import segment_name
-from coord.wal.wal import Wal
+from simulation.cluster.machines.disk import SimulatedDisk
 
 
 def used() -> SimulatedDisk:

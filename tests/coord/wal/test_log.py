@@ -7,7 +7,14 @@ import pytest
 
 from coord.errors import Corruption
 from coord.raft.messages import HardState
-from coord.simulation.cluster.harness.logs import (
+from coord.wal.record import padded
+from coord.wal.segment import (
+    HEAD_BYTES,
+    segment_name,
+    segment_number,
+)
+from coord.wal.wal import Wal
+from simulation.cluster.harness.logs import (
     OWNER,
     TINY_FILES,
     entry,
@@ -17,14 +24,7 @@ from coord.simulation.cluster.harness.logs import (
     tear,
     write,
 )
-from coord.simulation.cluster.machines.disk import SimulatedCrash, SimulatedDisk
-from coord.wal.record import padded
-from coord.wal.segment import (
-    HEAD_BYTES,
-    segment_name,
-    segment_number,
-)
-from coord.wal.wal import Wal
+from simulation.cluster.machines.disk import SimulatedCrash, SimulatedDisk
 
 
 def opened(disk: SimulatedDisk) -> Wal:

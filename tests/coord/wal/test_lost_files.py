@@ -6,8 +6,14 @@ from random import Random
 import pytest
 
 from coord.errors import Corruption
-from coord.simulation.cluster.faults import FileDamage
-from coord.simulation.cluster.harness.logs import (
+from coord.wal.log import LogSettings
+from coord.wal.salvage import salvage
+from coord.wal.scrub import PASS_CHECKS
+from coord.wal.segment import segment_name, segment_numbers
+from coord.wal.wal import Wal
+from coord.wal.watermark import WATERMARK_NAME
+from simulation.cluster.faults import FileDamage
+from simulation.cluster.harness.logs import (
     OWNER,
     TINY_FILES,
     entry,
@@ -16,14 +22,8 @@ from coord.simulation.cluster.harness.logs import (
     save_snapshot,
     write,
 )
-from coord.simulation.cluster.machines.damage import copy_of, damage
-from coord.simulation.cluster.machines.disk import SimulatedDisk
-from coord.wal.log import LogSettings
-from coord.wal.salvage import salvage
-from coord.wal.scrub import PASS_CHECKS
-from coord.wal.segment import segment_name, segment_numbers
-from coord.wal.wal import Wal
-from coord.wal.watermark import WATERMARK_NAME
+from simulation.cluster.machines.damage import copy_of, damage
+from simulation.cluster.machines.disk import SimulatedDisk
 
 pytestmark = pytest.mark.quick
 

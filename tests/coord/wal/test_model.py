@@ -13,9 +13,9 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
-from coord.simulation.cluster.harness.log_driver import LogDriver, raw_snapshot
-from coord.simulation.cluster.harness.logs import entry, meta, write
-from coord.simulation.cluster.machines.disk import SimulatedCrash, SimulatedDisk
+from simulation.cluster.harness.log_driver import LogDriver, raw_snapshot
+from simulation.cluster.harness.logs import entry, meta, write
+from simulation.cluster.machines.disk import SimulatedCrash, SimulatedDisk
 
 pytestmark = pytest.mark.quick
 

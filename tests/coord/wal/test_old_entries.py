@@ -7,7 +7,12 @@ import pytest
 
 from coord.protocol.ids import NodeId
 from coord.raft.messages import EntriesRead, EntriesWanted
-from coord.simulation.cluster.harness.logs import (
+from coord.wal.interfaces import LogRetention
+from coord.wal.items import SnapshotMark
+from coord.wal.jobs import CheckFolder, ContinueRead, do_file_job
+from coord.wal.kept_segments import KEPT_SUFFIX
+from coord.wal.wal import Wal
+from simulation.cluster.harness.logs import (
     OWNER,
     TINY_FILES,
     entry,
@@ -16,13 +21,8 @@ from coord.simulation.cluster.harness.logs import (
     save_snapshot,
     write,
 )
-from coord.simulation.cluster.machines.damage import damage_kept_segment
-from coord.simulation.cluster.machines.disk import SimulatedCrash, SimulatedDisk
-from coord.wal.interfaces import LogRetention
-from coord.wal.items import SnapshotMark
-from coord.wal.jobs import CheckFolder, ContinueRead, do_file_job
-from coord.wal.kept_segments import KEPT_SUFFIX
-from coord.wal.wal import Wal
+from simulation.cluster.machines.damage import damage_kept_segment
+from simulation.cluster.machines.disk import SimulatedCrash, SimulatedDisk
 
 pytestmark = pytest.mark.quick
 

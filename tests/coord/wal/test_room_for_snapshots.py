@@ -4,7 +4,7 @@ import pytest
 
 from coord.protocol.requests import Put
 from coord.raft.messages import ChunkReceived, SnapshotInstalled
-from coord.simulation.cluster.harness.feed import Feed
+from simulation.cluster.harness.feed import Feed
 from tests.coord.store.on_disk import OnDisk, meta_of
 
 pytestmark = pytest.mark.quick

@@ -5,11 +5,11 @@ import hashlib
 import pytest
 
 from coord.errors import Corruption
-from coord.simulation.cluster.harness.log_driver import raw_snapshot
-from coord.simulation.cluster.harness.logs import OWNER, meta
-from coord.simulation.cluster.machines.disk import SimulatedDisk
 from coord.wal.disk import File
 from coord.wal.snapshot import CHUNK_BYTES_MAX, SnapshotWriter, read_chunks, read_digest, read_head
+from simulation.cluster.harness.log_driver import raw_snapshot
+from simulation.cluster.harness.logs import OWNER, meta
+from simulation.cluster.machines.disk import SimulatedDisk
 
 
 def file_of(data: bytes) -> File:

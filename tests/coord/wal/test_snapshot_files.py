@@ -14,8 +14,12 @@ from coord.raft.messages import (
     SnapshotInstalled,
     SnapshotMeta,
 )
-from coord.simulation.cluster.harness.log_driver import raw_snapshot
-from coord.simulation.cluster.harness.logs import (
+from coord.wal.interfaces import SnapshotSaved
+from coord.wal.items import SnapshotMark
+from coord.wal.snapshot_files import SnapshotFiles, open_chunks
+from coord.wal.wal import Wal
+from simulation.cluster.harness.log_driver import raw_snapshot
+from simulation.cluster.harness.logs import (
     OWNER,
     TINY_FILES,
     entry,
@@ -23,11 +27,7 @@ from coord.simulation.cluster.harness.logs import (
     save_snapshot,
     write,
 )
-from coord.simulation.cluster.machines.disk import SimulatedDisk
-from coord.wal.interfaces import SnapshotSaved
-from coord.wal.items import SnapshotMark
-from coord.wal.snapshot_files import SnapshotFiles, open_chunks
-from coord.wal.wal import Wal
+from simulation.cluster.machines.disk import SimulatedDisk
 
 
 def empty_shelf(disk: SimulatedDisk) -> SnapshotFiles:

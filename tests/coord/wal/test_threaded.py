@@ -18,9 +18,6 @@ from coord.raft.messages import (
     SnapshotInstalled,
     Written,
 )
-from coord.simulation.cluster.harness.log_driver import raw_snapshot
-from coord.simulation.cluster.harness.logs import OWNER, TINY_FILES, entry, meta, reopen, write
-from coord.simulation.cluster.machines.disk import SimulatedDisk
 from coord.wal.identity import Identity
 from coord.wal.interfaces import Completion, SnapshotSaved
 from coord.wal.threaded import (
@@ -29,6 +26,9 @@ from coord.wal.threaded import (
     ThreadedStorage,
     open_storage,
 )
+from simulation.cluster.harness.log_driver import raw_snapshot
+from simulation.cluster.harness.logs import OWNER, TINY_FILES, entry, meta, reopen, write
+from simulation.cluster.machines.disk import SimulatedDisk
 from tests.waiting import TIMEOUT_S
 
 

@@ -13,8 +13,8 @@ from coord.backup.archive import Archive
 from coord.backup.replay import restore
 from coord.cli.main import main
 from coord.process.clock import unix_ms
-from coord.simulation.chaos.node_fleet import started_fleet
 from coord.testing.local_cluster import stop
+from simulation.chaos.node_fleet import started_fleet
 from tests.violations import guaranteed
 from tests.waiting import TIMEOUT_S, until
 

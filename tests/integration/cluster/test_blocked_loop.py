@@ -16,13 +16,13 @@ from coord import aio
 from coord.auth.records import Access, Permission
 from coord.errors import Misuse
 from coord.recipes import Build, Leadership, Lock, Presence, SessionLost
-from coord.simulation.cluster.actors.users import apply_change, user_ops, users_on
 from coord.testing.local import in_loop
 from coord.testing.local_cluster import started_cluster
 from coord.workers.jobs.keys import Places
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
+from simulation.cluster.actors.users import apply_change, user_ops, users_on
 from tests.waiting import until
 
 pytestmark = pytest.mark.integration

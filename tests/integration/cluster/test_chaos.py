@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from coord.simulation.chaos.cluster.campaign import Campaign, Plan
 from coord.testing.local_cluster import started_cluster
+from simulation.chaos.cluster.campaign import Campaign, Plan
 from tests.violations import guaranteed
 
 

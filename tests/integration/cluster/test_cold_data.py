@@ -9,7 +9,7 @@ import pytest
 import coord
 from coord import ops
 from coord.protocol.requests import RangeReply
-from coord.simulation.chaos.node_fleet import started_fleet
+from simulation.chaos.node_fleet import started_fleet
 from tests.integration.cluster.test_sick_machines import THREE, follow, last_words, shell
 from tests.waiting import until
 

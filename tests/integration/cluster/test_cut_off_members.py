@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import coord
-from coord.simulation.chaos.node_fleet import NodeFleet, started_fleet
+from simulation.chaos.node_fleet import NodeFleet, started_fleet
 from tests.waiting import until
 
 pytestmark = pytest.mark.integration

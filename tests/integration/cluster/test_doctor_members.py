@@ -17,11 +17,11 @@ from coord import aio
 from coord.cli.security.alerts_role import alerts_permissions
 from coord.node.data_folder.folder import Folder
 from coord.raft.messages import Write
-from coord.simulation.chaos.node_fleet import NodeFleet, started_fleet
 from coord.wal.disk import RealDisk
 from coord.wal.wal import Wal
 from coord.workers.alerts.check import run_check
 from coord.workers.jobs.store import JobStore
+from simulation.chaos.node_fleet import NodeFleet, started_fleet
 from tests.host_warnings import doctor_findings
 from tests.waiting import TIMEOUT_S, until
 

@@ -10,9 +10,9 @@ import pytest
 
 import coord
 from coord.protocol.limits import MIB
-from coord.simulation.chaos.node_fleet import NodeFleet
 from coord.testing.local_cluster import stop, wait_for
 from coord.workers import App
+from simulation.chaos.node_fleet import NodeFleet
 from tests.small_disks import SmallDisks, is_refused
 
 pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(900)]

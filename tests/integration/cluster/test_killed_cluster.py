@@ -6,7 +6,7 @@ import pytest
 
 import coord
 from coord.recipes import blocking
-from coord.simulation.chaos.node_fleet import started_fleet
+from simulation.chaos.node_fleet import started_fleet
 from tests.releases.shop_site import PATIENCE_S, PREVIOUS, ROOT, ShopSite
 
 pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(600)]

@@ -12,11 +12,11 @@ import zmq
 from msgspec import msgpack
 
 import coord
-from coord.simulation.chaos.cluster.campaign import Plan
-from coord.simulation.chaos.cluster.mixed import TRANSPORTS, MixedCampaign
-from coord.simulation.chaos.node_fleet import started_fleet
 from coord.testing.local_cluster import started_cluster
 from coord.transport.framing import CLIENT_HEADER
+from simulation.chaos.cluster.campaign import Plan
+from simulation.chaos.cluster.mixed import TRANSPORTS, MixedCampaign
+from simulation.chaos.node_fleet import started_fleet
 from tests.transport.slow_link import slow_link
 from tests.violations import guaranteed
 from tests.waiting import TIMEOUT_S

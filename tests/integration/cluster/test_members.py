@@ -8,7 +8,7 @@ import pytest
 
 import coord
 from coord.errors import ErrorCode, Refused, Unavailable
-from coord.simulation.chaos.node_fleet import NodeFleet, started_fleet
+from simulation.chaos.node_fleet import NodeFleet, started_fleet
 from tests.waiting import until
 
 pytestmark = pytest.mark.integration

@@ -16,8 +16,8 @@ import coord
 from coord.monitoring.address import host_and_port
 from coord.monitoring.metrics import Kind
 from coord.node.server.metrics import METRICS
-from coord.simulation.chaos.node_fleet import NodeFleet
 from coord.testing.local_cluster import LocalProcesses, started_cluster, stop
+from simulation.chaos.node_fleet import NodeFleet
 from tests.host_warnings import HOST_WARNING
 from tests.waiting import until
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 import coord
-from coord.simulation.chaos.node_fleet import NodeFleet, started_fleet
+from simulation.chaos.node_fleet import NodeFleet, started_fleet
 from tests.violations import guaranteed
 from tests.waiting import until
 

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 import coord
-from coord.simulation.chaos.node_fleet import started_fleet
 from coord.testing.local_cluster import stop
+from simulation.chaos.node_fleet import started_fleet
 from tests.house.test_chart import ON, needs_helm, only, rendered
 from tests.waiting import until
 

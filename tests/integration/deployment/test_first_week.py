@@ -13,8 +13,8 @@ import pytest
 import coord
 from coord.auth.records import Access, Permission
 from coord.certificates.folder import AUTHORITY
-from coord.simulation.cluster.actors.users import apply_change, user_ops, users_on
 from coord.testing.local_cluster import started_cluster, stop
+from simulation.cluster.actors.users import apply_change, user_ops, users_on
 from tests.waiting import until
 
 pytestmark = pytest.mark.integration

@@ -9,8 +9,8 @@ from click.testing import CliRunner
 
 import coord
 from coord.cli.main import main
-from coord.simulation.chaos.node_fleet import READY_S, started_fleet
-from coord.simulation.cluster.actors.users import ROOT_PASSWORD, users_on
+from simulation.chaos.node_fleet import READY_S, started_fleet
+from simulation.cluster.actors.users import ROOT_PASSWORD, users_on
 from tests.waiting import until
 
 pytestmark = pytest.mark.integration

@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from coord.simulation.chaos.jobs.campaign import Campaign
-from coord.simulation.chaos.jobs.fleet import Fleet
-from coord.simulation.chaos.jobs.nemesis import Hit
-from coord.simulation.chaos.jobs.plan import Plan
 from coord.testing.local_cluster import started_cluster
+from simulation.chaos.jobs.campaign import Campaign
+from simulation.chaos.jobs.fleet import Fleet
+from simulation.chaos.jobs.nemesis import Hit
+from simulation.chaos.jobs.plan import Plan
 from tests.violations import guaranteed
 
 

@@ -12,13 +12,13 @@ import pytest
 
 import coord
 from coord.recipes.parts.timer import WallTimer
-from coord.simulation.jobs.harness.schedule_world import due_of
 from coord.testing.local_cluster import started_cluster, stop
 from coord.workers.blocking import ScheduleStore
 from coord.workers.jobs.job import Job, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.schedules.schedule import Every, Overlap, Schedule
 from coord.workers.timetable.times import parse_time
+from simulation.jobs.harness.schedule_world import due_of
 from tests import waiting
 
 pytestmark = pytest.mark.integration

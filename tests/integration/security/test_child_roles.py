@@ -6,11 +6,11 @@ from msgspec.structs import replace
 import coord
 from coord.client.auth import permission
 from coord.errors import Refused
-from coord.simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from coord.testing.local_cluster import started_cluster
 from coord.workers import App, State, Unique, roles
 from coord.workers.jobs.job import Job, encode_job
 from coord.workers.jobs.lifecycle.durable import Mark, marked
+from simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 
 pytestmark = pytest.mark.integration
 WITHOUT_RESTARTS = (

@@ -8,8 +8,8 @@ import pytest
 
 import coord
 from coord.auth.records import Access, Permission
-from coord.simulation.cluster.actors.users import apply_change, user_ops, users_on
 from coord.testing.local_cluster import started_cluster
+from simulation.cluster.actors.users import apply_change, user_ops, users_on
 from tests.coord.gateway.api import Api, etcdserverpb
 from tests.coord.gateway.servers import running_gateway
 from tests.coord.gateway.streams import refusal

@@ -18,10 +18,10 @@ from coord.cli.main import main
 from coord.protocol.requests import Txn
 from coord.recipes import Election
 from coord.recipes.blocking import Lock
-from coord.simulation.cluster.actors.users import ROOT_PASSWORD, apply_change, user_ops, users_on
 from coord.testing.local_cluster import LocalProcesses, started_cluster
 from coord.transport.settings import TlsFiles
 from coord.workers import App
+from simulation.cluster.actors.users import ROOT_PASSWORD, apply_change, user_ops, users_on
 from tests.transport.certificates import Authority, authority
 from tests.violations import guaranteed
 from tests.waiting import until

@@ -14,7 +14,7 @@ from coord.cli.demo.index.display import make_display
 from coord.cli.demo.index.keys import PUBLISHED, Root
 from coord.cli.demo.index.summary import Summary
 from coord.protocol.requests import Txn
-from coord.simulation.cluster.actors.users import apply_change, user_ops, users_on
+from simulation.cluster.actors.users import apply_change, user_ops, users_on
 from tests.transport.certificates import Authority, authority
 
 __all__ = ["authority"]

@@ -18,8 +18,8 @@ from coord.node.membership.page_notices import RecentNotices
 from coord.protocol.codec import client_frames
 from coord.protocol.frames import Hello
 from coord.protocol.requests import StatusReply
-from coord.simulation.cluster.actors.users import apply_change, user_ops, users_on
 from coord.testing.local_cluster import started_cluster
+from simulation.cluster.actors.users import apply_change, user_ops, users_on
 from tests.waiting import until
 from tests.workers.console.served import serving
 

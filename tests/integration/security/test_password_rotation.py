@@ -5,9 +5,9 @@ import pytest
 import coord
 from coord.auth import scram
 from coord.errors import ErrorCode, Refused
-from coord.simulation.cluster.actors.users import ITERATIONS, ROOT_PASSWORD, user_ops, users_on
 from coord.testing.local_cluster import started_cluster
 from coord.workers import roles
+from simulation.cluster.actors.users import ITERATIONS, ROOT_PASSWORD, user_ops, users_on
 from tests.waiting import until
 
 pytestmark = pytest.mark.integration

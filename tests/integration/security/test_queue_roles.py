@@ -14,7 +14,6 @@ from coord.cli.main import main
 from coord.client import ops
 from coord.client.auth import permission
 from coord.errors import Refused
-from coord.simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from coord.testing.local_cluster import started_cluster
 from coord.workers import App, BadArguments, Flow, Gate, Order, Signal, Unique, WhenTaken, roles
 from coord.workers.jobs.calls.new_job import NewJob
@@ -23,6 +22,7 @@ from coord.workers.jobs.states import State
 from coord.workers.limits.rule import Rule
 from coord.workers.outbox.receipts import enqueue_rows, shorten_receipts
 from coord.workers.outbox.rows import Row
+from simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 
 pytestmark = pytest.mark.integration
 SPACE, ITEM = b"coord/", "5" + "0" * 20

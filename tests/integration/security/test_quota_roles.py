@@ -6,10 +6,10 @@ import pytest
 
 import coord
 from coord.client.auth import permission
-from coord.simulation.cluster.actors.users import user_ops, users_on
 from coord.testing.local_cluster import started_cluster
 from coord.workers import App, Job, Quota, QuotaExceeded, State, roles
 from coord.workers.jobs.admission.quota_guard import accepted_work
+from simulation.cluster.actors.users import user_ops, users_on
 
 pytestmark = pytest.mark.integration
 

@@ -15,7 +15,6 @@ import coord
 from coord.auth import records
 from coord.cli.main import main
 from coord.client.auth import permission
-from coord.simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from coord.testing.local_cluster import started_cluster
 from coord.workers import (
     App,
@@ -28,6 +27,7 @@ from coord.workers import (
     Stage,
     listed,
 )
+from simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from tests.waiting import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]

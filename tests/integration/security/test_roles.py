@@ -17,11 +17,11 @@ import coord
 from coord.cli.main import main
 from coord.client.auth import permission
 from coord.errors import ErrorCode, Refused
-from coord.simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from coord.testing.local_cluster import LocalProcesses, started_cluster
 from coord.workers import App, roles
 from coord.workers.builds.reports import read_builds
 from coord.workers.jobs.keys import Places
+from simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from tests.waiting import TIMEOUT_S, until, until_async
 
 pytestmark = pytest.mark.integration

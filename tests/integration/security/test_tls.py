@@ -16,9 +16,9 @@ from coord.auth.records import Access, Permission
 from coord.certificates import issuer
 from coord.certificates.folder import AUTHORITY, CertificateFolder
 from coord.errors import Unavailable
-from coord.simulation.chaos.node_fleet import NodeFleet, started_fleet
-from coord.simulation.cluster.actors.users import apply_change, user_ops, users_on
 from coord.testing.local_cluster import started_cluster
+from simulation.chaos.node_fleet import NodeFleet, started_fleet
+from simulation.cluster.actors.users import apply_change, user_ops, users_on
 from tests.waiting import until
 
 pytestmark = pytest.mark.integration

@@ -3,12 +3,12 @@
 import asyncio
 
 from coord.process.echo import Echo
-from coord.simulation.cluster.virtual_loop import pause
 from coord.workers.child_protocol import Failed, Finished, Loaded, Recall, Recalled, RunJob, Started
 from coord.workers.errors import AppNotLoaded
 from coord.workers.jobs.fleet.functions import Batching, Parameters
 from coord.workers.worker.children.child_process import ChildProcess
 from coord.workers.worker.held_call import jobs_of
+from simulation.cluster.virtual_loop import pause
 
 IMPOSSIBLE_PID = 1 << 30  # above that of any real process, because the pool signals its children
 IMPORT_S = 0.4

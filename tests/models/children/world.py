@@ -11,8 +11,6 @@ from unittest.mock import Mock, patch
 
 from attrs import define
 
-from coord.simulation.cluster.virtual_loop import VirtualLoop, pause
-from coord.simulation.jobs.schedule_programs import LoopTimer
 from coord.testing.local import LocalCluster
 from coord.workers import Job, JobStore, Limit, PoolSettings, Worker, WorkerSettings
 from coord.workers.jobs.keys import Places
@@ -21,6 +19,8 @@ from coord.workers.limits.store import LimitStore
 from coord.workers.worker.children.child_pool import ChildPool
 from coord.workers.worker.children.run_times import RunTimes
 from coord.workers.worker.shutdown import Urgency
+from simulation.cluster.virtual_loop import VirtualLoop, pause
+from simulation.jobs.schedule_programs import LoopTimer
 from tests.models.children.children import Machine
 from tests.models.children.scenarios import JOB_GAPS_S
 

@@ -14,8 +14,8 @@ from coord.recipes.consumer import Consumer
 from coord.recipes.errors import SessionLost, StaleClaim
 from coord.recipes.gates.signal_gate import SignalGate
 from coord.recipes.queue import Claimed, Queue, QueueSettings
-from coord.simulation.cluster.harness.counting_client import CountingClient
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
+from simulation.cluster.harness.counting_client import CountingClient
 
 R = TypeVar("R")
 Taking = asyncio.Task[list[Claimed]]

@@ -11,12 +11,12 @@ from unittest import mock
 from coord.doctor.cluster_facts import ClusterFacts
 from coord.doctor.members import Member
 from coord.protocol.requests import BackupStatus, MachineStatus
-from coord.simulation.jobs.harness.samples import status
 from coord.workers import App, AsyncFlow, AsyncKit, PipelineBuilder, ProblemStore, Snooze
 from coord.workers.alerts.check import run_check
 from coord.workers.alerts.monitor import Monitor, MonitorSettings
 from coord.workers.alerts.receivers.pagers import Pager
 from coord.workers.doctor.run_health import read_run_health
+from simulation.jobs.harness.samples import status
 
 MINUTE_MS = 60_000
 HOUR_MS = 60 * MINUTE_MS

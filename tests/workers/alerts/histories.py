@@ -15,7 +15,7 @@ from itertools import product
 
 from attrs import Factory, define
 
-from coord.simulation.cluster.violation import Violation
+from simulation.cluster.violation import Violation
 from tests.workers.alerts.faulty_site import CHECKS, DAY_MS, HOUR_MS, open_site
 
 ERRORS = ("provider is down", "provider is overloaded", "key is revoked")

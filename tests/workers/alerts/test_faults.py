@@ -17,7 +17,6 @@ from coord.doctor.members import Member
 from coord.errors import ErrorCode, Unavailable
 from coord.protocol.requests import BackupStatus
 from coord.recipes.parts.line import lease_name
-from coord.simulation.jobs.harness.samples import status
 from coord.testing.local import in_loop
 from coord.version import VERSION
 from coord.workers import App, AsyncKit, Job, NoRetry, ProblemStore
@@ -30,6 +29,7 @@ from coord.workers.doctor.import_failures import (
 )
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.worker_registry import CurrentJob, WorkerEntry, read_entry
+from simulation.jobs.harness.samples import status
 from tests.tiers import sampled
 from tests.workers.alerts.test_monitor import Inbox
 

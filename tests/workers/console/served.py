@@ -15,9 +15,9 @@ import pytest
 
 from coord import aio
 from coord.client.config.credentials import Access
-from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
+from simulation.jobs.harness.hand_worker import HandWorker
 
 IN_BROWSER = [
     pytest.mark.integration,

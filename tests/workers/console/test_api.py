@@ -7,7 +7,6 @@ import pytest
 
 from coord.celery.keys import Keys, space_prefix
 from coord.client import ops
-from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.workers.flows.plain_values import encode_value
 from coord.workers.flows.records import Kind, Record, Status, encode_record
 from coord.workers.jobs.calls.new_job import NewJob
@@ -17,6 +16,7 @@ from coord.workers.jobs.lifecycle.transitions import end_held
 from coord.workers.jobs.states import State
 from coord.workers.outbox.receipts import enqueue_rows
 from coord.workers.outbox.rows import Row
+from simulation.jobs.harness.hand_worker import HandWorker
 from tests.workers.console.conftest import Browser
 from tests.workers.console.served import bury
 

@@ -6,12 +6,12 @@ import time
 import pytest
 from msgspec.structs import replace
 
-from coord.simulation.jobs.harness.steward_term import new_term
 from coord.workers import Cron, Pipeline, Schedule, ScheduleStore, Signal, Stage, State, listed
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.run_info import local_time
 from coord.workers.schedules.scheduler.chore import ScheduleChore
 from coord.workers.testing.hand_timer import HandTimer
+from simulation.jobs.harness.steward_term import new_term
 from tests.violations import guaranteed
 from tests.waiting import until_async
 from tests.workers.console.gallery import SIZES

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 import coord
-from coord.simulation.cluster.actors.users import user_ops, users_on
 from coord.testing.local_cluster import started_cluster
 from coord.workers import Gate, GateStore, Signal, roles
+from simulation.cluster.actors.users import user_ops, users_on
 from tests.waiting import TIMEOUT_S
 from tests.workers.console.served import IN_BROWSER, serving
 from tests.workers.console.test_proxy import ROOT, nginx

@@ -16,12 +16,12 @@ from coord.client.auth import permission
 from coord.protocol.model import KeyValue
 from coord.recipes import Election, Lock, RWLock, Semaphore
 from coord.recipes.registry import Instance, Registry
-from coord.simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from coord.testing.local_cluster import started_cluster
 from coord.workers.console.coordination import locks
 from coord.workers.console.coordination.display import key_json, key_text, parse_key
 from coord.workers.console.coordination.key_space import KeySpace
 from coord.workers.jobs.keys import Places
+from simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from tests.workers.console.conftest import browse, reaching
 
 pytestmark = pytest.mark.integration

@@ -5,13 +5,13 @@ import time
 
 import pytest
 
-from coord.simulation.jobs.harness.steward_term import new_term
 from coord.workers import Cron, Job, Schedule, ScheduleStore, State
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.run_info import local_time
 from coord.workers.schedules.scheduler.chore import ScheduleChore
 from coord.workers.testing.hand_timer import HandTimer
+from simulation.jobs.harness.steward_term import new_term
 from tests.violations import guaranteed
 from tests.waiting import until_async
 from tests.workers.console.served import IN_BROWSER, bury

@@ -11,9 +11,9 @@ import pytest
 
 import coord
 from coord.client.config.credentials import Access
-from coord.simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from coord.testing.local_cluster import started_cluster
 from coord.workers import Job, roles
+from simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from tests.waiting import TIMEOUT_S, until
 from tests.workers.console.served import IN_BROWSER, serving
 

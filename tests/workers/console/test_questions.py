@@ -1,10 +1,10 @@
 """An action changes what its question showed, and nothing else."""
 
-from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.workers import Cron, Job, Schedule, ScheduleStore, Signal, State
 from coord.workers.gates import Gate, GateStore
 from coord.workers.jobs.job import Attempt
 from coord.workers.jobs.lifecycle.transitions import retry
+from simulation.jobs.harness.hand_worker import HandWorker
 from tests.dates import far_cron
 from tests.workers.console.served import IN_BROWSER, bury
 

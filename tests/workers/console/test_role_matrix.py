@@ -23,7 +23,6 @@ from coord.cli.main import main
 from coord.cli.security.ready_made_roles import kinds, permissions_of
 from coord.client import ops
 from coord.errors import ErrorCode, Refused
-from coord.simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from coord.testing.local_cluster import started_cluster
 from coord.workers import App, Approval, Gate, Pipeline, Signal, Stage
 from coord.workers.flows.plain_values import encode_value
@@ -38,6 +37,7 @@ from coord.workers.jobs.states import State
 from coord.workers.limits.rule import Rule
 from coord.workers.pipelines.spec import JobTemplate
 from coord.workers.worker_registry import WorkerCommand, WorkerEntry, send_command
+from simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from tests.workers.console.conftest import Browser, browse, reaching
 
 pytestmark = pytest.mark.integration

@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from coord.simulation.jobs.harness.steward_term import new_term
 from coord.workers import Calendar, Cron, Job, Overlap, Schedule, ScheduleStore, Signal
 from coord.workers.pipelines.chore import PipelineChore
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.schedules.scheduler.chore import ScheduleChore
+from simulation.jobs.harness.steward_term import new_term
 from tests.waiting import until
 from tests.workers.console.chromium import Page
 from tests.workers.console.conftest import Browser

@@ -5,7 +5,6 @@ import re
 
 import pytest
 
-from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.testing.local import in_loop
 from coord.workers import App
 from coord.workers.gates.conditions import Signal
@@ -16,6 +15,7 @@ from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.schedule import Cron, Schedule
 from coord.workers.schedules.store import ScheduleStore
+from simulation.jobs.harness.hand_worker import HandWorker
 from tests.waiting import until
 from tests.workers.console.served import IN_BROWSER, bury, serving
 from tests.workers.console.shop import running_worker

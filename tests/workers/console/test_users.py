@@ -12,12 +12,12 @@ import coord
 from coord.auth import tokens
 from coord.client.config.credentials import Access
 from coord.errors import CoordError
-from coord.simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from coord.testing.local_cluster import LocalProcesses, started_cluster
 from coord.workers import roles
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import Job
 from coord.workers.schedules.scheduler import requested_runs
+from simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from tests.workers.console.chromium import Page
 from tests.workers.console.conftest import Browser, browse, reaching
 from tests.workers.console.served import IN_BROWSER, bury, serving

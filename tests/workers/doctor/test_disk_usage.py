@@ -8,13 +8,13 @@ import pytest
 from coord.doctor.cluster_facts import ClusterFacts
 from coord.doctor.cluster_findings import cluster_findings
 from coord.doctor.members import Member
-from coord.simulation.jobs.harness.samples import status
 from coord.testing.local import in_loop
 from coord.workers.alerts.check import run_check
 from coord.workers.doctor.disk_usage import estimate_usage, find_disk_usage
 from coord.workers.doctor.facts import find_facts
 from coord.workers.jobs.job import Job, JobOutcome, encode_outcome
 from coord.workers.jobs.states import State
+from simulation.jobs.harness.samples import status
 from tests.workers.jobs.stored_logs import store_log
 
 pytestmark = pytest.mark.quick

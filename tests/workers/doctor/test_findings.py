@@ -13,9 +13,6 @@ from coord.doctor.members import Member
 from coord.errors import Unavailable
 from coord.protocol.requests import RangeReply, StatusReply
 from coord.recipes.progress import Progress
-from coord.simulation.jobs.harness.hand_worker import HandWorker
-from coord.simulation.jobs.harness.samples import entry, in_office, on_the_roll, ready, status
-from coord.simulation.jobs.harness.skewed_timer import SkewedTimer
 from coord.testing.local import LocalClient, LocalCluster, in_loop
 from coord.version import VERSION
 from coord.workers.doctor.facts import Facts, find_facts
@@ -32,6 +29,9 @@ from coord.workers.schedules.schedule import Every, Schedule
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.worker_registry import CurrentJob
+from simulation.jobs.harness.hand_worker import HandWorker
+from simulation.jobs.harness.samples import entry, in_office, on_the_roll, ready, status
+from simulation.jobs.harness.skewed_timer import SkewedTimer
 
 pytestmark = pytest.mark.quick
 

@@ -10,7 +10,6 @@ import pytest
 
 from coord.doctor.finding import warning
 from coord.errors import Misuse
-from coord.simulation.jobs.harness.samples import entry, in_office, on_the_roll
 from coord.testing.local import LocalCluster
 from coord.workers import (
     AnyOf,
@@ -45,6 +44,7 @@ from coord.workers.statistics.counts import LastSuccess
 from coord.workers.statistics.writer import StatisticsWriter
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.timetable.intervals import Cause, Interval
+from simulation.jobs.harness.samples import entry, in_office, on_the_roll
 
 pytestmark = pytest.mark.quick
 

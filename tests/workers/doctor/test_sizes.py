@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from benchmarks.console.reports import TROUBLES, fill, missed_by_metrics, plant, scrape, subject_of
 from coord.client import ops
-from coord.simulation.jobs.harness.samples import entry, on_the_roll
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers import Every, Gate, Limit, Pipeline, Schedule, Signal, Stage
 from coord.workers.doctor.facts import find_facts, quick_facts
@@ -33,6 +32,7 @@ from coord.workers.pipelines.spec import JobTemplate
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.testing.hand_timer import HandTimer
+from simulation.jobs.harness.samples import entry, on_the_roll
 
 
 async def reports(store):

@@ -25,8 +25,6 @@ from coord.monitoring.metrics import read_metrics
 from coord.protocol.requests import BackupStatus, MachineStatus
 from coord.recipes import Build
 from coord.recipes.parts.line import lease_name
-from coord.simulation.jobs.harness.hand_worker import HandWorker
-from coord.simulation.jobs.harness.samples import status
 from coord.version import VERSION
 from coord.workers import (
     AllOf,
@@ -75,6 +73,8 @@ from coord.workers.schedules.schedule import CatchUp, Cron
 from coord.workers.testing.kit_flows import NotDeterministic
 from coord.workers.timetable.times import parse_time
 from coord.workers.worker_registry import CurrentJob, WorkerEntry
+from simulation.jobs.harness.hand_worker import HandWorker
+from simulation.jobs.harness.samples import status
 
 pytest.importorskip("starlette")
 MINUTE_MS, HOUR_MS, DAY_MS = 60_000, 3_600_000, 86_400_000

@@ -5,12 +5,12 @@ import asyncio
 import pytest
 
 from coord.errors import ErrorCode, Refused
-from coord.simulation.jobs.harness.faulty_client import Fault, FaultyClient
-from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers import Job, JobStore, State
 from coord.workers.events.chore import EventChore
 from coord.workers.events.subscription import Subscription, subscribe_ops
+from simulation.jobs.harness.faulty_client import Fault, FaultyClient
+from simulation.jobs.harness.steward_term import new_term
 
 pytestmark = pytest.mark.quick
 

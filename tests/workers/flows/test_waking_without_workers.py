@@ -5,7 +5,6 @@ from typing import Any
 import msgspec
 import pytest
 
-from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.testing.local import in_loop, settle
 from coord.version import VERSION
 from coord.workers import Job
@@ -15,6 +14,7 @@ from coord.workers.flows.waker import CHANGE_SETTLES_MS, WakeChore
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.worker_registry import WorkerEntry
+from simulation.jobs.harness.job_world import JobWorld, at_work
 
 
 def worker(name: str, *queues: str, **fields: Any) -> WorkerEntry:

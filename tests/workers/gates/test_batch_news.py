@@ -4,7 +4,6 @@ from typing import Any
 
 import pytest
 
-from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.testing.local import in_loop, settle
 from coord.workers import Gate, QueueSize, State
 from coord.workers.gates import chore
@@ -15,6 +14,7 @@ from coord.workers.jobs.job import Job
 from coord.workers.jobs.operations.filling import filling_prefix
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.chore import AdmissionChore
+from simulation.jobs.harness.job_world import JobWorld, at_work
 
 pytestmark = pytest.mark.quick
 

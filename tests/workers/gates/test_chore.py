@@ -14,8 +14,6 @@ from coord.client.ops import Text
 from coord.errors import Misuse
 from coord.protocol.requests import Compact
 from coord.recipes.errors import Contended
-from coord.simulation.jobs.harness.hand_worker import HandWorker
-from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import LocalClient, LocalCluster, LocalWatch, in_loop, settle
 from coord.workers import Quota, QuotaStore
 from coord.workers.errors import UnknownGate
@@ -49,6 +47,8 @@ from coord.workers.jobs.operations.filling import (
 from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.testing.hand_timer import START_UNIX_MS, HandTimer
+from simulation.jobs.harness.hand_worker import HandWorker
+from simulation.jobs.harness.steward_term import new_term
 
 GOLDEN = Path(__file__).parents[2] / "golden" / "filling-1.json"
 

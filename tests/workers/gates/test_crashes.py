@@ -6,9 +6,6 @@ import pytest
 
 from coord.errors import MaybeDone
 from coord.recipes.errors import NotLeader
-from coord.simulation.jobs.harness.faulty_client import Fault, FaultyClient
-from coord.simulation.jobs.harness.hand_worker import HandWorker
-from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.gates.chore import HISTORY_MAX, HISTORY_SLACK, GateChore
 from coord.workers.gates.conditions import AnyOf, QueueSize, Signal
@@ -18,6 +15,9 @@ from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.hand_timer import HandTimer
+from simulation.jobs.harness.faulty_client import Fault, FaultyClient
+from simulation.jobs.harness.hand_worker import HandWorker
+from simulation.jobs.harness.steward_term import new_term
 
 BATCHES = 3
 CYCLES = ["set", *["opened", "shut"] * BATCHES]

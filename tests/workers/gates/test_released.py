@@ -5,7 +5,6 @@ import asyncio
 import pytest
 
 from coord.errors import Misuse, Refused
-from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.testing.local import in_loop, settle
 from coord.workers import (
     AllOf,
@@ -28,6 +27,7 @@ from coord.workers.jobs.fleet.functions import RELEASED
 from coord.workers.jobs.job import Job
 from coord.workers.worker.children.child_pool import RunTimes
 from coord.workers.worker.running.dispatcher import Dispatcher
+from simulation.jobs.harness.job_world import JobWorld, at_work
 
 
 def _app(**options):

@@ -4,10 +4,10 @@ import asyncio
 
 import pytest
 
-from coord.simulation.jobs.harness.job_world import JobWorld
 from coord.workers import Job, JobId, JobStore, State
 from coord.workers.errors import UnknownJob
 from coord.workers.jobs.logs import LAST_S, LogPiece, encode_piece, follow_log
+from simulation.jobs.harness.job_world import JobWorld
 from tests.workers.worker.running.test_hangs_and_stops import on_virtual_clock
 
 pytestmark = pytest.mark.quick

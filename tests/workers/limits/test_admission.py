@@ -6,9 +6,6 @@ from typing import Any
 import pytest
 
 from coord.errors import ErrorCode, MaybeDone
-from coord.simulation.jobs.harness.faulty_client import FaultyClient
-from coord.simulation.jobs.harness.job_world import JobWorld, at_work, read_held
-from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import in_loop, settle
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import Job, JobId, decode_job
@@ -18,6 +15,9 @@ from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.rule import Rule
 from coord.workers.limits.store import LimitStore
 from coord.workers.steward.due import DueChore
+from simulation.jobs.harness.faulty_client import FaultyClient
+from simulation.jobs.harness.job_world import JobWorld, at_work, read_held
+from simulation.jobs.harness.steward_term import new_term
 
 
 def _limits(world: JobWorld) -> LimitStore:

@@ -2,10 +2,10 @@
 
 import pytest
 
-from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.testing.local import in_loop, settle
 from coord.workers import Job, JobId, JobStore, Limit, LimitStore, WhenTaken
 from coord.workers.limits.chore import AdmissionChore
+from simulation.jobs.harness.job_world import JobWorld, at_work
 
 pytestmark = pytest.mark.quick
 

@@ -2,12 +2,12 @@
 
 import pytest
 
-from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.testing.local import in_loop, settle
 from coord.workers import Job, JobStore, Limit
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.store import LimitStore
 from coord.workers.monitoring.job_counts import count_jobs
+from simulation.jobs.harness.job_world import JobWorld, at_work
 
 RUNNING = 16
 

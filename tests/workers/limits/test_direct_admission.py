@@ -11,8 +11,6 @@ from coord.client import ops
 from coord.errors import ErrorCode, error_from
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Txn
-from coord.simulation.jobs.harness.job_world import JobWorld, at_work, read_held
-from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import in_loop, settle
 from coord.workers.jobs.admission import direct_admission
 from coord.workers.jobs.admission.direct_admission import AGAIN_MS, SUMMED_MAX, invitation_op
@@ -30,6 +28,8 @@ from coord.workers.limits.pauses import pause_limit
 from coord.workers.limits.rule import Limit
 from coord.workers.limits.store import LimitStore, count_limits
 from coord.workers.testing.hand_timer import HandTimer
+from simulation.jobs.harness.job_world import JobWorld, at_work, read_held
+from simulation.jobs.harness.steward_term import new_term
 from tests.recipes.partitioned import LaggingClient
 
 READY, PARKED = State.READY, State.PARKED

@@ -6,8 +6,6 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from coord.simulation.jobs.harness.job_world import JobWorld
-from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import in_loop
 from coord.workers import Gate, Job, Limit, LimitStore, Order, Signal
 from coord.workers.jobs.admission.direct_admission import invitation_op
@@ -17,6 +15,8 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.limits.bucket import Bucket
 from coord.workers.limits.ledger import refund_in, refund_op, settlement_ops, units_in
 from coord.workers.pipelines.spec import JobTemplate
+from simulation.jobs.harness.job_world import JobWorld
+from simulation.jobs.harness.steward_term import new_term
 
 pytestmark = pytest.mark.quick
 

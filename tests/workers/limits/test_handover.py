@@ -8,11 +8,6 @@ from random import Random
 import pytest
 
 from coord.recipes.parts.timer import WallTimer
-from coord.simulation.jobs.harness.faulty_client import FaultyClient
-from coord.simulation.jobs.harness.hand_worker import HandWorker, passing_slots
-from coord.simulation.jobs.harness.job_world import JobWorld, at_work
-from coord.simulation.jobs.harness.slow_client import SlowClient
-from coord.simulation.jobs.job_rules import JobRules
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers import App, PoolSettings, Worker, WorkerSettings
 from coord.workers.jobs.calls.new_job import NewJob
@@ -25,6 +20,11 @@ from coord.workers.limits.rule import Limit
 from coord.workers.limits.store import LimitStore
 from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.worker.shutdown import Urgency
+from simulation.jobs.harness.faulty_client import FaultyClient
+from simulation.jobs.harness.hand_worker import HandWorker, passing_slots
+from simulation.jobs.harness.job_world import JobWorld, at_work
+from simulation.jobs.harness.slow_client import SlowClient
+from simulation.jobs.job_rules import JobRules
 from tests.recipes.partitioned import LaggingClient
 
 JOB = Job("f", limits=("disk",))

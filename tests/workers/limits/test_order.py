@@ -3,7 +3,6 @@
 import pytest
 
 from coord.errors import Misuse
-from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.testing.local import in_loop, settle
 from coord.workers import (
     App,
@@ -27,6 +26,7 @@ from coord.workers import (
 from coord.workers.jobs.calls import order
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.revoker import CLAIM_TIMEOUT_MS
+from simulation.jobs.harness.job_world import JobWorld, at_work
 
 ORDERED = Job("f", limits=("@order.a",))
 

@@ -3,12 +3,12 @@
 import pytest
 
 from coord.errors import Misuse
-from coord.simulation.jobs.harness.faulty_client import FaultyClient
-from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.testing.local import in_loop, settle
 from coord.workers import Job, Limit, LimitStore
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.store import read_rules
+from simulation.jobs.harness.faulty_client import FaultyClient
+from simulation.jobs.harness.job_world import JobWorld, at_work
 
 pytestmark = pytest.mark.quick
 

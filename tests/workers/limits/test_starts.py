@@ -4,7 +4,6 @@ import asyncio
 
 import pytest
 
-from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.testing.local import in_loop, settle
 from coord.workers import App, Gate, Kit, Limit, Signal, State
 from coord.workers.gates.chore import GateChore
@@ -16,6 +15,7 @@ from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.revoker import CLAIM_TIMEOUT_MS
 from coord.workers.limits.store import LimitStore, read_limits
 from coord.workers.steward.chore import commit_txns_after
+from simulation.jobs.harness.job_world import JobWorld, at_work
 
 JOB = Job("f", limits=("api",))
 

@@ -3,12 +3,12 @@
 import pytest
 
 from coord.errors import Misuse, Unavailable
-from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.testing.local import in_loop, settle
 from coord.workers.jobs.job import Job
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.rule import Rule
 from coord.workers.limits.store import LimitStore
+from simulation.jobs.harness.job_world import JobWorld, at_work
 
 
 def _store(world: JobWorld) -> LimitStore:

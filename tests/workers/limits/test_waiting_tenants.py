@@ -5,7 +5,6 @@ import pytest
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import read_keys
-from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.testing.local import in_loop, settle
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import Job
@@ -16,6 +15,7 @@ from coord.workers.limits.rule import Limit
 from coord.workers.limits.store import LimitStore
 from coord.workers.limits.usage import Usage
 from coord.workers.steward import bulk_reads
+from simulation.jobs.harness.job_world import JobWorld, at_work
 
 
 @pytest.mark.parametrize("waiting_in", ["q", "r"])

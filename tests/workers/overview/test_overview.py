@@ -10,7 +10,6 @@ from coord.client.ops import Text
 from coord.doctor.members import Member
 from coord.errors import Unavailable
 from coord.protocol.requests import MembersReply, MemberState, RangeReply
-from coord.simulation.jobs.harness.samples import entry, in_office, on_the_roll, ready, status
 from coord.testing.local import LocalClient, LocalCluster, in_loop
 from coord.workers.doctor.facts import find_facts
 from coord.workers.jobs.queries.queues import QueueView
@@ -21,6 +20,7 @@ from coord.workers.overview.text import as_json, head, parts, span_text
 from coord.workers.overview.values import Overview, Rates, rates
 from coord.workers.testing.hand_timer import START_UNIX_MS, HandTimer
 from coord.workers.worker_registry import CurrentJob
+from simulation.jobs.harness.samples import entry, in_office, on_the_roll, ready, status
 
 pytestmark = pytest.mark.quick
 

@@ -3,12 +3,12 @@
 import pytest
 
 from coord.errors import Misuse
-from coord.simulation.jobs.harness.pipeline_world import PipelineWorld
 from coord.testing.local import in_loop
 from coord.workers.gates.conditions import AllOf, Ended, JobExists, Signal, Size
 from coord.workers.pipelines.checks import check
 from coord.workers.pipelines.run import decode_pipeline, encode
 from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline, Stage
+from simulation.jobs.harness.pipeline_world import PipelineWorld
 
 A = (JobTemplate("a"),)
 

@@ -2,13 +2,13 @@
 
 import pytest
 
-from coord.simulation.jobs.harness.pipeline_world import PipelineWorld
 from coord.testing.local import in_loop, settle
 from coord.workers.gates.conditions import AllOf, AnyOf, Signal, Size, Time
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.run import RunState, StageState
 from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline, Stage
 from coord.workers.testing.hand_timer import START_UNIX_MS
+from simulation.jobs.harness.pipeline_world import PipelineWorld
 
 pytestmark = pytest.mark.quick
 

@@ -8,7 +8,6 @@ import pytest
 from coord.client.ops import Text
 from coord.errors import Misuse
 from coord.protocol.requests import Compact, Compare, Put, TxnOp, TxnReply
-from coord.simulation.jobs.harness.pipeline_world import PipelineWorld
 from coord.testing.local import LocalClient, LocalCluster, LocalWatch, in_loop, settle
 from coord.workers.errors import UnknownPipeline
 from coord.workers.gates.conditions import (
@@ -26,6 +25,7 @@ from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.testing.kit import Kit
+from simulation.jobs.harness.pipeline_world import PipelineWorld
 from tests.workers.pipelines.shop import Shop
 
 HOUR_MS = 3_600_000

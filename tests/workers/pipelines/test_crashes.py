@@ -7,11 +7,11 @@ from collections.abc import Iterable
 import pytest
 
 from coord.protocol.requests import Compare, TxnOp, TxnReply
-from coord.simulation.jobs.harness.pipeline_world import PipelineWorld
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.pipelines import release
 from coord.workers.pipelines.run import Run, RunState
 from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline, Stage
+from simulation.jobs.harness.pipeline_world import PipelineWorld
 
 SPEC = Pipeline(
     "p",

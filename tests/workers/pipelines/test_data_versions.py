@@ -6,7 +6,6 @@ import pytest
 from structlog.testing import capture_logs
 
 from coord.errors import Refused
-from coord.simulation.jobs.combinations.mortal_kit import MortalKit
 from coord.workers import (
     AnyOf,
     App,
@@ -29,6 +28,7 @@ from coord.workers.errors import UnknownPipeline
 from coord.workers.formatting.pipeline_text import run_json
 from coord.workers.formatting.run_text import record_row
 from coord.workers.recovery.restore import uncancel
+from simulation.jobs.combinations.mortal_kit import MortalKit
 from tests.workers.pipelines.sales import doctor
 from tests.workers.pipelines.versioned_sales import DAY, SETTINGS, VersionedSales
 

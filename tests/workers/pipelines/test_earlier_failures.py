@@ -6,10 +6,10 @@ import pytest
 from msgspec.structs import replace
 
 from coord.recipes.parts.interfaces import next_batch
-from coord.simulation.jobs.job_rules import JobRules
 from coord.workers import NoRetry, PipelineBuilder, State, all_done
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import encode_outcome
+from simulation.jobs.job_rules import JobRules
 from tests.workers.pipelines.sales import doctor, march
 
 pytestmark = pytest.mark.quick

@@ -3,8 +3,6 @@
 import msgspec
 import pytest
 
-from coord.simulation.jobs.harness.pipeline_world import PipelineWorld
-from coord.simulation.jobs.harness.samples import entry, on_the_roll
 from coord.testing.local import in_loop, settle
 from coord.workers.errors import UnknownJob
 from coord.workers.gates.conditions import AllOf, Signal, Time
@@ -24,6 +22,8 @@ from coord.workers.limits.store import LimitStore
 from coord.workers.pipelines.job_explanation import explain_job
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.testing.hand_timer import START_UNIX_MS
+from simulation.jobs.harness.pipeline_world import PipelineWorld
+from simulation.jobs.harness.samples import entry, on_the_roll
 
 pytestmark = pytest.mark.quick
 

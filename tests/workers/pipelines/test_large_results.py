@@ -4,7 +4,6 @@ from typing import Any
 
 import pytest
 
-from coord.simulation.jobs.harness.pipeline_world import PipelineWorld
 from coord.testing.local import in_loop
 from coord.workers import (
     App,
@@ -16,6 +15,7 @@ from coord.workers import (
 )
 from coord.workers.jobs.job import RESULT_BYTES_MAX, JobOutcome, encode_outcome
 from coord.workers.testing.kit import Kit
+from simulation.jobs.harness.pipeline_world import PipelineWorld
 
 app = App()
 

@@ -7,13 +7,13 @@ import pytest
 
 from coord.client import ops
 from coord.recipes.progress import Progress
-from coord.simulation.jobs.harness.pipeline_world import PipelineWorld
 from coord.testing.local import in_loop, settle
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.lifecycle.transitions import enqueue
 from coord.workers.pipelines.progress import GroupProgress, PipelineProgress, Rollup, roll_up
 from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.tally import Tally
+from simulation.jobs.harness.pipeline_world import PipelineWorld
 
 pytestmark = pytest.mark.quick
 

@@ -13,10 +13,6 @@ import msgspec
 import pytest
 
 from coord.protocol.requests import TxnOp
-from coord.simulation.jobs.harness.faulty_client import Fault
-from coord.simulation.jobs.harness.hand_worker import HandWorker, Held
-from coord.simulation.jobs.harness.pipeline_world import PipelineWorld
-from coord.simulation.jobs.harness.slow_client import SlowClient
 from coord.testing.local import in_loop, settle
 from coord.workers.errors import NothingToRetry, PipelineEnded, PipelineRuns
 from coord.workers.gates.conditions import Signal
@@ -28,6 +24,10 @@ from coord.workers.pipelines.keys import stage_of
 from coord.workers.pipelines.run import RunState, StageState
 from coord.workers.pipelines.spawns import adding, joined
 from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline, Stage
+from simulation.jobs.harness.faulty_client import Fault
+from simulation.jobs.harness.hand_worker import HandWorker, Held
+from simulation.jobs.harness.pipeline_world import PipelineWorld
+from simulation.jobs.harness.slow_client import SlowClient
 
 SEEDS = range(100)
 STEPS = 40

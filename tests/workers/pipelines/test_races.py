@@ -10,7 +10,6 @@ import pytest
 from coord.client.ops import Text, key_bytes
 from coord.process.lazy_log import LazyLog
 from coord.protocol.requests import Compare, RangeReply, Txn, TxnOp, TxnReply
-from coord.simulation.jobs.harness.pipeline_world import PipelineWorld
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -20,6 +19,7 @@ from coord.workers.pipelines.chore import PipelineChore
 from coord.workers.pipelines.run import RunState, StageState
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.steward.steward import PAUSE_MS_MIN, Steward
+from simulation.jobs.harness.pipeline_world import PipelineWorld
 
 KEEP_MS = 60_000
 PAIR = Pipeline("p", (Stage("s", (JobTemplate("a"), JobTemplate("b")), on_failure="continue"),))

@@ -9,9 +9,6 @@ import pytest
 
 from coord.protocol.limits import MIB
 from coord.recipes.parts.timer import WallTimer
-from coord.simulation.jobs.harness.faulty_client import Fault, FaultyClient
-from coord.simulation.jobs.harness.job_world import read_held
-from coord.simulation.jobs.harness.pipeline_world import PipelineWorld
 from coord.testing.local import LocalClient, LocalSession, in_loop, settle
 from coord.workers import (
     App,
@@ -36,6 +33,9 @@ from coord.workers.pipelines.result_pages import LIST_BYTES_MAX, LIST_ITEMS_MAX,
 from coord.workers.pipelines.spec import JobTemplate
 from coord.workers.worker.committing.committer import Committer
 from coord.workers.worker.held_job import HeldJob, Settled, decide_next_step
+from simulation.jobs.harness.faulty_client import Fault, FaultyClient
+from simulation.jobs.harness.job_world import read_held
+from simulation.jobs.harness.pipeline_world import PipelineWorld
 
 GOLDEN = Path(__file__).parents[2] / "golden" / "result-pages-1.json"
 LONG = [f"/data/müller/{n}/".ljust(4_000, "x") for n in range(300)]

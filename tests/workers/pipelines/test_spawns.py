@@ -3,13 +3,13 @@
 import pytest
 
 from coord.errors import Misuse
-from coord.simulation.jobs.harness.pipeline_world import PipelineWorld
 from coord.testing.local import in_loop, settle
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.lifecycle.transitions import enqueue
 from coord.workers.pipelines.run import RunState, StageState
 from coord.workers.pipelines.spawns import adding, joined
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
+from simulation.jobs.harness.pipeline_world import PipelineWorld
 
 pytestmark = pytest.mark.quick
 

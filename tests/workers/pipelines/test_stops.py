@@ -7,7 +7,6 @@ from contextlib import asynccontextmanager
 import pytest
 
 from coord.recipes.mirror import Mirror
-from coord.simulation.jobs.harness.pipeline_world import PipelineWorld
 from coord.testing.local import in_loop
 from coord.workers import App, NoRetry, Pipeline, Stage, listed
 from coord.workers.pipelines import explanation as counting
@@ -17,6 +16,7 @@ from coord.workers.worker.running import dispatcher
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
+from simulation.jobs.harness.pipeline_world import PipelineWorld
 
 
 @pytest.fixture(autouse=True)

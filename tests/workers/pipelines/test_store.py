@@ -9,7 +9,6 @@ import pytest
 from coord.client.ops import Text
 from coord.errors import MaybeDone, Misuse
 from coord.protocol.requests import Compare, DeleteReply, PutReply, TxnOp, TxnReply
-from coord.simulation.jobs.harness.pipeline_world import PipelineWorld
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.errors import (
     NothingToRetry,
@@ -21,6 +20,7 @@ from coord.workers.pipelines import cleanup, start
 from coord.workers.pipelines.run import RunState
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
+from simulation.jobs.harness.pipeline_world import PipelineWorld
 
 ONE = Pipeline("p", (Stage("s", (JobTemplate("a"),)),), keep_ms=5_000)
 NOBODY = "0" * 20

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from coord.backup.queue_jobs import QueueJobs
 from coord.errors import Refused
-from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers import App, AsyncKit, Flow, Job, Snooze, State, Unique
 from coord.workers.jobs.errors import NotReplayable
@@ -17,6 +16,7 @@ from coord.workers.jobs.job import JobId, decode_outcome
 from coord.workers.jobs.lifecycle.uncancel import saved_job
 from coord.workers.jobs.store import JobStore
 from coord.workers.recovery import restore as job_recovery
+from simulation.jobs.harness.hand_worker import HandWorker
 
 pytestmark = pytest.mark.quick
 

@@ -8,12 +8,6 @@ import pytest
 
 from coord.errors import Misuse
 from coord.process.user import this_person
-from coord.simulation.jobs.harness.schedule_world import (
-    START_UNIX_MS,
-    ScheduleWorld,
-    in_world,
-    minutely,
-)
 from coord.testing.local import LocalClient, settle
 from coord.workers.app.app import App
 from coord.workers.errors import (
@@ -36,6 +30,12 @@ from coord.workers.schedules.schedule import (
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.timetable.times import iso
+from simulation.jobs.harness.schedule_world import (
+    START_UNIX_MS,
+    ScheduleWorld,
+    in_world,
+    minutely,
+)
 
 REPORT = Schedule("report", Job("send", {"to": "ann"}), Cron("0 7 * * MON-FRI", "Europe/Berlin"))
 

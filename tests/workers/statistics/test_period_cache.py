@@ -5,12 +5,12 @@ from unittest.mock import patch
 import msgspec
 import pytest
 
-from coord.simulation.jobs.harness.job_world import JobWorld
 from coord.testing.local import in_loop
 from coord.workers import Job, JobStore
 from coord.workers.monitoring.job_counts import ScrapeCache, count_jobs
 from coord.workers.statistics.counts import PERIOD_MS, Counts, PeriodCounts
 from coord.workers.statistics.reader import Period, PeriodCache, read_periods
+from simulation.jobs.harness.job_world import JobWorld
 
 pytestmark = pytest.mark.quick
 

@@ -10,14 +10,14 @@ from coord.client import ops
 from coord.errors import MaybeDone
 from coord.protocol.requests import Compare, TxnOp, TxnReply
 from coord.recipes.errors import NotLeader
-from coord.simulation.jobs.harness.job_world import JobWorld, at_work
-from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import LocalClient, in_loop, settle
 from coord.workers.jobs.job import Job, decode_outcome
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
 from coord.workers.steward import due as due_module
 from coord.workers.steward.due import DueChore
+from simulation.jobs.harness.job_world import JobWorld, at_work
+from simulation.jobs.harness.steward_term import new_term
 
 PLACES = Places()
 Q = PLACES.queue("q")

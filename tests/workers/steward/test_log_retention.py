@@ -3,8 +3,6 @@
 import pytest
 
 from coord.protocol.requests import MachineStatus
-from coord.simulation.jobs.harness.job_world import JobWorld, at_work
-from coord.simulation.jobs.harness.samples import status
 from coord.testing.local import in_loop, settle
 from coord.workers.jobs.job import DAY_MS, Job
 from coord.workers.jobs.keys import Places
@@ -12,6 +10,8 @@ from coord.workers.jobs.log_pages import LogKeys
 from coord.workers.jobs.store import JobStore
 from coord.workers.steward import log_retention
 from coord.workers.steward.log_retention import DISK_MARGIN_BYTES, LogRetentionChore
+from simulation.jobs.harness.job_world import JobWorld, at_work
+from simulation.jobs.harness.samples import status
 from tests.workers.jobs.stored_logs import store_log
 
 pytestmark = pytest.mark.quick

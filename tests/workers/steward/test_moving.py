@@ -9,12 +9,12 @@ from coord.errors import ErrorCode, error_from
 from coord.protocol.requests import Compare, TxnOp, TxnReply
 from coord.recipes.errors import NotLeader
 from coord.recipes.parts.paging import READS_MAX, read_keys
-from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import LocalClient, LocalCluster, in_loop
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import PendingTxn
 from coord.workers.steward import chore as moving
 from coord.workers.steward.chore import commit_txns
+from simulation.jobs.harness.steward_term import new_term
 
 
 class _Counting(LocalClient):

@@ -10,13 +10,13 @@ from coord.client import ops
 from coord.errors import ErrorCode, error_from
 from coord.protocol.requests import TxnReply
 from coord.recipes.parts.timer import Timer
-from coord.simulation.jobs.harness.skewed_timer import SkewedTimer
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
 from coord.workers.jobs.keys import Places
 from coord.workers.steward import steward as steward_module
 from coord.workers.steward.chore import Chore, Tenure
 from coord.workers.steward.steward import PAUSE_MS_MIN, Steward
 from coord.workers.testing.hand_timer import HandTimer
+from simulation.jobs.harness.skewed_timer import SkewedTimer
 
 PLACES = Places()
 

@@ -16,8 +16,6 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import LeaseRevoke
 from coord.recipes.parts.claims import Claimer
 from coord.recipes.parts.timer import WallTimer
-from coord.simulation.jobs.job_rules import JobRules
-from coord.simulation.jobs.loss_rules import LossRules
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers import App, Context, Job, JobId, JobStore, Limit, LimitStore, Snooze, State
 from coord.workers.gates.released import Release
@@ -34,6 +32,8 @@ from coord.workers.worker.running import claim_records, isolation
 from coord.workers.worker.running.isolation import Suspects
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.worker import Worker
+from simulation.jobs.job_rules import JobRules
+from simulation.jobs.loss_rules import LossRules
 
 
 class _Short(RunTimes):

@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 
 from coord import aio
-from coord.simulation.chaos.node_fleet import started_fleet
 from coord.testing.local import in_loop
 from coord.workers import Job, JobStore, Limit, LimitStore, State
 from coord.workers.testing.running_worker import DEADLINE_S, working
 from coord.workers.worker.shutdown import Urgency
+from simulation.chaos.node_fleet import started_fleet
 from tests.processes import runs
 from tests.waiting import until_async
 from tests.workers.worker.test_neighbours import APP

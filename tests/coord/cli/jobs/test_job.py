@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 from coord import ops
-from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.states import State
 from coord.workers.testing.hand_timer import START_UNIX_MS
+from simulation.jobs.harness.hand_worker import HandWorker
 
 SHOP = ("-A", "shop:app")
 

@@ -11,9 +11,9 @@ import pytest
 from coord import ops
 from coord.cli.jobs.bars import Lines, LiveBars, Sum, share
 from coord.recipes.progress import Progress
-from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.states import State
+from simulation.jobs.harness.hand_worker import HandWorker
 
 pytestmark = pytest.mark.quick
 

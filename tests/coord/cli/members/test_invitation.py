@@ -13,8 +13,8 @@ from coord.auth import tokens
 from coord.cli.members import invitation
 from coord.cli.members.invitation import Invitation, JoinBundle, deposit, opened, parse
 from coord.errors import Misuse, Refused
-from coord.simulation.cluster.actors.users import ROOT_PASSWORD, apply_change, users_on
 from coord.testing.local_cluster import started_cluster
+from simulation.cluster.actors.users import ROOT_PASSWORD, apply_change, users_on
 
 pytestmark = pytest.mark.quick
 

@@ -14,9 +14,9 @@ from coord.client.config.credentials import Credentials
 from coord.errors import ErrorCode, MaybeDone, Misuse, Refused, Unavailable
 from coord.protocol.frames import Hello, LoggedIn, LogInProof, ReadFrame, WatchCreate, WriteFrame
 from coord.protocol.requests import DeleteRange, Put, PutReply, Range, RangeReply, TxnReply
-from coord.simulation.cluster.actors.users import user_ops, users_off, users_on
-from coord.simulation.cluster.harness.client_script import Answer, Bench, puts
-from coord.simulation.cluster.harness.lone_node import LoneNode
+from simulation.cluster.actors.users import user_ops, users_off, users_on
+from simulation.cluster.harness.client_script import Answer, Bench, puts
+from simulation.cluster.harness.lone_node import LoneNode
 
 pytestmark = pytest.mark.quick
 

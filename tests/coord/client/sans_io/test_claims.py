@@ -17,7 +17,7 @@ from coord.protocol.frames import (
 )
 from coord.protocol.requests import ErrorReply, OpenWriter, Txn, TxnReply, WriterReply
 from coord.protocol.waiting_claims import Demand
-from coord.simulation.cluster.harness.client_script import CLUSTER, Bench
+from simulation.cluster.harness.client_script import CLUSTER, Bench
 
 pytestmark = pytest.mark.quick
 

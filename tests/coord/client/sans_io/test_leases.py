@@ -6,7 +6,7 @@ import pytest
 from coord.errors import ErrorCode
 from coord.protocol.frames import HelloReply, WriteFrame
 from coord.protocol.requests import ErrorReply, LeaseKeepAlive, LeaseKeepAliveReply, Put, Reply
-from coord.simulation.cluster.harness.client_script import CLUSTER, Bench
+from simulation.cluster.harness.client_script import CLUSTER, Bench
 
 A, B = "tcp://a:1", "tcp://b:1"
 TTL_MS = 3_000

@@ -16,7 +16,7 @@ from coord.protocol.requests import (
     TransferReply,
     Txn,
 )
-from coord.simulation.cluster.harness.client_script import Answer, Bench
+from simulation.cluster.harness.client_script import Answer, Bench
 
 A, B, C = "tcp://a:1", "tcp://b:1", "tcp://c:1"
 GET = Range(b"k")

@@ -15,7 +15,7 @@ from coord.protocol.frames import (
 )
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Put, Range, RangeReply
-from coord.simulation.cluster.harness.client_script import CLUSTER, Bench
+from simulation.cluster.harness.client_script import CLUSTER, Bench
 
 A, B, C, D = "tcp://a:1", "tcp://b:1", "tcp://c:1", "tcp://d:1"
 

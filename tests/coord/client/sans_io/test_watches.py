@@ -20,7 +20,7 @@ from coord.protocol.frames import (
 )
 from coord.protocol.model import Cause, Event, EventKind, KeyValue
 from coord.protocol.requests import Put, PutReply
-from coord.simulation.cluster.harness.client_script import CLUSTER, Bench, Sink
+from simulation.cluster.harness.client_script import CLUSTER, Bench, Sink
 
 pytestmark = pytest.mark.quick
 

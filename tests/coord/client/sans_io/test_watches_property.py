@@ -17,7 +17,7 @@ from coord.protocol.frames import (
     WatchProgress,
 )
 from coord.protocol.model import Cause, Event, EventKind, KeyValue
-from coord.simulation.cluster.harness.client_script import Bench, Sink
+from simulation.cluster.harness.client_script import Bench, Sink
 
 ADDRESSES = ("tcp://a:1", "tcp://b:1")
 

@@ -7,7 +7,7 @@ from coord.errors import CoordError, ErrorCode, Unavailable
 from coord.protocol import limits
 from coord.protocol.frames import WriteReply
 from coord.protocol.requests import ErrorReply, OpenWriter, Put, PutReply, WriterReply
-from coord.simulation.cluster.harness.client_script import Answer, Bench, puts, refusal, writing
+from simulation.cluster.harness.client_script import Answer, Bench, puts, refusal, writing
 
 A, B, C = "tcp://a:1", "tcp://b:1", "tcp://c:1"
 

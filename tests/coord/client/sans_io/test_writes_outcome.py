@@ -6,7 +6,7 @@ import pytest
 
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, NotDone, Unavailable
 from coord.protocol.requests import ErrorReply, Put, PutReply, WriterReply
-from coord.simulation.cluster.harness.client_script import Answer, Bench, puts, refusal, writing
+from simulation.cluster.harness.client_script import Answer, Bench, puts, refusal, writing
 
 pytestmark = pytest.mark.quick
 

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from coord.errors import ErrorCode, MaybeDone, NotDone
 from coord.protocol.frames import NodeFrame, WriteFrame, WriteRejected, WriteReply
 from coord.protocol.requests import ErrorReply, Put, PutReply, Reply, WriterReply
-from coord.simulation.cluster.harness.client_script import Answer, Bench
+from simulation.cluster.harness.client_script import Answer, Bench
 
 ADDRESSES = ("tcp://a:1", "tcp://b:1", "tcp://c:1")
 

@@ -7,7 +7,7 @@ from coord.protocol.codec import client_frames
 from coord.protocol.frames import WriteFrame, WriteRejected, WriteReply
 from coord.protocol.requests import LeaseKeepAlive, Put, Txn
 from coord.raft.messages import Heartbeat
-from coord.simulation.cluster.harness.client_script import puts
+from simulation.cluster.harness.client_script import puts
 from tests.coord.node.one_of_three import ROUTE, Leader
 
 BULK = (Txn((), puts(1023)),) * 4

@@ -8,8 +8,8 @@ from coord.errors import ErrorCode
 from coord.protocol.frames import ReadFrame, ReadReply, WatchCanceled, WatchCreate, WatchCreated
 from coord.protocol.requests import Put, Range, Status
 from coord.raft.messages import HardState, Heartbeat, Membership
-from coord.simulation.cluster.harness.lone_node import InstantStorage, LoneNode
 from coord.wal.interfaces import Recovered
+from simulation.cluster.harness.lone_node import InstantStorage, LoneNode
 from tests.coord.node.clients.test_guard import GuardedNode
 from tests.coord.node.one_of_three import ROUTE, OneOfThree
 

@@ -15,7 +15,7 @@ from coord.protocol.requests import (
     PutReply,
     WriteOp,
 )
-from coord.simulation.cluster.harness.lone_node import WRITER, LoneNode
+from simulation.cluster.harness.lone_node import WRITER, LoneNode
 
 pytestmark = pytest.mark.quick
 

@@ -75,7 +75,7 @@ from coord.protocol.requests import (
     TxnReply,
     WriteOp,
 )
-from coord.simulation.cluster.harness.lone_node import WRITER, LoneNode
+from simulation.cluster.harness.lone_node import WRITER, LoneNode
 from tests.coord.node.one_of_three import RecordingPeers
 
 _ITERATIONS = 4096

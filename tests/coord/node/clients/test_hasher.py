@@ -5,7 +5,7 @@ import pytest
 from coord.protocol.codec import client_frames
 from coord.protocol.frames import ReadFrame, WriteFrame
 from coord.protocol.requests import HashState, Put
-from coord.simulation.cluster.harness.lone_node import WRITER, LoneNode
+from simulation.cluster.harness.lone_node import WRITER, LoneNode
 
 pytestmark = pytest.mark.quick
 

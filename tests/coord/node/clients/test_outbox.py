@@ -4,9 +4,9 @@ from coord.errors import ErrorCode
 from coord.node.clients.outbox import Outbox
 from coord.protocol.frames import AnswerCredit, ReadFrame, ReadRejected, ReadReply, WriteFrame
 from coord.protocol.requests import Put, Range
-from coord.simulation.cluster.harness.listener import RecordingListener
-from coord.simulation.cluster.harness.lone_node import WRITER, LoneNode
 from coord.transport.base import SendResult
+from simulation.cluster.harness.listener import RecordingListener
+from simulation.cluster.harness.lone_node import WRITER, LoneNode
 
 _A, _B = b"route-a", b"route-b"
 _ANSWER = b"\xc0"  # what it says does not matter here

@@ -7,8 +7,8 @@ from coord.node.driver import Node
 from coord.node.settings import NodeSettings
 from coord.process.clock import ManualClock
 from coord.protocol.ids import ClusterId, NodeId
-from coord.simulation.cluster.harness.listener import RecordingListener
-from coord.simulation.cluster.harness.lone_node import InstantStorage, LoneNode, NoPeers
+from simulation.cluster.harness.listener import RecordingListener
+from simulation.cluster.harness.lone_node import InstantStorage, LoneNode, NoPeers
 
 PATIENCE_MS = 20_000.0
 

@@ -20,11 +20,11 @@ from coord.protocol.frames import (
 from coord.protocol.ids import ClusterId, NodeId
 from coord.protocol.model import Event
 from coord.protocol.requests import Compact, DeleteRange, Put, Txn, WriteOp
-from coord.simulation.cluster.harness.listener import RecordingListener
 from coord.store.dedup import INTERNAL_WRITER
 from coord.store.mvcc.changes_by_key import ChangesByKey
 from coord.store.state_machine import Store
 from coord.transport.base import SendResult
+from simulation.cluster.harness.listener import RecordingListener
 
 _A, _B = b"route-a", b"route-b"
 

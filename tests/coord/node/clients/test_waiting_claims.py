@@ -18,7 +18,7 @@ from coord.protocol.frames import (
 )
 from coord.protocol.requests import LeaseGrant, OpenWriter, Txn
 from coord.protocol.waiting_claims import Demand, Sources, results_by_folder
-from coord.simulation.cluster.harness.lone_node import LoneNode
+from simulation.cluster.harness.lone_node import LoneNode
 from tests.coord.node.clients.test_guard import GuardedNode
 
 SOURCES = msgspec.msgpack.encode(Sources(b"q/", ((b"t",),), b"ready/", b"shut/", b"notes/"))

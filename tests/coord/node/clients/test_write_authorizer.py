@@ -3,7 +3,7 @@
 from coord.errors import ErrorCode
 from coord.protocol.frames import HelloReply, WriteFrame, WriteRejected, WriteReply
 from coord.protocol.requests import OpenWriter, Put, WriteOp
-from coord.simulation.cluster.actors.users import users_on
+from simulation.cluster.actors.users import users_on
 from tests.coord.node.one_of_three import ROUTE, Leader
 
 WRITER = 5

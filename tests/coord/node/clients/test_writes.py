@@ -8,9 +8,9 @@ from coord.protocol.frames import WriteFrame, WriteReply
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import ErrorReply, Put, PutReply, Reply, SetAlarm
 from coord.raft.messages import Write
-from coord.simulation.cluster.harness.feed import Feed
-from coord.simulation.cluster.harness.listener import RecordingListener
-from coord.simulation.cluster.harness.lone_node import WRITER, LoneNode
+from simulation.cluster.harness.feed import Feed
+from simulation.cluster.harness.listener import RecordingListener
+from simulation.cluster.harness.lone_node import WRITER, LoneNode
 
 _ROUTE = b"r"
 

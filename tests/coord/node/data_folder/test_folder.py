@@ -11,10 +11,10 @@ from coord.node.data_folder.rescue import rescue_name
 from coord.node.settings import NodeSettings
 from coord.protocol.ids import ClusterId, NodeId
 from coord.raft.messages import Member
-from coord.simulation.cluster.machines.disk import SimulatedCrash, SimulatedDisk
-from coord.simulation.cluster.machines.storage import SMALL_FILES
 from coord.wal.identity import Identity
 from coord.wal.wal import Wal
+from simulation.cluster.machines.disk import SimulatedCrash, SimulatedDisk
+from simulation.cluster.machines.storage import SMALL_FILES
 
 
 def _come_up(disk: SimulatedDisk) -> Wal:

@@ -6,7 +6,7 @@ from coord.monitoring.histogram import Histogram, doubling
 from coord.node.membership.host_stats import HostStats
 from coord.protocol.member_warnings import machine_warnings
 from coord.protocol.requests import MachineStatus, Put
-from coord.simulation.cluster.harness.feed import Feed
+from simulation.cluster.harness.feed import Feed
 
 MINUTE_MS = 60_000
 

@@ -10,8 +10,8 @@ from coord.protocol import limits
 from coord.protocol.frames import Batch
 from coord.protocol.ids import ClusterId, NodeId
 from coord.protocol.requests import Compact, DeleteRange, Put, SetAlarm
-from coord.simulation.cluster.harness.feed import Feed
 from coord.store.state_machine import Store
+from simulation.cluster.harness.feed import Feed
 
 _SECOND_MS = 1000.0
 

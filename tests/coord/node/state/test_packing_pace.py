@@ -13,11 +13,11 @@ from coord.protocol.frames import WriteFrame
 from coord.protocol.ids import LogIndex
 from coord.protocol.requests import Compact, DeleteRange, LeaseGrant, Put, WriteOp
 from coord.raft.messages import Membership, SnapshotMeta
-from coord.simulation.cluster.harness.feed import Feed, load
-from coord.simulation.cluster.harness.lone_node import InstantStorage
 from coord.store.dedup import INTERNAL_WRITER
 from coord.store.mvcc.packer import PackingSettings
 from coord.store.snapshots.blocks import LEAN_MAGIC, MAGIC, PACKED_MAGIC, PARTS_MAGIC
+from simulation.cluster.harness.feed import Feed, load
+from simulation.cluster.harness.lone_node import InstantStorage
 from tests.coord.node.one_of_three import Leader, OneOfThree
 
 _PUTS = tuple(Put(b"k%04d" % number, b"v") for number in range(2_000))

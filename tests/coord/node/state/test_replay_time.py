@@ -4,7 +4,7 @@ import pytest
 
 from coord.node.state.replay_time import ReplayTime
 from coord.protocol.requests import Put
-from coord.simulation.cluster.harness.feed import Feed
+from simulation.cluster.harness.feed import Feed
 
 
 def _first_due_s(replay: ReplayTime, feed: Feed, busy_ms: float) -> int | None:

@@ -7,9 +7,9 @@ from coord.protocol import limits
 from coord.protocol.codec import client_frames, encode_batch
 from coord.protocol.requests import Put
 from coord.raft.messages import Entry, EntryKind, HardState, Heartbeat
-from coord.simulation.cluster.harness.lone_node import InstantStorage
 from coord.store.state_machine import Store
 from coord.wal.interfaces import Recovered
+from simulation.cluster.harness.lone_node import InstantStorage
 from tests.coord.node.one_of_three import OneOfThree
 
 ENTRIES = 10 * limits.APPLY_SLICE_ENTRIES

@@ -9,11 +9,11 @@ from coord.protocol.ids import ClusterId, LogIndex, NodeId
 from coord.protocol.limits import TICK_MS
 from coord.protocol.requests import Compact, DeleteRange, Put
 from coord.raft.messages import Membership, SnapshotMeta
-from coord.simulation.cluster.harness.feed import Feed
-from coord.simulation.cluster.harness.lone_node import InstantStorage
 from coord.store.dedup import INTERNAL_WRITER
 from coord.store.state_machine import Store
 from coord.wal.interfaces import SnapshotSaved
+from simulation.cluster.harness.feed import Feed
+from simulation.cluster.harness.lone_node import InstantStorage
 
 _MEMBERS = Membership((1, 2, 3))
 _TERM = 4

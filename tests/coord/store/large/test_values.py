@@ -26,13 +26,13 @@ from coord.protocol.requests import (
     Txn,
 )
 from coord.raft.messages import ChunkReceived, ChunkStored
-from coord.simulation.cluster.harness.feed import Feed, load
-from coord.simulation.cluster.machines.disk import SimulatedDisk
 from coord.store.large.values import location_of
 from coord.store.loading.conversion import as_incremental
 from coord.store.snapshots.blocks import LARGE_MAGIC, LEAN_MAGIC
 from coord.store.watches import WatchSpec
 from coord.wal.part_files import OpenPartFile
+from simulation.cluster.harness.feed import Feed, load
+from simulation.cluster.machines.disk import SimulatedDisk
 from tests.coord.store.on_disk import OnDisk, meta_of, pack_all
 
 GOLDEN = Path(__file__).parents[3] / "golden" / "store-5.snapshot"

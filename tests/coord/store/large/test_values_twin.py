@@ -3,7 +3,7 @@
 import pytest
 
 from coord.protocol.requests import Range
-from coord.simulation.cluster.scenarios.large_values import scaled_large_values
+from simulation.cluster.scenarios.large_values import scaled_large_values
 from tests.coord.store.mvcc.test_packing_twin import live, small_parts  # noqa: F401
 from tests.coord.store.on_disk import scale_down
 from tests.coord.store.snapshots.test_parts_twin import Saved

@@ -15,13 +15,13 @@ from coord.protocol.requests import (
     SortTarget,
     Txn,
 )
-from coord.simulation.cluster.harness.feed import Feed
 from coord.store.mvcc import by_number
 from coord.store.mvcc.history import History
 from coord.store.mvcc.keyspace import Keyspace
 from coord.store.mvcc.leases import Leases
 from coord.store.state import State
 from coord.store.state_machine import Store
+from simulation.cluster.harness.feed import Feed
 
 NEWEST = Range(b"k/", b"k0", limit=10, sort_order=SortOrder.DESCEND, sort_target=SortTarget.CREATE)
 OLDEST = Range(b"k/", b"k0", limit=10, sort_order=SortOrder.ASCEND, sort_target=SortTarget.MOD)

@@ -5,11 +5,11 @@ from random import Random
 import pytest
 
 from coord.protocol.requests import Compact, DeleteRange, Put, Txn
-from coord.simulation.cluster.harness.feed import Feed
 from coord.store.mvcc import keyspace
 from coord.store.mvcc.changes_by_key import PAGE_CHANGES
 from coord.store.spans import high_of
 from coord.store.state_machine import Store
+from simulation.cluster.harness.feed import Feed
 
 
 def looked_up(

@@ -17,10 +17,10 @@ from coord.protocol.requests import (
     RangeReply,
     Txn,
 )
-from coord.simulation.cluster.checks.reference_store import DumbStore
-from coord.simulation.cluster.harness.feed import Feed
-from coord.simulation.cluster.harness.store_ops import Draws
 from coord.store.mvcc.history import CHUNK_REVISIONS, PATIENCE_STEPS, History
+from simulation.cluster.checks.reference_store import DumbStore
+from simulation.cluster.harness.feed import Feed
+from simulation.cluster.harness.store_ops import Draws
 
 pytestmark = pytest.mark.quick
 

@@ -23,10 +23,10 @@ from coord.protocol.requests import (
     PutReply,
     Range,
 )
-from coord.simulation.cluster.harness.feed import Feed
 from coord.store.dedup import INTERNAL_WRITER
 from coord.store.mvcc.history import Record
 from coord.store.mvcc.keyspace import PORTION_KEYS
+from simulation.cluster.harness.feed import Feed
 
 
 def alive(feed: Feed) -> tuple[int, ...]:

@@ -22,13 +22,13 @@ from coord.protocol.requests import (
     SortOrder,
     SortTarget,
 )
-from coord.simulation.cluster.harness.feed import Feed, load
 from coord.store.loading.restore import SnapshotLoader
 from coord.store.mvcc.packer import VALUE_BYTES_MAX, PackingSettings
 from coord.store.packed.table import PackedKeys
 from coord.store.snapshots.blocks import PACKED_MAGIC, Block, End, Head, LeaseRows, PackedRows
 from coord.store.snapshots.blockstream import BlockReader, BlockWriter
 from coord.store.snapshots.restart import survey
+from simulation.cluster.harness.feed import Feed, load
 from tests.coord.store.on_disk import OnDisk
 
 GOLDEN = Path(__file__).parents[3] / "golden" / "store-2.snapshot"

@@ -9,14 +9,14 @@ import pytest
 
 from coord.protocol import limits
 from coord.protocol.requests import Compact, LeaseGrant, Put, Range, SortOrder, SortTarget
-from coord.simulation.cluster.harness.feed import Feed, load
-from coord.simulation.cluster.harness.store_ops import PREFIXES, Draws
 from coord.store import footprint
 from coord.store.loading.restore import SnapshotLoader
 from coord.store.mvcc import by_number, keyspace, leases, packer
 from coord.store.mvcc.packer import PackingSettings
 from coord.store.operations import ranges, reads
 from coord.store.packed import page
+from simulation.cluster.harness.feed import Feed, load
+from simulation.cluster.harness.store_ops import PREFIXES, Draws
 from tests.coord.store.test_machine_twin import Twins
 
 

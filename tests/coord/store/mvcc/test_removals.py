@@ -5,10 +5,10 @@ from random import Random
 import pytest
 
 from coord.protocol.requests import DeleteRange, LeaseGrant, LeaseRevoke, Put, Range, Txn, WriteOp
-from coord.simulation.cluster.harness.feed import Feed
-from coord.simulation.cluster.harness.store_ops import Draws
 from coord.store import footprint
 from coord.store.mvcc import changes_by_key, keyspace, leases
+from simulation.cluster.harness.feed import Feed
+from simulation.cluster.harness.store_ops import Draws
 from tests.coord.store.test_machine_twin import Twins
 
 COUNT = 20_000

@@ -23,8 +23,8 @@ from coord.protocol.requests import (
     SetAlarm,
     Txn,
 )
-from coord.simulation.cluster.harness.feed import Feed
 from coord.store.operations.checks import check_key, check_read, check_write, is_empty_span
+from simulation.cluster.harness.feed import Feed
 
 LONG = b"x" * (limits.KEY_BYTES_MAX + 1)
 EQ = CompareResult.EQUAL

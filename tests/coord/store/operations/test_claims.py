@@ -22,7 +22,7 @@ from coord.protocol.requests import (
     Txn,
     TxnReply,
 )
-from coord.simulation.cluster.harness.feed import Feed
+from simulation.cluster.harness.feed import Feed
 
 
 def keys(feed: Feed) -> list[bytes]:

@@ -6,9 +6,9 @@ import pytest
 
 from coord.errors import Refused
 from coord.protocol.requests import Compact, DeleteRange, Put
-from coord.simulation.cluster.checks.reference_store import DumbStore
-from coord.simulation.cluster.harness.feed import Feed
-from coord.simulation.cluster.harness.store_ops import Draws
+from simulation.cluster.checks.reference_store import DumbStore
+from simulation.cluster.harness.feed import Feed
+from simulation.cluster.harness.store_ops import Draws
 
 
 def _content(feed: Feed, revision: int) -> bytes:

@@ -18,11 +18,11 @@ from coord.protocol.requests import (
     SetAlarm,
     Txn,
 )
-from coord.simulation.cluster.harness.feed import Feed
 from coord.store.dedup import INTERNAL_WRITER
 from coord.store.mvcc.history import Record
 from coord.store.mvcc.keyspace import PORTION_KEYS, RUN_KEYS
 from coord.store.state_machine import Store
+from simulation.cluster.harness.feed import Feed
 
 
 def get(feed: Feed, key: bytes) -> KeyValue | None:

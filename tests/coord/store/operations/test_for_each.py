@@ -21,12 +21,12 @@ from coord.protocol.codec import client_frames, decode_batch, encode_batch
 from coord.protocol.expansion import expand_all, expansion_bytes, rows_done, sequenced_keys
 from coord.protocol.frames import Budget
 from coord.protocol.requests import Column, ForEach, LeaseGrantReply, Range, Txn, TxnReply
-from coord.simulation.cluster.checks.reference_store import DumbStore
-from coord.simulation.cluster.harness.feed import Feed
-from coord.simulation.cluster.harness.lone_node import LoneNode
-from coord.simulation.cluster.harness.store_ops import Draws
 from coord.store.mvcc import keyspace, leases
 from coord.store.operations.checks import check_write
+from simulation.cluster.checks.reference_store import DumbStore
+from simulation.cluster.harness.feed import Feed
+from simulation.cluster.harness.lone_node import LoneNode
+from simulation.cluster.harness.store_ops import Draws
 
 GOLDEN = Path(__file__).parents[3] / "golden"
 RIGHTS = Rights(

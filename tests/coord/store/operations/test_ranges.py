@@ -14,7 +14,7 @@ from coord.protocol.requests import (
     SortOrder,
     SortTarget,
 )
-from coord.simulation.cluster.harness.feed import Feed
+from simulation.cluster.harness.feed import Feed
 
 
 def read(feed: Feed, op: Range) -> RangeReply:

@@ -26,9 +26,9 @@ from coord.protocol.requests import (
     Txn,
     TxnReply,
 )
-from coord.simulation.cluster.harness.feed import Feed
-from coord.simulation.cluster.harness.lone_node import LoneNode
 from coord.store.mvcc.history import Change
+from simulation.cluster.harness.feed import Feed
+from simulation.cluster.harness.lone_node import LoneNode
 
 pytestmark = pytest.mark.quick
 

@@ -32,8 +32,6 @@ from coord.protocol.requests import (
     Txn,
 )
 from coord.raft.messages import Entry, EntryKind, HardState, Write
-from coord.simulation.cluster.harness.feed import Feed, load
-from coord.simulation.cluster.machines.disk import SimulatedCrash, SimulatedDisk
 from coord.store.dedup import INTERNAL_WRITER
 from coord.store.loading.conversion import as_incremental
 from coord.store.part import Part
@@ -42,6 +40,8 @@ from coord.store.snapshots.salvage import LostKeys
 from coord.store.state_machine import Store
 from coord.wal.part_files import part_name
 from coord.wal.salvage import salvage
+from simulation.cluster.harness.feed import Feed, load
+from simulation.cluster.machines.disk import SimulatedCrash, SimulatedDisk
 from tests.coord.store.on_disk import OnDisk, meta_of, pack_all, scale_down
 
 GOLDEN = Path(__file__).parents[3] / "golden" / "store-3.snapshot"

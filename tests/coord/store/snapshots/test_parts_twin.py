@@ -10,9 +10,9 @@ from coord.protocol import limits
 from coord.protocol.frames import Budget
 from coord.protocol.model import Event
 from coord.protocol.requests import Compact, Put, Range, Txn, WriteOp
-from coord.simulation.cluster.harness.feed import Feed
-from coord.simulation.cluster.harness.store_ops import Draws
 from coord.store.state_machine import Store
+from simulation.cluster.harness.feed import Feed
+from simulation.cluster.harness.store_ops import Draws
 from tests.coord.store.mvcc.test_packing_twin import Triplets, live, small_parts  # noqa: F401
 from tests.coord.store.on_disk import OnDisk, scale_down
 

@@ -4,8 +4,8 @@ from contextlib import nullcontext
 
 import pytest
 
-from coord.simulation.cluster.scenarios.large_values import scaled_large_values
 from coord.store.large import values
+from simulation.cluster.scenarios.large_values import scaled_large_values
 from tests.coord.store.mvcc.test_packing_twin import live, small_parts  # noqa: F401
 from tests.coord.store.on_disk import scale_down
 from tests.coord.store.snapshots.test_parts_twin import Saved

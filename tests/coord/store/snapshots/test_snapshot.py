@@ -22,9 +22,6 @@ from coord.protocol.requests import (
     SetAlarm,
     Txn,
 )
-from coord.simulation.cluster.checks.reference_store import DumbStore
-from coord.simulation.cluster.harness.feed import Feed, load
-from coord.simulation.cluster.harness.store_ops import Draws
 from coord.store.loading.restore import SnapshotLoader
 from coord.store.mvcc.leases import LeaseState
 from coord.store.snapshots.blocks import (
@@ -42,6 +39,9 @@ from coord.store.snapshots.blocks import (
 )
 from coord.store.snapshots.blockstream import BlockWriter
 from coord.store.state_machine import Store
+from simulation.cluster.checks.reference_store import DumbStore
+from simulation.cluster.harness.feed import Feed, load
+from simulation.cluster.harness.store_ops import Draws
 
 pytestmark = pytest.mark.quick
 
@@ -252,9 +252,9 @@ def test_chunks_are_about_as_large_as_asked() -> None:
 
 _PROGRAM = """
 from random import Random
-from coord.simulation.cluster.harness.feed import Feed
-from coord.simulation.cluster.checks.reference_store import DumbStore
-from coord.simulation.cluster.harness.store_ops import Draws
+from simulation.cluster.harness.feed import Feed
+from simulation.cluster.checks.reference_store import DumbStore
+from simulation.cluster.harness.store_ops import Draws
 random, feed, twin = Random(5), Feed(), DumbStore()
 for _ in range(400):
     if random.randrange(8) == 0:

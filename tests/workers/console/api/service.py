@@ -9,10 +9,10 @@ from decimal import Decimal
 
 import coord
 from coord.client.config.credentials import Access
-from coord.simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from coord.testing.local_cluster import started_cluster
 from coord.workers import App, Encryption, Flow, roles
 from examples.typescript import orders
+from simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 
 SPACE = "shop/"
 APP = f"{__name__}:app"

@@ -1,6 +1,6 @@
 """All steps of jobs in any order: several clients, workers and stewards, stale ones included.
 
-Every revision is judged by a plain twin (`coord.simulation.jobs.job_rules`): one place, only moves
+Every revision is judged by a plain twin (`simulation.jobs.job_rules`): one place, only moves
 of the table, one ending, index entries exactly where the job stands, limits and unique keys kept.
 Afterwards everybody behaves, and whatever was enqueued has ended, with nothing left of it.
 """
@@ -16,9 +16,6 @@ from coord.errors import CoordError
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, DeleteRange
 from coord.recipes.parts.expiry import ExpiryLeases
-from coord.simulation.cluster.violation import Violation
-from coord.simulation.jobs.harness.job_world import read_held
-from coord.simulation.jobs.job_rules import Gone, JobRules
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
 from coord.workers.errors import DuplicateJob, NotReplayable, UnknownJob
 from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome
@@ -35,6 +32,9 @@ from coord.workers.limits.usage import Usage
 from coord.workers.steward.due import DueChore
 from coord.workers.steward.steward import Steward
 from coord.workers.testing.hand_timer import HandTimer
+from simulation.cluster.violation import Violation
+from simulation.jobs.harness.job_world import read_held
+from simulation.jobs.job_rules import Gone, JobRules
 
 PLACES = Places()
 QUEUES = ("q", "r")

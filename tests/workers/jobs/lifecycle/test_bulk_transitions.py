@@ -9,7 +9,6 @@ from coord.client import ops
 from coord.protocol.expansion import expand, expansion_bytes
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import ForEach, TxnOp
-from coord.simulation.jobs.harness.job_world import JobWorld, at_work, read_held
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.fields.names import ORDER_LIMITS
@@ -30,6 +29,7 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.rule import Limit
 from coord.workers.limits.store import LimitStore
+from simulation.jobs.harness.job_world import JobWorld, at_work, read_held
 
 PLACES, ID, LATE = Places(), JobId("mail", "5" + "0" * 20), 9_000_000_000_000
 AT = PLACES.queue("mail")

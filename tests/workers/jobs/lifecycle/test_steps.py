@@ -3,7 +3,6 @@
 import pytest
 
 from coord.protocol.model import KeyValue
-from coord.simulation.jobs.harness.job_world import JobWorld, read_held
 from coord.testing.local import in_loop
 from coord.workers.jobs.job import Job, JobOutcome, decode_job, decode_outcome
 from coord.workers.jobs.lifecycle.transitions import (
@@ -21,6 +20,7 @@ from coord.workers.jobs.lifecycle.transitions import (
 )
 from coord.workers.jobs.states import State
 from coord.workers.limits.rule import Rule, encode_rule
+from simulation.jobs.harness.job_world import JobWorld, read_held
 
 
 async def _only(world: JobWorld, prefix: bytes) -> KeyValue:

@@ -3,7 +3,6 @@
 import asyncio
 
 from coord.protocol.requests import Compact
-from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers.errors import NotKept, UnknownJob
 from coord.workers.jobs.calls.new_job import NewJob
@@ -12,6 +11,7 @@ from coord.workers.jobs.queries.waits import READ_OUTCOMES
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.hand_timer import HandTimer
+from simulation.jobs.harness.hand_worker import HandWorker
 from tests.workers.jobs.queries.test_shared_waiting import CountingClient
 
 NOBODY = JobId("mail", "4" + "0" * 20)

@@ -7,15 +7,15 @@ from typing import Any
 import pytest
 
 from coord.errors import ErrorCode, Misuse, error_from
-from coord.simulation.jobs.harness.faulty_client import FaultyClient
-from coord.simulation.jobs.harness.job_world import JobWorld, at_work, read_held
-from coord.simulation.jobs.harness.slow_client import SlowClient
 from coord.testing.local import in_loop, settle
 from coord.workers import Job, JobId, JobStore, Limit, LimitStore, NewJob, State, WhenTaken
 from coord.workers.errors import DuplicateJob
 from coord.workers.jobs.keys import Places
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.steward.due import DueChore
+from simulation.jobs.harness.faulty_client import FaultyClient
+from simulation.jobs.harness.job_world import JobWorld, at_work, read_held
+from simulation.jobs.harness.slow_client import SlowClient
 
 
 class _World(JobWorld):

@@ -9,7 +9,6 @@ from coord import ops
 from coord.errors import CoordError, MaybeDone, Misuse
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.protocol.requests import Txn
-from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers import Limit, LimitStore
 from coord.workers.errors import BadArguments, DuplicateJob
@@ -20,6 +19,7 @@ from coord.workers.jobs.lifecycle.transitions import DueKind, read_due
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.hand_timer import START_UNIX_MS, HandTimer
+from simulation.jobs.harness.hand_worker import HandWorker
 
 JOB = Job("send", {"to": "ann"})
 

@@ -10,8 +10,6 @@ from msgspec.structs import replace
 
 from coord.errors import Refused
 from coord.protocol.model import KeyValue
-from coord.simulation.jobs.harness.job_world import JobWorld, at_work
-from coord.simulation.jobs.job_rules import JobRules
 from coord.testing.local import in_loop, settle
 from coord.workers import App, Context, Flow, Job, JobStore, Kit, Retry, State, Unique
 from coord.workers.jobs.calls.new_job import NewJob
@@ -30,6 +28,8 @@ from coord.workers.limits.rule import Limit
 from coord.workers.limits.store import LimitStore
 from coord.workers.pipelines.job_explanation import explain_job
 from coord.workers.pipelines.store import PipelineStore
+from simulation.jobs.harness.job_world import JobWorld, at_work
+from simulation.jobs.job_rules import JobRules
 
 FAR_MS = 10**13
 

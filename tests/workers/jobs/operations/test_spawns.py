@@ -9,9 +9,6 @@ import msgspec
 import pytest
 
 from coord.recipes.parts.interfaces import next_batch
-from coord.simulation.jobs.harness.faulty_client import Fault, FaultyClient
-from coord.simulation.jobs.harness.job_world import JobWorld, at_work, read_held
-from coord.simulation.jobs.job_rules import JobRules
 from coord.testing.local import in_loop, settle
 from coord.workers import (
     App,
@@ -39,6 +36,9 @@ from coord.workers.pipelines.store import PipelineStore
 from coord.workers.steward.spawns import SpawnChore
 from coord.workers.worker.committing.settlement import settlement_txn
 from coord.workers.worker.held_job import HeldJob, decide_next_step
+from simulation.jobs.harness.faulty_client import Fault, FaultyClient
+from simulation.jobs.harness.job_world import JobWorld, at_work, read_held
+from simulation.jobs.job_rules import JobRules
 
 POLICIES = ["reject", "keep", "replace", "debounce"]
 GOLDEN = Path(__file__).parents[3] / "golden" / "spawn-entry-1.json"

@@ -4,12 +4,12 @@ import random
 
 import pytest
 
-from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.queries import newest
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
+from simulation.jobs.harness.hand_worker import HandWorker
 
 
 @pytest.mark.parametrize("seed", range(8))

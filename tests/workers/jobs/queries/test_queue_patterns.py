@@ -5,7 +5,6 @@ from pathlib import Path
 import pytest
 
 from coord.errors import Misuse
-from coord.simulation.cluster.harness.counting_client import CountingClient
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.queries.queue_patterns import (
@@ -14,6 +13,7 @@ from coord.workers.jobs.queries.queue_patterns import (
     queues_with_jobs,
 )
 from coord.workers.worker_registry import read_entry
+from simulation.cluster.harness.counting_client import CountingClient
 
 GOLDEN = Path(__file__).parents[3] / "golden/worker-entry-patterns.json"
 

@@ -9,7 +9,6 @@ from coord import ops
 from coord.errors import Refused, Unavailable
 from coord.protocol.model import Event
 from coord.protocol.requests import TxnReply
-from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.testing.local import LocalClient, LocalCluster, LocalWatch, in_loop, settle
 from coord.workers.errors import NotKept, UnknownJob
 from coord.workers.jobs.calls.new_job import NewJob
@@ -17,6 +16,7 @@ from coord.workers.jobs.job import Job, JobId, JobOutcome
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import ALONE_MAX, JobStore
 from coord.workers.testing.hand_timer import HandTimer
+from simulation.jobs.harness.hand_worker import HandWorker
 
 MANY = 100
 NOBODY = JobId("mail", "4" + "0" * 20)

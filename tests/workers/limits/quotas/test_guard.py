@@ -8,7 +8,6 @@ from unittest.mock import patch
 import pytest
 
 from coord.errors import ErrorCode, error_from
-from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.testing.local import in_loop, settle
 from coord.workers import (
     DuplicateJob,
@@ -27,6 +26,7 @@ from coord.workers.jobs.quota import Usage
 from coord.workers.limits.quotas.chore import QuotaChore
 from coord.workers.outbox.receipts import enqueue_rows
 from coord.workers.outbox.rows import Row
+from simulation.jobs.harness.job_world import JobWorld, at_work
 
 pytestmark = pytest.mark.quick
 

@@ -11,8 +11,6 @@ import pytest
 from msgspec.structs import replace
 
 from coord.errors import Misuse, Refused, Unavailable
-from coord.simulation.jobs.harness.schedule_world import PLACES, ScheduleWorld, in_world
-from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import settle
 from coord.workers.console.overview_cache import OverviewCache
 from coord.workers.errors import NothingToUndo, ScheduleChanged
@@ -24,6 +22,8 @@ from coord.workers.schedules.schedule import Cron, Overlap, Schedule, encode
 from coord.workers.schedules.scheduler.requested_runs import StopRequest
 from coord.workers.schedules.scheduler.unfinished_runs import StoppedRuns
 from coord.workers.timetable.times import parse_time
+from simulation.jobs.harness.schedule_world import PLACES, ScheduleWorld, in_world
+from simulation.jobs.harness.steward_term import new_term
 
 pytestmark = pytest.mark.quick
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from coord.simulation.jobs.harness.schedule_world import ScheduleWorld, in_world
 from coord.workers.schedules.schedule import Edit, Overlap, decode, encode
+from simulation.jobs.harness.schedule_world import ScheduleWorld, in_world
 from tests.workers.schedules.bulk_actions.test_actions import created, paused, push
 
 GOLDEN = Path(__file__).parents[3] / "golden" / "schedule-pauses-3.json"

@@ -10,8 +10,6 @@ import coord
 import coord.aio
 from coord.client.concurrency.tasks import first_of
 from coord.recipes.parts.timer import WallTimer
-from coord.simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
-from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local_cluster import started_cluster
 from coord.workers import roles
 from coord.workers.doctor.missed_runs import read_lost_due_times
@@ -23,6 +21,8 @@ from coord.workers.schedules.schedule import Cron, Every, Schedule
 from coord.workers.schedules.scheduler.requested_runs import RunRequestChore
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.testing.hand_timer import HandTimer
+from simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
+from simulation.jobs.harness.steward_term import new_term
 from tests.workers.console.served import bury
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]

@@ -7,8 +7,6 @@ from typing import Any
 import pytest
 
 from coord.errors import Refused
-from coord.simulation.jobs.harness.faulty_client import Fault
-from coord.simulation.jobs.harness.schedule_world import ScheduleWorld, in_world
 from coord.workers import (
     App,
     Context,
@@ -26,6 +24,8 @@ from coord.workers import (
     listed,
 )
 from coord.workers.jobs.run_info import run_of
+from simulation.jobs.harness.faulty_client import Fault
+from simulation.jobs.harness.schedule_world import ScheduleWorld, in_world
 from tests.workers.schedules.nightly import START, Nightly
 
 

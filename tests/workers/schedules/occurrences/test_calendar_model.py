@@ -14,7 +14,6 @@ import pytest
 from msgspec.structs import replace
 
 from coord.errors import Refused
-from coord.simulation.jobs.harness.schedule_world import PLACES, ScheduleWorld
 from coord.testing.local import settle
 from coord.workers.jobs.job import DAY_MS, Job, JobId, JobOutcome, decode_job
 from coord.workers.jobs.lifecycle.transitions import end_held
@@ -22,6 +21,7 @@ from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.states import State
 from coord.workers.schedules.schedule import Cron, Overlap, Schedule
 from coord.workers.timetable.times import dues, iso
+from simulation.jobs.harness.schedule_world import PLACES, ScheduleWorld
 
 MINUTE_MS = 60_000
 HOUR_MS = 60 * MINUTE_MS

@@ -7,7 +7,6 @@ import pytest
 from msgspec.structs import replace
 
 from coord.errors import Misuse, Refused
-from coord.simulation.jobs.harness.schedule_world import PLACES, in_world
 from coord.workers import (
     App,
     Calendar,
@@ -35,6 +34,7 @@ from coord.workers.schedules.schedule import Edit, Overlap, decode
 from coord.workers.timetable.calendar import Gap
 from coord.workers.timetable.intervals import Interval
 from coord.workers.timetable.times import dues, iso, parse_time
+from simulation.jobs.harness.schedule_world import PLACES, in_world
 
 GOLDEN = Path(__file__).parents[3] / "golden" / "occurrences-level-4.jsonl"
 TODAY = "s/2031-03-03T09:00:00Z"  # a Monday

@@ -6,12 +6,12 @@ import pytest
 
 from coord.cli.jobs.schedules.schedule_day import read_day
 from coord.errors import Refused
-from coord.simulation.jobs.harness.schedule_world import in_world, minutely
 from coord.workers.jobs.job import Job
 from coord.workers.schedules.edits.edits import EditContext
 from coord.workers.schedules.manual_runs import single_run
 from coord.workers.schedules.schedule import CatchUp, Once, Overlap, Schedule
 from coord.workers.timetable.times import parse_time
+from simulation.jobs.harness.schedule_world import in_world, minutely
 from tests.tiers import sampled
 
 

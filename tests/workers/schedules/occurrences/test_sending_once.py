@@ -5,13 +5,13 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from coord.errors import Refused
-from coord.simulation.jobs.harness.schedule_world import PLACES, in_world
 from coord.workers import App, Context, Cron, Job, Kit, Pipeline, Schedule, Stage, listed
 from coord.workers.errors import Repetition
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.schedules.pauses.gaps import gaps_of
 from coord.workers.schedules.schedule import Overlap
 from coord.workers.timetable.calendar import Gap
+from simulation.jobs.harness.schedule_world import PLACES, in_world
 
 pytestmark = pytest.mark.quick
 

@@ -6,7 +6,6 @@ import pytest
 from msgspec.structs import replace
 
 from coord.errors import Misuse, Refused
-from coord.simulation.jobs.harness.schedule_world import PLACES, ScheduleWorld, in_world
 from coord.workers import App, Kit
 from coord.workers.errors import ScheduleChanged
 from coord.workers.jobs.job import DAY_MS, Job
@@ -17,6 +16,7 @@ from coord.workers.schedules.store import ScheduleStore
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.timetable.calendar import Calendar
 from coord.workers.timetable.times import parse_time
+from simulation.jobs.harness.schedule_world import PLACES, ScheduleWorld, in_world
 
 HOUR_MS = 3_600_000
 NOON = Schedule("s", Job("f"), Cron("0 12 * * *"), overlap=Overlap.ALLOW)  # it is 22 Nov, 10:00:30

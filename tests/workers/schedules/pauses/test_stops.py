@@ -3,13 +3,13 @@
 import pytest
 from msgspec.structs import replace
 
-from coord.simulation.jobs.harness.schedule_world import ScheduleWorld, in_world, minutely
 from coord.workers import App, Context, Kit, Pipeline, Stage, listed
 from coord.workers.errors import NothingToUndo
 from coord.workers.jobs.job import DAY_MS, Job
 from coord.workers.schedules.schedule import Cron, Overlap, Schedule
 from coord.workers.schedules.scheduler.unfinished_runs import StoppedRuns
 from coord.workers.timetable.times import parse_time
+from simulation.jobs.harness.schedule_world import ScheduleWorld, in_world, minutely
 
 pytestmark = pytest.mark.quick
 

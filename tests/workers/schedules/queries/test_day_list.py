@@ -4,9 +4,9 @@ import pytest
 
 from coord.cli.jobs.schedules.schedule_day import _row
 from coord.errors import Misuse
-from coord.simulation.jobs.harness.schedule_world import in_world
 from coord.workers import App, Cron, Every, Job, Kit, Schedule
 from coord.workers.timetable.times import iso, parse_time
+from simulation.jobs.harness.schedule_world import in_world
 
 
 @pytest.fixture

@@ -1,16 +1,6 @@
 """The chore of schedules: what is due is enqueued, once, as the policies say."""
 
 from coord.errors import MaybeDone
-from coord.simulation.jobs.harness.faulty_client import Fault
-from coord.simulation.jobs.harness.schedule_world import (
-    MINUTE_MS,
-    MINUTELY,
-    PLACES,
-    START_UNIX_MS,
-    ScheduleWorld,
-    in_world,
-    minutely,
-)
 from coord.testing.local import settle
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.states import State
@@ -23,6 +13,16 @@ from coord.workers.schedules.schedule import (
     Schedule,
 )
 from coord.workers.timetable.times import parse_time
+from simulation.jobs.harness.faulty_client import Fault
+from simulation.jobs.harness.schedule_world import (
+    MINUTE_MS,
+    MINUTELY,
+    PLACES,
+    START_UNIX_MS,
+    ScheduleWorld,
+    in_world,
+    minutely,
+)
 
 
 @in_world

@@ -2,13 +2,6 @@
 
 import pytest
 
-from coord.simulation.jobs.harness.schedule_world import (
-    MINUTE_MS,
-    PLACES,
-    ScheduleWorld,
-    in_world,
-    minutely,
-)
 from coord.testing.local import settle
 from coord.workers.jobs.states import State
 from coord.workers.schedules.schedule import (
@@ -16,6 +9,13 @@ from coord.workers.schedules.schedule import (
     Cause,
     Every,
     Overlap,
+)
+from simulation.jobs.harness.schedule_world import (
+    MINUTE_MS,
+    PLACES,
+    ScheduleWorld,
+    in_world,
+    minutely,
 )
 
 pytestmark = pytest.mark.quick

@@ -6,7 +6,9 @@ from collections.abc import Iterable
 import pytest
 
 from coord.protocol.requests import Compare, TxnOp, TxnReply
-from coord.simulation.jobs.harness.schedule_world import (
+from coord.testing.local import LocalClient, LocalCluster, settle
+from coord.workers.schedules.schedule import Cron
+from simulation.jobs.harness.schedule_world import (
     MINUTE_MS,
     MINUTELY,
     START_UNIX_MS,
@@ -14,8 +16,6 @@ from coord.simulation.jobs.harness.schedule_world import (
     in_world,
     minutely,
 )
-from coord.testing.local import LocalClient, LocalCluster, settle
-from coord.workers.schedules.schedule import Cron
 
 pytestmark = pytest.mark.quick
 

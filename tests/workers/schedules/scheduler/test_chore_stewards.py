@@ -5,17 +5,6 @@ import pytest
 
 from coord.client import ops
 from coord.recipes.errors import NotLeader
-from coord.simulation.jobs.harness.schedule_world import (
-    MINUTE_MS,
-    MINUTELY,
-    PLACES,
-    ScheduleWorld,
-    due_of,
-    in_world,
-    minutely,
-)
-from coord.simulation.jobs.harness.skewed_timer import SkewedTimer
-from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import settle
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.lifecycle.transitions import queue_limit
@@ -27,6 +16,17 @@ from coord.workers.schedules.schedule import (
     Schedule,
 )
 from coord.workers.schedules.store import ScheduleStore
+from simulation.jobs.harness.schedule_world import (
+    MINUTE_MS,
+    MINUTELY,
+    PLACES,
+    ScheduleWorld,
+    due_of,
+    in_world,
+    minutely,
+)
+from simulation.jobs.harness.skewed_timer import SkewedTimer
+from simulation.jobs.harness.steward_term import new_term
 
 
 @in_world

@@ -5,12 +5,12 @@ from itertools import count
 
 import pytest
 
-from coord.simulation.jobs.harness.faulty_client import Fault
-from coord.simulation.jobs.harness.schedule_world import START_UNIX_MS, ScheduleWorld, in_world
 from coord.testing.local import settle
 from coord.workers.jobs.job import Job
 from coord.workers.schedules.schedule import Cron, Overlap, Schedule
 from coord.workers.schedules.scheduler.pending_intervals import owed_due_times
+from simulation.jobs.harness.faulty_client import Fault
+from simulation.jobs.harness.schedule_world import START_UNIX_MS, ScheduleWorld, in_world
 
 MINUTE_MS = 60_000
 FOUR_DUES = [f"2026-11-22T10:0{n}:00Z" for n in range(1, 5)]

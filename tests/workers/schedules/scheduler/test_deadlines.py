@@ -9,18 +9,18 @@ import pytest
 from attrs import evolve
 
 from coord.errors import MaybeDone, Misuse
-from coord.simulation.jobs.harness.faulty_client import Fault
-from coord.simulation.jobs.harness.schedule_world import (
+from coord.testing.local import settle
+from coord.workers import EventType, Kit, LifecycleEvent, Pipeline, Signal, Stage, listed
+from coord.workers.schedules.scheduler.deadlines import DeadlineChore
+from simulation.jobs.harness.faulty_client import Fault
+from simulation.jobs.harness.schedule_world import (
     MINUTE_MS,
     PLACES,
     ScheduleWorld,
     in_world,
     minutely,
 )
-from coord.simulation.jobs.harness.steward_term import new_term
-from coord.testing.local import settle
-from coord.workers import EventType, Kit, LifecycleEvent, Pipeline, Signal, Stage, listed
-from coord.workers.schedules.scheduler.deadlines import DeadlineChore
+from simulation.jobs.harness.steward_term import new_term
 from tests.workers.schedules.nightly import START, Nightly
 
 Alerts = list[LifecycleEvent]

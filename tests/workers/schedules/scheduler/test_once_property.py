@@ -14,15 +14,15 @@ from attrs import define, field
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.simulation.jobs.harness.faulty_client import Fault
-from coord.simulation.jobs.harness.schedule_world import ScheduleWorld
-from coord.simulation.jobs.harness.skewed_timer import SkewedTimer
 from coord.testing.local import settle
 from coord.workers.errors import DuplicateJob, NothingToUndo, UnknownSchedule
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.schedules.schedule import CatchUp, Cron, Every, Overlap, Rule, Schedule
 from coord.workers.schedules.scheduler.pending_intervals import owed_due_times
 from coord.workers.timetable.times import dues, parse_time
+from simulation.jobs.harness.faulty_client import Fault
+from simulation.jobs.harness.schedule_world import ScheduleWorld
+from simulation.jobs.harness.skewed_timer import SkewedTimer
 
 RULES: tuple[Rule, ...] = (
     Every(7_000), Every(20_000), Every(60_000, 3_000), Cron("* * * * *"), Cron("*/2 * * * *"),

@@ -13,8 +13,6 @@ import coord.aio
 from coord.client import ops
 from coord.errors import Refused, Unavailable
 from coord.recipes.parts.timer import WallTimer
-from coord.simulation.cluster.actors.users import user_ops, users_on
-from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local_cluster import started_cluster
 from coord.workers import Cron, Job, Pipeline, QueueSize, Schedule, Stage, roles
 from coord.workers.console.overview_cache import OverviewCache
@@ -41,6 +39,8 @@ from coord.workers.schedules.scheduler.requested_runs import (
 from coord.workers.schedules.scheduler.unfinished_runs import ALL_RUNS
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.timetable.intervals import Cause, Interval
+from simulation.cluster.actors.users import user_ops, users_on
+from simulation.jobs.harness.steward_term import new_term
 from tests.dates import far_cron, far_day
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]

@@ -8,13 +8,6 @@ import msgspec
 import pytest
 
 from coord.errors import ErrorCode, Misuse, error_from
-from coord.simulation.jobs.harness.schedule_world import (
-    MINUTE_MS,
-    START_UNIX_MS,
-    ScheduleWorld,
-    in_world,
-    minutely,
-)
 from coord.workers import Backfill, Calendar, Cron, Job, Overlap, RunInfo, RunTime, Schedule
 from coord.workers.functions.catalog import Catalog
 from coord.workers.jobs.fleet.functions import KnownFunctions, Parameters
@@ -22,6 +15,13 @@ from coord.workers.jobs.run_info import RunOutcome
 from coord.workers.schedules.schedule import Cause, Deadline, MissedDeadline, ScheduleState
 from coord.workers.timetable.calendar import Gap
 from coord.workers.timetable.intervals import Interval
+from simulation.jobs.harness.schedule_world import (
+    MINUTE_MS,
+    START_UNIX_MS,
+    ScheduleWorld,
+    in_world,
+    minutely,
+)
 
 GOLDEN = Path(__file__).parents[3] / "golden" / "runs-1.json"
 DEADLINE = Deadline("s", "finish_by", 9, 5, 1)

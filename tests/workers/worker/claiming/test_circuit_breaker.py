@@ -8,7 +8,6 @@ from contextlib import AsyncExitStack, asynccontextmanager
 import pytest
 
 from coord.recipes.parts.timer import WallTimer
-from coord.simulation.jobs.combinations.run import run_seed
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers import App, Backoff, Job, JobStore, State
 from coord.workers.jobs.calls.new_job import NewJob
@@ -22,6 +21,7 @@ from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
 from coord.workers.worker_registry import read_worker_functions
+from simulation.jobs.combinations.run import run_seed
 from tests.waiting import until_async
 
 

@@ -8,8 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from coord.simulation.jobs.job_rules import JobRules
-from coord.simulation.jobs.schedule_programs import LoopTimer
 from coord.testing.local import LocalCluster
 from coord.workers import App, Job, JobStore, Limit, State
 from coord.workers.jobs.calls.new_job import NewJob
@@ -21,6 +19,8 @@ from coord.workers.testing.kit_functions import KitFunctions
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
+from simulation.jobs.job_rules import JobRules
+from simulation.jobs.schedule_programs import LoopTimer
 from tests.workers.worker.running.test_hangs_and_stops import on_virtual_clock, take
 
 GOLDEN = Path(__file__).parents[3] / "golden/kept-admission-1.txt"

@@ -5,12 +5,12 @@ import asyncio
 import pytest
 
 from coord.client import ops
-from coord.simulation.jobs.harness.job_world import TTL_MS, JobWorld
 from coord.testing.local import in_loop, settle
 from coord.workers.jobs.fleet.functions import RELEASED, KnownFunctions, wanted_by
 from coord.workers.jobs.job import Job, encode_job
 from coord.workers.jobs.lifecycle.transitions import IN_READY, LIMITED
 from coord.workers.worker.claiming.unrunnable_jobs import LeftJobs
+from simulation.jobs.harness.job_world import TTL_MS, JobWorld
 
 pytestmark = pytest.mark.quick
 

@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 
 from coord.recipes.parts.timer import SteadyTimer
-from coord.simulation.cluster.harness.counting_client import CountingClient
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers import App, Context, Gate, QueueSize
 from coord.workers.gates.store import GateStore
@@ -26,6 +25,7 @@ from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
 from coord.workers.worker_registry import why_unrunnable
+from simulation.cluster.harness.counting_client import CountingClient
 from tests.waiting import TIMEOUT_S
 
 NOTE = Job("note")

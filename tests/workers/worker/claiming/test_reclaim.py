@@ -7,10 +7,10 @@ import pytest
 
 from coord.client import ops
 from coord.protocol.requests import LeaseGrant, LeaseGrantReply, LeaseRevoke
-from coord.simulation.jobs.job_rules import JobRules
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers import AsyncFlow, Job, JobId, Limit, LimitStore, State
 from coord.workers.worker.shutdown import Urgency
+from simulation.jobs.job_rules import JobRules
 from tests.workers.worker.test_lost_workers import Shop
 
 

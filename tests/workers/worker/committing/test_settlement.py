@@ -2,7 +2,6 @@
 
 import pytest
 
-from coord.simulation.jobs.harness.job_world import JobWorld, read_held
 from coord.testing.local import in_loop
 from coord.workers.flows.messages import Leave, Sleep
 from coord.workers.flows.recorder import FlowClaim
@@ -12,6 +11,7 @@ from coord.workers.pipelines.keys import PIPELINE_GROUPS, PipelinePlaces
 from coord.workers.pipelines.run import StageRun
 from coord.workers.worker.committing.settlement import is_woken, settlement_txn
 from coord.workers.worker.held_job import HeldJob, SnoozeUntil, dead_letter
+from simulation.jobs.harness.job_world import JobWorld, read_held
 
 
 @pytest.mark.parametrize(("arrived", "sleeps"), [("paid", False), ("other", True)])

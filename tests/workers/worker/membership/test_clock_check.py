@@ -7,10 +7,10 @@ import pytest
 from coord.errors import CoordError, Unavailable
 from coord.protocol.requests import StatusReply
 from coord.recipes.parts.timer import SteadyTimer, WallTimer
-from coord.simulation.jobs.harness.samples import status
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.worker.membership.clock_check import ClockCheck
+from simulation.jobs.harness.samples import status
 
 pytestmark = pytest.mark.quick
 

@@ -10,8 +10,6 @@ from unittest.mock import AsyncMock
 import pytest
 
 from coord.errors import Misuse
-from coord.simulation.cluster.virtual_loop import VirtualLoop
-from coord.simulation.jobs.schedule_programs import LoopTimer
 from coord.workers import App, AsyncFlow, Context, Job, JobStore, State
 from coord.workers.child import job_context
 from coord.workers.testing.inline_children import InlineChildPool
@@ -19,6 +17,8 @@ from coord.workers.worker.running.runner import Runner
 from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
+from simulation.cluster.virtual_loop import VirtualLoop
+from simulation.jobs.schedule_programs import LoopTimer
 from tests.waiting import until_async
 
 pytestmark = pytest.mark.quick

@@ -5,11 +5,11 @@ from contextlib import suppress
 
 import pytest
 
-from coord.simulation.jobs.harness.job_world import JobWorld, read_held
 from coord.testing.local import in_loop, settle
 from coord.workers.jobs.job import Job
 from coord.workers.worker.held_job import HeldJob
 from coord.workers.worker.running.start_reports import StartReports
+from simulation.jobs.harness.job_world import JobWorld, read_held
 
 
 @pytest.mark.parametrize(

@@ -11,8 +11,8 @@ import pytest
 from coord.cli.demo.index import director, keys
 from coord.cli.demo.index.app import app
 from coord.cli.demo.index.director import DemoSettings, Director
-from coord.simulation.jobs.harness.schedule_world import ScheduleWorld, in_world
 from coord.workers.schedules.store import ScheduleStore
+from simulation.jobs.harness.schedule_world import ScheduleWorld, in_world
 
 pytestmark = pytest.mark.quick
 

@@ -6,9 +6,9 @@ import tarfile
 from pathlib import Path
 
 from coord.doctor.finding import warning
-from coord.simulation.jobs.harness.hand_worker import HandWorker
-from coord.simulation.jobs.harness.samples import entry, in_office, on_the_roll, ready
 from coord.workers.doctor.report import lines as report_lines
+from simulation.jobs.harness.hand_worker import HandWorker
+from simulation.jobs.harness.samples import entry, in_office, on_the_roll, ready
 from tests.coord.cli.jobs.conftest import JobCommands
 
 

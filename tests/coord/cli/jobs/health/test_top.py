@@ -10,13 +10,13 @@ from coord.cli.jobs.health.top import follow, screen
 from coord.client.ops import Text
 from coord.errors import Unavailable
 from coord.protocol.requests import RangeReply
-from coord.simulation.jobs.harness.samples import entry, in_office, on_the_roll, ready
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.overview.text import Part, fit_tables
 from coord.workers.overview.values import Overview, Rates
 from coord.workers.testing.hand_timer import HandTimer
+from simulation.jobs.harness.samples import entry, in_office, on_the_roll, ready
 from tests.coord.cli.jobs.conftest import JobCommands
 from tests.waiting import TIMEOUT_S
 from tests.workers.console.served import bury

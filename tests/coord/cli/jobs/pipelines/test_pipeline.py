@@ -10,12 +10,12 @@ import msgspec
 import pytest
 
 from coord.cli.jobs.parts.pipeline_source import find_pipeline
-from coord.simulation.jobs.harness.hand_worker import HandWorker
-from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import settle
 from coord.workers import Approval, Cron, Schedule, ScheduleStore, Signal
 from coord.workers.pipelines.chore import PipelineChore
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
+from simulation.jobs.harness.hand_worker import HandWorker
+from simulation.jobs.harness.steward_term import new_term
 from tests.coord.cli.jobs.conftest import JobCommands
 
 pytestmark = pytest.mark.quick

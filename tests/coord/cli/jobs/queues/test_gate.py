@@ -8,11 +8,11 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import settle
 from coord.workers.gates.chore import GateChore
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.job import Job, JobId
+from simulation.jobs.harness.steward_term import new_term
 from tests.coord.cli.jobs.conftest import JobCommands
 
 pytestmark = pytest.mark.quick

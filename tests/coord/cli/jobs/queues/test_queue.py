@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 from coord import ops
-from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.operations import purge
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
+from simulation.jobs.harness.hand_worker import HandWorker
 
 pytestmark = pytest.mark.quick
 

@@ -1,4 +1,0 @@
-"""Kills real processes while clients write and watch, and checks all guarantees at the end.
-
-python -m coord.simulation.chaos.cluster --seconds 60
-"""
