@@ -17,7 +17,7 @@ from coord.workers.pipelines.run import Run
 from coord.workers.schedules.schedule import Backfill, Schedule, ScheduleState
 
 ROOT = Path(__file__).resolve().parents[2]
-OF_THE_OLDEST_LEVEL = ROOT / "tests/golden/releases/0.10.0/stored-fields.txt"
+OF_THE_OLDEST_LEVEL = ROOT / "tests/golden/releases/0.11.0/stored-fields.txt"
 NOT_STORED = (
     # Between a worker and its children, which have one version.
     "child", "child_protocol", "flows.messages", "worker",

@@ -17,7 +17,7 @@ from tests.releases.shop_site import PATIENCE_S, PREVIOUS, ROOT, ShopSite
 from tests.violations import guaranteed
 
 pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(900)]
-KEPT_LEVELS = {"member": ("--feature-level", "9"), "worker": ("--format-level", "6")}
+KEPT_LEVELS = {"member": ("--feature-level", "9"), "worker": ("--format-level", "7")}
 PLANTED = (
     'raise NameError("recipt")',
     'raise ConnectionError("planted")',

@@ -252,15 +252,13 @@ def _placeholders(count: int) -> str:
 
 
 class _Row(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The text of a row. Exactly one of the last six fields has the stored job.
+    """The text of a row. Exactly one of the last seven fields has the stored job.
 
     Attributes:
         job: the job, if it is JSON.
         packed: the job in Base64, if it is not JSON.
-        level_4: the same, as 0.8.0 writes a job with a partition.
-        level_5: the same, as 0.9.0 writes a job with `latest_wins`.
-        level_6: the same, for a job that needed that format level under 0.10.0.
-        level_7: the job in Base64, if it needs that format level. The writer of a row cannot ask
+        level_4, level_5, level_6, level_7: the same as `level_8`, in rows of earlier releases.
+        level_8: the job in Base64, if it needs that format level. The writer of a row cannot ask
             the cluster for its level, and an older relay would enqueue the job without checking.
             Such a relay does not know this field, so it finds no job and sets the row aside.
     """
@@ -274,7 +272,8 @@ class _Row(msgspec.Struct, frozen=True, omit_defaults=True):
     level_4: str = ""
     level_5: str = ""
     level_6: str = ""
-    level_7: Annotated[str, Since(7)] = ""
+    level_7: str = ""
+    level_8: Annotated[str, Since(8)] = ""
 
 
 def encode_row(new: NewJob, space: bytes) -> str:
@@ -282,7 +281,7 @@ def encode_row(new: NewJob, space: bytes) -> str:
     value = encode_job(new.job)
     row = _Row(new.queue, new.priority, new.when_taken, new.wait_max_ms)
     if any(newer_parts(new.job)):
-        row = replace(row, level_7=base64.b64encode(value).decode())
+        row = replace(row, level_8=base64.b64encode(value).decode())
     elif value[:1] == b"{":
         row = replace(row, job=value.decode())
     else:
@@ -297,8 +296,8 @@ def decode_row(text: str) -> NewJob | None:
     """Return the job of a row; None if it has none."""
     try:
         row = msgspec.json.decode(text, type=_Row)
-        packed = row.packed or row.level_4 or row.level_5 or row.level_6 or row.level_7
-        job = decode_job(row.job.encode() or base64.b64decode(packed))
+        hidden = row.level_4 or row.level_5 or row.level_6 or row.level_7 or row.level_8
+        job = decode_job(row.job.encode() or base64.b64decode(row.packed or hidden))
     except (ValueError, TypeError, *UNREADABLE):
         return None
     if job is None:

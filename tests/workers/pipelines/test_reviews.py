@@ -23,7 +23,6 @@ from coord.workers import (
 )
 from coord.workers.errors import PipelineEnded
 from coord.workers.formatting.run_text import record_row
-from coord.workers.jobs.fleet.format_level import announcing
 from tests.workers.pipelines.sales import doctor
 from tests.workers.pipelines.versioned_sales import DAY, VersionedSales
 
@@ -215,11 +214,6 @@ def test_invalid_rejections_change_nothing(shop):
         pipelines.reject(pipeline, "release", " ")
     with pytest.raises(Refused, match="retried since"):
         pipelines.reject(pipeline, "release", "wrong", if_retries=4)
-    places = shop.app.places
-    shop.kit.client.put(places.workers + b"old", "")
-    shop.kit.client.txn(success=announcing(places, "old", 0, level=6))
-    with pytest.raises(Refused, match="needs format level 7"):
-        pipelines.reject(pipeline, "release", "wrong")
     assert pipelines.explain(pipeline).stage("mail").signals == ("release",)
 
 

@@ -9,7 +9,7 @@ from typing import Annotated, Any, get_args, get_origin
 import msgspec
 from attrs import frozen
 
-RELEASES = {6: "0.10.0", 7: "0.11.0"}
+RELEASES = {7: "0.11.0", 8: "0.12.0"}
 """The first release of each level that can run beside this one."""
 OLDEST_LEVEL = min(RELEASES)
 NEWEST_LEVEL = max(RELEASES)
@@ -53,7 +53,7 @@ def newer_parts(value: object) -> Iterator[tuple[int, str]]:
             yield level, struct_type.__name__
         for name, level, default in _list_level_fields(struct_type):
             if (field_value := getattr(value, name)) != default:
-                if level:
+                if level and level > OLDEST_LEVEL:
                     yield level, f"`{name.removesuffix('_ms')}` of a {struct_type.__name__}"
                 yield from newer_parts(field_value)
 
