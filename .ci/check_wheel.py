@@ -30,7 +30,7 @@ def missing_sources(unpacked: Path) -> list[str]:
 
 def faults(names: list[str]) -> list[str]:
     """Say what is wrong with a wheel that holds `names`; empty if nothing is."""
-    tops = {name.split("/")[0] for name in names} - {"coord", "coord.pth"}
+    tops = {name.split("/")[0] for name in names} - {"coord"}
     found = [f"unexpected {top}" for top in tops if not top.endswith(".dist-info")]
     # What lies in the repository behind a link is looked for too: glob does not follow links.
     folders = [ROOT / "coord", *(link for link in (ROOT / "coord").iterdir() if link.is_dir())]
@@ -41,7 +41,7 @@ def faults(names: list[str]) -> list[str]:
         if path.suffix in {".py", ".pyi", ".binpb"}
     }
     wanted = {str(path.relative_to(ROOT)) for path in modules}
-    wanted |= {"coord/py.typed", "coord.pth"}
+    wanted |= {"coord/py.typed"}
     found += [f"missing {name}" for name in wanted - set(names)]
     if not any(name.endswith("dist-info/entry_points.txt") for name in names):
         found.append("no entry points")

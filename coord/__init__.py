@@ -10,18 +10,21 @@ This package is the public API of the blocking client. `coord.aio` has the async
 """
 
 import importlib
-import sys
 from typing import TYPE_CHECKING
 
 from coord.lazy_names import public_dir
-from coord.old_names.import_hook import OldNamesFinder
-from coord.old_names.moved import MovedModules, moved_attribute
 from coord.version import VERSION as _VERSION
 
 __version__ = _VERSION
 
-sys.meta_path.insert(0, OldNamesFinder())
-sys.meta_path.append(MovedModules())
+try:
+    importlib.import_module("coord.transport")  # has no code; in a checkout, it is behind a link
+except ModuleNotFoundError:
+    raise ImportError(
+        "coord/transport must be a symbolic link, but this copy of the source has none. Clone with "
+        "`git clone -c core.symlinks=true`, or run `pip install .` and import coord from another "
+        "folder"
+    ) from None
 
 if TYPE_CHECKING:
     from coord.api import *  # noqa: F403
@@ -36,6 +39,8 @@ else:
         globals().update({each: getattr(api, each) for each in offered})
         if name == "__all__":
             return offered
-        return globals()[name] if name in globals() else moved_attribute(__name__, name)
+        if name not in globals():
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        return globals()[name]
 
     __dir__ = public_dir(__name__)

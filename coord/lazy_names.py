@@ -9,8 +9,6 @@ import sys
 from collections.abc import Callable, Mapping
 from types import ModuleType
 
-from coord.old_names.older_forms import OLDER_NAMES
-
 
 def lazy_names(
     package: str, modules: Mapping[str, str]
@@ -60,12 +58,11 @@ def import_permanently(name: str) -> ModuleType:
 
 
 def public_dir(module: str) -> Callable[[], list[str]]:
-    """Return a module's `__dir__`, which `help` and completion use: its current public names."""
+    """Return a module's `__dir__`, which `help` and completion use: its public names."""
     module_object = sys.modules[module]
-    older_names = OLDER_NAMES.get(module, "").split()
 
     def list_names() -> list[str]:
         special_names = (name for name in vars(module_object) if name[:2] == "__")
-        return sorted({*module_object.__all__, *special_names}.difference(older_names))
+        return sorted({*module_object.__all__, *special_names})
 
     return list_names

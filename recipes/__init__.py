@@ -57,7 +57,5 @@ __all__, __getattr__ = lazy_names(
     },
 )
 
-if __name__ == "recipes":  # imported by its old name, in a checkout
-    from coord.old_names import stand_in
-
-    stand_in(__name__)
+if __name__ == "recipes":  # in a checkout, this would load a second copy of each module
+    raise ModuleNotFoundError("No module named 'recipes'; import coord.recipes", name=__name__)

@@ -1,6 +1,4 @@
 """The message transport between processes; `base` defines its interfaces and guarantees."""
 
-if __name__ == "transport":  # imported by its old name, in a checkout
-    from coord.old_names import stand_in
-
-    stand_in(__name__)
+if __name__ == "transport":  # in a checkout, this would load a second copy of each module
+    raise ModuleNotFoundError("No module named 'transport'; import coord.transport", name=__name__)

@@ -113,7 +113,5 @@ __all__, __getattr__ = lazy_names(
     },
 )
 
-if __name__ == "workers":  # imported by its old name
-    from coord.old_names import stand_in
-
-    stand_in(__name__)
+if __name__ == "workers":  # in a checkout, this would load a second copy of each module
+    raise ModuleNotFoundError("No module named 'workers'; import coord.workers", name=__name__)

@@ -13,8 +13,6 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from coord.old_names.import_hook import with_old_names
-
 if TYPE_CHECKING:
     from coord.workers.app.app import App
     from coord.workers.app.connections import Connections
@@ -112,8 +110,7 @@ class _PlainImports:
     ) -> ModuleSpec | None:
         if not name.startswith("coord."):
             return None
-        # This finder is ahead of `OldNamesFinder`, so it has to do that work too.
-        return with_old_names(PathFinder.find_spec(name, path, target))
+        return PathFinder.find_spec(name, path, target)
 
     def uninstall(self) -> None:
         if self in sys.meta_path:

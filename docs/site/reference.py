@@ -10,7 +10,6 @@ import griffe
 from mkdocs.config.defaults import MkDocsConfig
 
 from coord.aliases import alias_of
-from coord.old_names.older_forms import OLDER_NAMES
 
 PUBLIC = Path(__file__).resolve().parents[1] / "public.txt"
 # Programs get these from public calls and never import them, but need their methods.
@@ -112,7 +111,7 @@ def reference_pages(config: MkDocsConfig) -> Iterator[tuple[str, str, str]]:
     pages: dict[str, list[str]] = {}
     for name, module in [*names, *RETURNED.items()]:
         short_name = name.rpartition(".")[2]
-        if name in modules or short_name in OLDER_NAMES.get(module, "").split():
+        if name in modules:
             continue
         found = handler.collect(name, options)
         title = name if found.is_module else _title(module, found.canonical_path)

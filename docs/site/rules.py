@@ -10,7 +10,7 @@ PACKAGES = ("workers", "recipes", "coord", "transport")
 WORDS_MIN = 100  # a shorter docstring only says what its module does
 # The search prefers titles, so hundreds of these pages would otherwise come before the manual.
 _FRONT_MATTER = "---\nsearch: {boost: 0.1}\n---\n"
-_UNLISTED = re.compile(r"/(__init__\.py|(retired|old_names|proto)/)")
+_UNLISTED = re.compile(r"/(__init__\.py|proto/)")
 _DOCSTRING = re.compile(r'r?""".*?"""', re.DOTALL)
 _CODE_OR_MARKUP = re.compile(r"(``.*?``|`[^`]*`|^    .*$)|[<\[*]", re.MULTILINE)
 

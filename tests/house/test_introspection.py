@@ -9,7 +9,6 @@ from types import ModuleType
 
 import pytest
 
-from coord.old_names.older_forms import OLDER_NAMES
 from coord.recipes import blocking
 from coord.workers import AsyncFlow, Flow
 from tests.house.blocking_types import ROOT, STUBS
@@ -29,14 +28,11 @@ def public_module(name: str) -> ModuleType:
 
 
 @pytest.mark.parametrize("name", sorted({*FACES, *LAZY}))
-def test_dir_and_help_show_every_public_name_but_the_older_forms(name: str) -> None:
+def test_dir_and_help_show_every_public_name(name: str) -> None:
     module = public_module(name)
-    older = set(OLDER_NAMES.get(name, "").split())
-    assert set(module.__all__) - set(dir(module)) == older
-    assert all(hasattr(module, each) for each in older)
+    assert set(module.__all__) <= set(dir(module))
     text = pydoc.plain(pydoc.render_doc(module))
-    current = set(module.__all__) - older
-    shown = [each for each in current if not inspect.ismodule(getattr(module, each))]
+    shown = [each for each in module.__all__ if not inspect.ismodule(getattr(module, each))]
     assert [each for each in shown if each not in text] == []
     assert "lazy_names" not in dir(module)
 

@@ -111,7 +111,7 @@ def test_each_attempt_has_a_span_with_the_same_link_and_is_counted(observer):
     assert sent.attributes["messaging.batch.message_count"] == 1
     assert {span.links[0].context.span_id for span in attempts} == {sent.context.span_id}
     kinds = [span.attributes.get("error.type") for span in attempts]
-    assert kinds == [None, "KeyError", "coord.workers.app.context.Retry", None]
+    assert kinds == [None, "KeyError", "coord.workers.functions.context.Retry", None]
     assert [span.status.is_unset for span in attempts] == [True, False, False, True]
     (resource,) = observer.reader.get_metrics_data().resource_metrics
     counts = {

@@ -17,7 +17,6 @@ from typing import Any, NoReturn, ParamSpec, Protocol, TypeVar, overload
 from attrs import frozen
 
 from coord.errors import ErrorCode, Misuse
-from coord.old_names.moved import keep_module_name
 from coord.recipes.parts.timer import Timer
 from coord.workers.functions.arguments import Signature
 from coord.workers.functions.context import Context, Running, part_of
@@ -294,7 +293,3 @@ class DeclaringBatch(Protocol[P, T]):
     def __call__(
         self, function: Taking[T, Coroutine[Any, Any, None] | None]
     ) -> JobType[P, None]: ...
-
-
-_RELEASED_MODULE = "coord.workers.app.batch_function"
-keep_module_name(_RELEASED_MODULE, BadOutcomes)

@@ -20,7 +20,6 @@ from attrs import frozen
 
 from coord.aliases import Duration, required, to_ms, warns_of_bare_ms
 from coord.errors import ErrorCode, Misuse
-from coord.old_names.moved import keep_module_name
 from coord.recipes.parts.timer import Timer
 from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import BadArguments, Cancelled, WorkerStopping
@@ -785,7 +784,3 @@ def report_wait(job_id: str, timeout_s: float | None) -> Iterator[None]:
         timer.cancel()
         if is_reported:
             job.say(None)
-
-
-_RELEASED_MODULE = "coord.workers.app.context"
-keep_module_name(_RELEASED_MODULE, Misfit, NoRetry, Retry, Skip, Snooze, Suspension)

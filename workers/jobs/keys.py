@@ -14,7 +14,6 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     queue/Q/limit              name of the limit that all jobs of the queue are under
     queue/Q/wanted             the steward admits no job until a worker has room
     queue/Q/idle               written by a worker that has room then, under its lease
-    queue/Q/idle/, free/, handed/   only for `coord.workers.retired`
     queue/Q/wanted/KIND        what a worker needs to run this kind of left jobs   value: Wanted
     queue/Q/left/KIND/jobs/ITEM   entry of a left job, which is parked
     queue/Q/left/KIND/taken/WORKER/ITEM   the same entry, claimed by a worker that can run the job
@@ -153,11 +152,7 @@ class QueueKeys:
     room: bytes = _prefixed_field("idle")
     """A worker's answer. It lies between `held` and `idle`; one watch sees it and claims."""
     idle: bytes = _prefixed_field("idle/")
-    """The line of idle workers in `coord.workers.retired`."""
-    free: bytes = _prefixed_field("free/")
-    """The free slots of those idle workers: free/WORKER/SLOT."""
-    handed: bytes = _prefixed_field("handed/")
-    """Notes about jobs handed over to those workers: handed/WORKER/ITEM."""
+    """Has no keys. Watches of `held` and `room` extend to its end."""
     wanted: bytes = _prefixed_field("wanted/")
     """What a worker needs to run left jobs, by kind."""
     left_jobs: bytes = _prefixed_field("left/")
@@ -166,14 +161,6 @@ class QueueKeys:
     def held_by(self, worker: str) -> bytes:
         """Return the prefix of the jobs held by one worker."""
         return self.held + worker.encode() + b"/"
-
-    def free_of(self, worker: str) -> bytes:
-        """Return the prefix of the free slots of one worker."""
-        return self.free + worker.encode() + b"/"
-
-    def handed_to(self, worker: str) -> bytes:
-        """Return the prefix of the notes about jobs handed over to one worker."""
-        return self.handed + worker.encode() + b"/"
 
     def left(self, kind: str) -> bytes:
         """Return the prefix of the entries of one kind of left jobs."""

@@ -23,6 +23,9 @@ pytestmark = [pytest.mark.integration, pytest.mark.long]
 ROOT = Path(__file__).resolve().parents[3]
 OWN = ("workers", "recipes", "transport")
 SHOP = """
+from importlib import import_module
+from importlib.util import find_spec
+
 import coord
 from coord.workers import App
 
@@ -33,28 +36,12 @@ def add(a: int, b: int) -> str:
     return f"{a + b} {where()}"
 
 def where() -> str:
-    import recipes, transport, workers
-    own = [getattr(module, "MINE", False) for module in (recipes, transport, workers)]
+    names = ("recipes", "transport", "workers")
+    own = [find_spec(name) is not None and import_module(name).MINE for name in names]
     return f"{own} {'site-packages' in coord.__file__}"
 
 if __name__ == "__main__":
     print(add.enqueue(1, 2).result(timeout_s=30))
-"""
-# As a program was written when there was no `coord.workers`.
-OLD_SHOP = """
-from recipes import blocking
-from workers import App
-from workers.app.handle import JobHandle
-
-app = App()
-
-@app.job
-def add(a: int, b: int) -> int:
-    return a + b
-
-if __name__ == "__main__":
-    handle = add.enqueue(1, 2)
-    print(isinstance(handle, JobHandle), blocking.Lock.__name__, handle.result(timeout_s=30))
 """
 
 
@@ -146,7 +133,7 @@ def endpoints(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 @pytest.fixture(params=[True, False], ids=["own folders", "no folders"])
 def project(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
-    """Return the folder of a program, with or without packages that have our old names."""
+    """Return the folder of a program, with or without packages named like our subpackages."""
     for name in OWN if request.param else ():
         (tmp_path / name).mkdir()
         (tmp_path / name / "__init__.py").write_text("MINE = True\n")
@@ -156,7 +143,7 @@ def project(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
 def test_one_package_is_installed_all_of_it_real_files(installed: Installed) -> None:
     found = {path.name for path in installed.site_packages.iterdir()} - {"dependencies.pth"}
     version = distribution("coord").version
-    assert found == {"coord", "coord.pth", f"coord-{version}.dist-info"}
+    assert found == {"coord", f"coord-{version}.dist-info"}
     assert [path for path in installed.site_packages.rglob("*") if path.is_symlink()] == []
 
 
@@ -173,13 +160,6 @@ def test_a_worker_and_a_program_run(installed: Installed, project: Path, endpoin
     (project / "shop.py").write_text(SHOP)
     has_own = (project / "workers").exists()
     assert _worked(installed, project, "shop", endpoints) == f"3 {[has_own] * 3} True"
-
-
-def test_a_program_that_uses_the_old_names_runs(
-    installed: Installed, tmp_path: Path, endpoints: str
-) -> None:
-    (tmp_path / "old_shop.py").write_text(OLD_SHOP)
-    assert _worked(installed, tmp_path, "old_shop", endpoints) == "True Lock 3"
 
 
 def _worked(installed: Installed, project: Path, module: str, endpoints: str) -> str:

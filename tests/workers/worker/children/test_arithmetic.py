@@ -1,11 +1,10 @@
-"""The small sums a worker does: waits, shares, paces, tails, results."""
+"""The small sums a worker does: waits, paces, tails, results."""
 
 import pytest
 
 from coord.workers.child.attempt import BadResult, encode_result
 from coord.workers.child_protocol import Tail
 from coord.workers.jobs.job import Backoff
-from coord.workers.retired.fetcher import shares
 from coord.workers.worker.children.run_times import (
     AHEAD_IN_CHILD_MAX,
     AHEAD_IN_WORKER_MAX,
@@ -29,14 +28,6 @@ def test_backoff_grows_up_to_a_maximum_minus_jitter(
 def test_no_jitter_makes_a_wait_negative_or_longer(jitter: float) -> None:
     backoff = Backoff(base_ms=1000, jitter=jitter)
     assert 0 <= wait_ms(backoff, 1, lambda: 1.0) <= 1000
-
-
-def test_free_slots_go_to_the_first_queue_or_round_robin() -> None:
-    assert shares(5, 3, 1, fair=False) == [5, 0, 0]
-    assert shares(7, 3, 0, fair=True) == [3, 2, 2]
-    turns = [shares(1, 3, turn, fair=True) for turn in range(3)]
-    assert [sum(column) for column in zip(*turns, strict=True)] == [1, 1, 1]
-    assert shares(4, 0, 1, fair=True) == []
 
 
 def test_short_jobs_are_fetched_ahead_and_long_ones_never() -> None:

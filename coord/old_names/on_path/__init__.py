@@ -1,1 +1,0 @@
-"""Contains only old import names, because `coord.pth` adds this folder to `sys.path`."""
