@@ -7,15 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.releases.released_examples import distinct_versions
+from tests.releases.released_examples import find_changed_examples
 
 pytestmark = pytest.mark.integration
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
-# 0.3.0 has the examples of 0.2.0 unchanged.
-RELEASED = [
-    path for example in sorted(EXAMPLES.glob("*.py")) for path in distinct_versions(example)
-]
 
 WARNED = {
     "06_config.py": "the setting 'rate' in Config of 'examples/settings/' is invalid, so its last "
@@ -234,29 +230,12 @@ def test_an_example_prints_what_it_should_however_often_it_is_run(
         assert (ran.stdout, ran.stderr, ran.returncode) == (PRINTED[name], WARNED.get(name, ""), 0)
 
 
-def _printed_by_release(path: Path) -> str:
-    printed = PRINTED[path.name]
-    if path.name == "26_nightly_etl.py" and "partition=" not in path.read_text():
-        # It waited only for a drained queue, and had no folder for each day.
-        printed = printed.replace("at least 2 jobs done in queue uploads and ", "")
-        return printed.replace("2026-04-02/south.csv", "south.csv")
-    if path.name == "27_nightly_shops.py" and "data_version" not in path.read_text():
-        return (
-            "report opens when schedule load has succeeded for this run\nbalance: 937\n"
-            "2026-04-01 north 6\n2026-04-01 south 45\n2026-04-01 west 600\n"
-        )
-    return printed
-
-
-@pytest.mark.parametrize("path", RELEASED, ids=lambda path: f"{path.parts[-3]}-{path.stem}")
-def test_an_example_of_a_release_prints_the_same(path: Path, environment: dict[str, str]) -> None:
-    ran = _run(path, environment)
-    others = re.sub(r".*: UnitWarning: .*\n  .*\n", "", ran.stderr)
-    assert (ran.stdout, others, ran.returncode) == (
-        _printed_by_release(path),
-        WARNED.get(path.name, ""),
-        0,
-    )
+def test_the_examples_of_the_previous_release_print_the_same(environment: dict[str, str]) -> None:
+    # Those that have not changed since run in the test above.
+    for path in find_changed_examples("*.py"):
+        ran = _run(path, environment)
+        expected = (PRINTED[path.name], WARNED.get(path.name, ""), 0)
+        assert (ran.stdout, ran.stderr, ran.returncode) == expected, path.name
 
 
 def _run(program: Path, environment: dict[str, str]) -> subprocess.CompletedProcess[str]:

@@ -1,24 +1,17 @@
-"""Finds the released versions of an example that need a test run of their own."""
+"""Finds the examples of the previous release that need a test run of their own."""
 
 import ast
-from pathlib import Path
 
-RELEASES = Path(__file__).resolve().parents[1] / "golden/releases"
-
-
-def release_number(folder):
-    """Return a sort key for a release's folder, so that 0.10.0 follows 0.9.0."""
-    return tuple(map(int, folder.name.split(".")))
+from tests.releases.shop_site import PREVIOUS, ROOT
 
 
-def distinct_versions(example, releases=RELEASES):
-    """Yield each released copy of a file or folder whose code is not today's or an earlier one."""
-    seen = [_read_code(example)]
-    for release in sorted(releases.glob("[0-9]*"), key=release_number):
-        copy = release / "examples" / example.name
-        if copy.exists() and (code := _read_code(copy)) not in seen:
-            seen.append(code)
-            yield copy
+def find_changed_examples(pattern, released=PREVIOUS / "examples", current=ROOT / "examples"):
+    """Return the released files and folders whose code differs from today's."""
+    return [
+        path
+        for path in sorted(released.glob(pattern))
+        if not (current / path.name).exists() or _read_code(path) != _read_code(current / path.name)
+    ]
 
 
 def _read_code(path):

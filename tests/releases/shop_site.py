@@ -12,8 +12,8 @@ from pathlib import Path
 from coord.testing.local_cluster import stop
 
 ROOT = Path(__file__).resolve().parents[2]
-PREVIOUS_COMMIT = "f728148a"
-PREVIOUS = ROOT / "tests/golden/releases/0.10.0"
+PREVIOUS_COMMIT = "fcfdf372"
+PREVIOUS = ROOT / "tests/golden/releases/0.11.0"
 PATIENCE_S = 200
 _WITH_CHEAP_HASHES = """
 import runpy, coord.auth.scram

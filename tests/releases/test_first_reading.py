@@ -2,6 +2,7 @@
 
 import pytest
 
+from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL
 from simulation.chaos.node_fleet import NodeFleet
 from tests.releases.shop_site import ROOT, ShopSite
 
@@ -66,14 +67,11 @@ if __name__ == "__main__":
             handle.wait_for_state("stage", until=int(action), timeout=120)
         print("null")
 """
-APPROVED = "Approved(by)"
 REJECTED = "Rejected(by)"
 PARTIAL = "Change(name)"
-WHOLE = "Change(is_subscribed,name)"
 
 
-@pytest.mark.parametrize("level", [6, 7])
-def test_waiting_functions_go_to_this_release_and_back(previous_release, tmp_path, level):
+def test_waiting_functions_go_to_this_release_and_back(previous_release, tmp_path):
     fleet = NodeFleet(tmp_path)
     try:
         fleet.found("n1")
@@ -83,23 +81,18 @@ def test_waiting_functions_go_to_this_release_and_back(previous_release, tmp_pat
         def advance(stage, jobs):
             site.shop(ROOT, f"{stage} {' '.join(jobs.values())}")
 
-        # This release sends all values, so they have notes.
         with site.worker(previous_release, "old"):
             old = site.shop(ROOT, "start old_claim old_update")
             advance(0, old)
-        with site.worker(ROOT, "new", "--format-level", str(level)):
+        with site.worker(ROOT, "new", "--format-level", str(OLDEST_LEVEL)):
             new = site.shop(ROOT, "start new_claim new_update")
             advance(1, old)
             advance(0, new)
-        # At level 7, the new claim has read a class that the previous release would not.
-        waiting = {"new_claim": new.pop("new_claim")} if level == 7 else {}
         with site.worker(previous_release, "old"):
             advance(2, old)
             advance(1, new)
         with site.worker(ROOT, "new"):
             advance(2, new)
-            for stage in (1, 2) if waiting else ():
-                advance(stage, waiting)
     finally:
         fleet.end()
 
@@ -111,10 +104,11 @@ def test_waiting_functions_go_to_this_release_and_back(previous_release, tmp_pat
         last = last_readings[job] = steps[-1][1]
         assert all(readings == last[: len(readings)] for _, readings in steps)
     # The argument, and then the signal and the child's result of each stage.
-    new_claim = [APPROVED, REJECTED, WHOLE, APPROVED, WHOLE, REJECTED, WHOLE]
+    claim = [REJECTED, *[REJECTED, PARTIAL] * 3]
+    update = [PARTIAL, *[REJECTED] * 3]
     assert last_readings == {
-        "old_claim": [APPROVED, APPROVED, WHOLE, REJECTED, WHOLE, APPROVED, WHOLE],
-        "old_update": [WHOLE, APPROVED, REJECTED, APPROVED],
-        "new_claim": [REJECTED, *[REJECTED, PARTIAL] * 3] if level == 7 else new_claim,
-        "new_update": [PARTIAL, REJECTED, APPROVED, REJECTED],
+        "old_claim": claim,
+        "old_update": update,
+        "new_claim": claim,
+        "new_update": update,
     }

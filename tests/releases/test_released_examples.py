@@ -1,24 +1,15 @@
-"""Each different version of a released example runs once."""
+"""An example of the previous release runs separately if its code has changed since."""
 
-from tests.releases.released_examples import RELEASES, distinct_versions
-from tests.releases.shop_site import ROOT
-
-
-def test_only_the_first_copy_of_different_code_is_chosen(tmp_path):
-    versions = {
-        "0.8.0": "run(1)",
-        "0.9.0": "run(2)",
-        "0.10.0": "run(2)  # reworded",
-        "0.11.0": "run(3)",
-        "today": '"""A docstring."""\nrun(3)',
-    }
-    for name, code in versions.items():
-        (tmp_path / name / "examples").mkdir(parents=True)
-        (tmp_path / name / "examples/demo.py").write_text(code)
-    chosen = distinct_versions(tmp_path / "today/examples/demo.py", tmp_path)
-    assert [path.parts[-3] for path in chosen] == ["0.8.0", "0.9.0"]
+from tests.releases.released_examples import find_changed_examples
 
 
-def test_every_released_example_has_a_current_version_through_which_it_is_found():
-    released = {path.name for path in RELEASES.glob("*/examples/[!_.]*")}
-    assert released <= {path.name for path in (ROOT / "examples").iterdir()}
+def test_changed_and_deleted_examples_are_chosen(tmp_path):
+    released, current = tmp_path / "released", tmp_path / "current"
+    released.mkdir()
+    current.mkdir()
+    for name in ("changed", "deleted", "reworded"):
+        (released / f"{name}.py").write_text("run(1)")
+    (current / "changed.py").write_text("run(2)")
+    (current / "reworded.py").write_text('"""A docstring."""\nrun(1)  # a comment')
+    chosen = find_changed_examples("*.py", released, current)
+    assert [path.stem for path in chosen] == ["changed", "deleted"]

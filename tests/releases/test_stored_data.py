@@ -7,13 +7,12 @@ import pytest
 
 import coord
 from simulation.chaos.node_fleet import NodeFleet
-from tests.releases.released_examples import release_number
 from tests.releases.shop_site import ROOT, ShopSite
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 RELEASES = sorted(
     (archive.parent for archive in ROOT.glob("tests/golden/releases/*/data.tar.xz")),
-    key=release_number,
+    key=lambda folder: tuple(map(int, folder.name.split("."))),
 )
 
 

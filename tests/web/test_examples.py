@@ -7,7 +7,7 @@ import httpx
 import pytest
 
 from coord.testing.local_cluster import free_base_port
-from tests.releases.released_examples import distinct_versions
+from tests.releases.released_examples import find_changed_examples
 from tests.waiting import until
 
 pytestmark = pytest.mark.integration
@@ -27,9 +27,9 @@ SHOPS = {
 
 
 def versions_of(name):
-    """Yield a shop, and those of its released versions that differ from it."""
+    """Yield a shop, and its version in the previous release if that differs."""
     yield pytest.param(EXAMPLES / name, id=name)
-    for released in distinct_versions(EXAMPLES / name):
+    for released in find_changed_examples(name):
         yield pytest.param(released, id=f"{released.parts[-3]}-{name}")
 
 

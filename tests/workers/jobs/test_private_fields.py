@@ -13,9 +13,8 @@ from coord.workers.jobs.calls.options import OPTIONS
 from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome, decode_job, encode_job
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.states import State
-from tests.releases import interface
+from tests.releases.shop_site import PREVIOUS
 
-RELEASED = interface.ROOT / "tests/golden/releases"
 NEW_PUBLIC_FIELDS = {f"Job.{option}" for option in OPTIONS}
 """Add a field only if users need it: every later release has to keep it."""
 
@@ -40,6 +39,10 @@ JOB = NewerJob("send", history=(ATTEMPT,), failed_step=ATTEMPT, _hidden_ms=7)
 OUTCOME = NewerOutcome(State.DEAD, "send", history=(ATTEMPT,), _hidden=7)
 
 
+def list_public_parameters(record):
+    return [name for name in inspect.signature(record).parameters if not name.startswith("_")]
+
+
 def json_forms(job, outcome):
     job_id = JobId.parse("mail:5000000000000012a0000")
     status = JobStatus(job_id, State.DEAD, KeyValue(b"key", b"", 1, 1, 1, 0, 0), job, outcome)
@@ -48,11 +51,8 @@ def json_forms(job, outcome):
 
 @pytest.mark.parametrize("record", [Job, Attempt, JobOutcome])
 def test_a_new_stored_field_is_private_unless_it_is_listed_as_public(record):
-    released = {
-        line.removeprefix("jobs.")
-        for file in RELEASED.glob("*/stored-fields.txt")
-        for line in file.read_text().split()
-    }
+    lines = (PREVIOUS / "stored-fields.txt").read_text().split()
+    released = {line.removeprefix("jobs.") for line in lines}
     names = list(record.__struct_fields__)
     assert names == sorted(names, key=lambda name: name[0] == "_"), "private fields come last"
     public = {f"{record.__name__}.{name}" for name in names if name[0] != "_"}
@@ -65,9 +65,10 @@ def test_a_private_field_is_not_part_of_the_interface():
         _hidden_ms: int = 0
         shown: int = 0
 
-    assert interface._members(Grown) - interface._members(Job) == {"shown"}
+    parameters = inspect.signature(Grown).parameters
+    assert set(parameters) - set(inspect.signature(Job).parameters) == {"shown"}
     assert inspect.signature(NewerJob) == inspect.signature(Job)
-    assert interface.parameters_of(NewerOutcome) == interface.parameters_of(JobOutcome)
+    assert list_public_parameters(NewerOutcome) == list_public_parameters(JobOutcome)
 
 
 @pytest.mark.parametrize("job", [JOB, decode_job(encode_job(JOB))], ids=["known", "newer release"])

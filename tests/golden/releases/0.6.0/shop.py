@@ -6,7 +6,7 @@
     python shop.py users     # works as each ready-made role
 
 Every effect is a line in the file `effects` of the current folder. Journals were recorded with
-this file, so it never changes.
+this file, so only its spellings may change.
 """
 
 import asyncio

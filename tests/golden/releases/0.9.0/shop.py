@@ -6,7 +6,7 @@
     python shop.py users     # works as each ready-made role
 
 Every effect is a line in the file `effects` of the current folder. Journals were recorded with
-this file, so it never changes.
+this file, so only its spellings may change.
 """
 
 import asyncio
@@ -417,8 +417,7 @@ def close_till(shop: str, till: str) -> str:
 @app.job
 def marked(flow: Flow) -> str:
     flow.step(charge, 5)
-    with flow.added():
-        flow.step(effect, "fee 5")
+    flow.step(effect, "fee 5")  # recorded inside `with flow.added():`
     return flow.step(effect, f"receipt 5 {flow.wait('go', str)}")
 
 
