@@ -3,7 +3,6 @@
 import re
 from collections.abc import Iterable, Sequence
 from enum import Enum
-from typing import Annotated
 
 import msgspec
 from attrs import frozen
@@ -14,7 +13,6 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import Pages
 from coord.version import VERSION
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fleet.functions import (
     KnownFunctions,
     Wanted,
@@ -98,8 +96,8 @@ class WorkerEntry(msgspec.Struct, frozen=True):
     queue_patterns: tuple[str, ...] = ()
     excluded_queues: tuple[str, ...] = ()
     failing: tuple[str, ...] = ()
-    warning_kinds: Annotated[tuple[str, ...], Since(6)] = ()
-    untested: Annotated[tuple[str, ...], Since(6)] = ()
+    warning_kinds: tuple[str, ...] = ()
+    untested: tuple[str, ...] = ()
 
     @property
     def given_queues(self) -> tuple[str, ...]:

@@ -182,8 +182,7 @@ class EntryStore:
 
     A key in `BeatKeys.entries` has the schedule as it was last translated. Only entries that have
     changed since then are written. So an edit made with `coord schedule` or the console remains
-    until the entry changes in `beat_schedule`. A beat of 0.10.0 replaces and removes the schedules
-    of other applications. Those changes are no edits, and are reverted.
+    until the entry changes in `beat_schedule`.
 
     For an entry that Celery times, `BeatKeys.last_runs` has the Unix milliseconds of its last run.
     """
@@ -217,7 +216,7 @@ class EntryStore:
     async def _read_entries(self) -> dict[str, bytes]:
         """Return the stored entries. Discard those whose schedules belong to other applications.
 
-        A beat of 0.10.0 stores its entries among those of the first application.
+        A beat of 0.10.0 has stored its entries among those of the first application.
         """
         prefix = self.keys.entries
         known = {}
@@ -238,43 +237,27 @@ class EntryStore:
             await self._client.txn([ops.missing(last_run)], [self.record_run(entry.name)])
         try:
             if (value := _encode(schedule)) == stored:
-                await self._take_back(entry.name, schedule)
+                await self._restore_if_removed(entry.name, schedule)
             else:
                 await self._set(schedule)
                 await self._client.put(self.keys.entries + quoted(entry.name), value)
         except Misuse as error:
             report_entry(entry.name, error)
 
-    async def _take_back(self, entry: str, schedule: Schedule) -> None:
-        """Write the schedule of an unchanged entry if another beat has removed or replaced it."""
-        listed = await self._schedules.get(schedule.name)
-        if listed is not None and listed.schedule.queue == schedule.queue:
+    async def _restore_if_removed(self, entry: str, schedule: Schedule) -> None:
+        """Write the schedule of an unchanged entry if a beat, and not a person, has removed it."""
+        if await self._schedules.get(schedule.name) is not None:
             return
-        edits = [version.edit for version in await self._schedules.history(schedule.name)]
-        if listed is None:
-            if edits and edits[-1].by == BY:
-                await self._set(schedule)
-            else:
-                log.warning(
-                    "beat: %r is not sent, because its schedule was removed. "
-                    "To restore it, run `coord schedule undo %s`.",
-                    entry,
-                    schedule.name,
-                )
-            return
-        of_beats = [edit.schedule for edit in edits if edit.by == BY and edit.schedule]
-        if of_beats and of_beats[-1].queue != schedule.queue:
-            if of_beats[-1].job.args == schedule.job.args:  # the same task, so keep later edits
-                schedule = msgspec.structs.replace(listed.schedule, queue=schedule.queue)
+        versions = await self._schedules.history(schedule.name)
+        if versions and versions[-1].edit.by == BY:  # it was interrupted in `_remove`
             await self._set(schedule)
-            if self.keys.label:  # 0.10.0 must write the schedule again if it returns
-                await self._forget_in_first(entry, schedule.name)
-
-    async def _forget_in_first(self, entry: str, schedule: str) -> None:
-        """Delete the record that a beat of 0.10.0 has stored for a schedule."""
-        kv = only(await self._client.get(BeatKeys(self.keys.space).entries + quoted(entry)))
-        if kv is not None and _name_in(kv.value) == schedule:
-            await self._client.delete(kv.key)
+        else:
+            log.warning(
+                "beat: %r is not sent, because its schedule was removed. "
+                "To restore it, run `coord schedule undo %s`.",
+                entry,
+                schedule.name,
+            )
 
     async def _take_name(self, entry: BeatEntry) -> str:
         """Return the name for a new entry's schedule: the usual one, unless another has it."""

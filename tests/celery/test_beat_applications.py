@@ -97,7 +97,7 @@ def test_each_application_has_exactly_the_entries_of_its_last_deployment(seed):
 
 
 @pytest.mark.parametrize("seed", range(15))
-def test_a_restart_repairs_what_beats_of_the_previous_release_have_changed(seed):
+def test_each_application_gets_its_entries_after_beats_that_recorded_no_owner(seed):
     rng = random.Random(seed)
     services = {
         name: {entry: f"{name}.{entry}" for entry in ("sweep", f"{name}-report")}
@@ -106,10 +106,7 @@ def test_a_restart_repairs_what_beats_of_the_previous_release_have_changed(seed)
 
     async def test(client):
         for name in rng.choices(list(services), k=6):
-            if rng.random() < 0.5:
-                await deploy(client, name, services[name])
-            else:
-                await deploy_without_owner(client, services[name])
+            await deploy_without_owner(client, services[name])
         wanted = []
         for name in rng.sample(list(services), 3):
             queue = await deploy(client, name, services[name])
@@ -122,17 +119,12 @@ def test_a_restart_repairs_what_beats_of_the_previous_release_have_changed(seed)
     run(test)
 
 
-def test_a_schedule_stays_paused_when_it_is_taken_back_from_the_previous_release():
+def test_a_schedule_whose_removal_was_interrupted_returns_with_its_entry():
     async def test(client):
-        await deploy(client, "billing", {})
-        await deploy(client, "mail", {"digest": "digest"})
-        await deploy_without_owner(client, {"digest": "digest"})
-        await ScheduleStore(client).pause("celery.digest")
-        await deploy(client, "mail", {"digest": "digest"})
-        schedule = (await ScheduleStore(client).find("celery.digest")).schedule
-        assert (schedule.queue, schedule.paused) == ("celery.beat@mail", True)
-        await deploy_without_owner(client, {"digest": "digest"})
-        assert await stored(client) == {"celery.digest": ("celery.beat", "digest")}
+        await deploy(client, "shop", {"sweep": "sweep"})
+        await ScheduleStore(client).remove("celery.sweep", by="celery beat")
+        await deploy(client, "shop", {"sweep": "sweep"})
+        assert await stored(client) == {"celery.sweep": ("celery.beat", "sweep")}
 
     run(test)
 

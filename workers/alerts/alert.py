@@ -1,13 +1,11 @@
 """One problem or waiting approval, as it is stored and sent."""
 
 from collections.abc import Sequence
-from typing import Annotated
 
 import msgspec
 from msgspec.structs import replace
 
 from coord.workers.doctor.approvals import APPROVAL
-from coord.workers.jobs.fields.stored_fields import Since
 
 SEVERITIES = ("error", "warning", APPROVAL)
 EXAMPLES = 3  # how many similar things a message names
@@ -35,9 +33,9 @@ class Alert(msgspec.Struct, frozen=True, omit_defaults=True):
     extent: tuple[int, ...] = ()
     cause: str = ""
     is_acknowledged: bool = False
-    errors: Annotated[tuple[str, ...], Since(7, is_optional=True)] = ()
-    series: Annotated[str, Since(7, is_optional=True)] = ""
-    expires_unix_ms: Annotated[int, Since(7, is_optional=True)] = 0
+    errors: tuple[str, ...] = ()
+    series: str = ""
+    expires_unix_ms: int = 0
 
     @property
     def has_effects(self) -> bool:

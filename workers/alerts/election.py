@@ -46,7 +46,7 @@ class SenderElection:
             raise
         if sender or not is_first:
             return False
-        # A process of 0.10.0 does not stand in line. The condition lets only one of them win.
+        # The line may have changed since it was read. The condition lets only one process win.
         claim = ops.put(self._sender_key, lease=lease)
         return (await client.txn([ops.missing(self._sender_key)], [claim])).succeeded
 

@@ -1,11 +1,10 @@
 """The stored record of what one receiver knows about one alert."""
 
-from typing import Annotated, Literal
+from typing import Literal
 
 import msgspec
 
 from coord.workers.alerts.alert import Alert
-from coord.workers.jobs.fields.stored_fields import Since
 
 Trouble = Literal["", "new_error", "after_repair"]
 """Why an open alert is sent again: it has a new error, or has grown again after a repair."""
@@ -15,9 +14,6 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
     """What one receiver knows about one alert.
 
     An alert that another alert explains is an *effect* of that *cause*, and is sent with it.
-
-    A sender of 0.10.0 drops the fields of level 7 when it rewrites a record. Their defaults are
-    chosen so that this triggers no message.
 
     Attributes:
         alert: the alert as it was last sent, or as it began if it was never sent. For an effect
@@ -37,13 +33,13 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
     alert: Alert
     sent_unix_ms: int = 0
     has_ended: bool = False
-    is_silenced: Annotated[bool, Since(6)] = False
-    incidents: Annotated[tuple[str, ...], Since(6)] = ()
-    seen_extent: Annotated[tuple[int, ...], Since(7, is_optional=True)] = ()
-    seen_errors: Annotated[tuple[str, ...], Since(7, is_optional=True)] = ()
-    is_repaired: Annotated[bool, Since(7, is_optional=True)] = False
-    trouble: Annotated[Trouble, Since(7, is_optional=True)] = ""
-    throttle_unix_ms: Annotated[int, Since(7, is_optional=True)] = 0
+    is_silenced: bool = False
+    incidents: tuple[str, ...] = ()
+    seen_extent: tuple[int, ...] = ()
+    seen_errors: tuple[str, ...] = ()
+    is_repaired: bool = False
+    trouble: Trouble = ""
+    throttle_unix_ms: int = 0
 
 
 Updates = dict[str, Record | None]

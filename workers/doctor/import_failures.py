@@ -6,7 +6,6 @@ list of queues. The next worker that starts with those queues deletes it; otherw
 
 import hashlib
 from collections.abc import Iterable, Iterator, Sequence
-from typing import ClassVar
 
 import msgspec
 import structlog
@@ -41,7 +40,6 @@ class ImportFailure(msgspec.Struct, frozen=True):
         count: how many starts in a row have failed.
     """
 
-    since: ClassVar[int] = 6
     app: str
     queues: tuple[str, ...]
     host: str

@@ -497,7 +497,7 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         replay = self._replay
         try:
             yield from replay.load()
-            body = yield from with_first_arguments(replay.run, body, self._read_notes)
+            body = with_first_arguments(replay.run, body, self._read_notes)
             self._running.report_start()
             result, error = yield Execute(body)
             yield from replay.conclude(error)

@@ -7,13 +7,11 @@ record belongs to is decided by its fields, in `replay.matching`.
 """
 
 from enum import IntEnum
-from typing import Annotated
 
 import msgspec
 
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.flows import note_codes
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import JournalLine
 
@@ -157,7 +155,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
     diverged_order: int = 0
     idle_order: int = 0
     note_code: str = ""
-    diverged_step: Annotated[str, Since(6, is_optional=True)] = ""
+    diverged_step: str = ""
 
     @property
     def code(self) -> str:

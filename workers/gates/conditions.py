@@ -9,7 +9,7 @@ serves to decide, to explain, and to find the time at which the clock alone can 
 import datetime
 from collections.abc import Callable, Iterator
 from datetime import timedelta
-from typing import TYPE_CHECKING, ClassVar, Literal, TypeAlias
+from typing import TYPE_CHECKING, Literal, TypeAlias
 
 import msgspec
 
@@ -188,7 +188,6 @@ class Approval(msgspec.Struct, frozen=True, tag="approval", forbid_unknown_field
     when one of them runs again, and a new run for the same day needs its own approval.
     """
 
-    since: ClassVar[int] = 4  # a released name
     name: str
 
 

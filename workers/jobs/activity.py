@@ -20,7 +20,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Seque
 from contextlib import asynccontextmanager
 from contextvars import ContextVar
 from enum import Enum
-from typing import Annotated, Any, Literal, TypeVar, cast
+from typing import Any, Literal, TypeVar, cast
 
 import msgspec
 
@@ -35,7 +35,6 @@ from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import Pages
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.activity_words import describe_action
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.interfaces import user_of
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.role_fallback import if_permitted
@@ -96,7 +95,7 @@ class Activity(msgspec.Struct, kw_only=True):
     action_id: str = ""
     more_names: list[str] = []
     runs: AffectedRuns | None = None
-    pipeline: Annotated[RunLabel | msgspec.UnsetType, Since(6, is_optional=True)] = msgspec.UNSET
+    pipeline: RunLabel | msgspec.UnsetType = msgspec.UNSET
 
     @property
     def action_text(self) -> str:

@@ -7,7 +7,7 @@ msgpack if they contain bytes; the first byte distinguishes them.
 import math
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Set
-from typing import TYPE_CHECKING, Annotated, Any, Self
+from typing import TYPE_CHECKING, Any, Self
 
 import msgspec
 from msgspec.structs import replace
@@ -18,7 +18,6 @@ from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers.jobs.fields.bad_arguments import not_kept
 from coord.workers.jobs.fields.names import FLOW_GROUPS, PIPELINE_GROUPS, check_name
 from coord.workers.jobs.fields.private_fields import public_fields, without_private
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.type_notes import NOTE_HEADER, notes_in_headers
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.states import State
@@ -38,7 +37,7 @@ WAITS_FOR = "waits for job "  # starts the progress message of a job that awaits
 DAY_MS = 86_400_000
 FLOW = "@flow"  # starts the names of the arguments that mark a durable job; see `durable`
 JOURNAL_FORMAT = 3  # 1 is that of version 0.3.0, and 2 that of 0.4.0
-NOTED_JOURNAL_FORMAT = 4  # the function has read a value with a type note that 0.10.0 would ignore
+NOTED_JOURNAL_FORMAT = 4  # the function has read a value with a type note
 FLOW_FORMAT = f"{FLOW}.format"  # with a number: keeps workers away that would misread the journal
 GROUP_TTL_MS = DAY_MS  # how long a job without a stored outcome remains counted in its group
 
@@ -302,8 +301,8 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
     partition: str = ""
     latest_wins: bool = False
     # The name of a new bookkeeping field begins with an underscore; see `private_fields`.
-    _type_notes: Annotated[dict[str, str], Since(7, is_optional=True)] = {}  # by argument
-    _reads_type_notes: Annotated[bool, Since(7, is_optional=True)] = False  # see `durable.Mark`
+    _type_notes: dict[str, str] = {}  # by argument
+    _reads_type_notes: bool = False  # see `durable.Mark`
     if TYPE_CHECKING:
         max_attempts: int = ALIAS
         retry_for: Duration = ALIAS
@@ -428,10 +427,10 @@ class JobOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
     saved_job: bytes | None = None
     cause_code: str = ""
     # For the steward, if a job of a stage has succeeded; see `pipelines.data_versions`.
-    _data_version: Annotated[str, Since(6)] = ""
-    _may_have_run_twice: Annotated[bool, Since(6, is_optional=True)] = False
-    _type_note: Annotated[str, Since(7, is_optional=True)] = ""  # of the result
-    _type_notes: Annotated[dict[str, str] | None, Since(7, is_optional=True)] = None  # of `args`
+    _data_version: str = ""
+    _may_have_run_twice: bool = False
+    _type_note: str = ""  # of the result
+    _type_notes: dict[str, str] | None = None  # of `args`
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
         """Yield (name, value) pairs, so that `dict(outcome)` can be serialized as JSON."""

@@ -6,7 +6,7 @@ Like the context of a trace, the run travels in a header, from a job to the jobs
 import hashlib
 from collections.abc import Sequence
 from datetime import UTC, date, datetime, timedelta
-from typing import Annotated, Any, ClassVar, Literal, TypeAlias, TypeVar
+from typing import Any, Literal, TypeAlias, TypeVar
 
 import msgspec
 
@@ -15,7 +15,6 @@ from coord.errors import ErrorCode, Misuse
 from coord.protocol.requests import TxnOp
 from coord.workers.jobs.fields.headers import RUN, SCHEDULE_RULE
 from coord.workers.jobs.fields.names import DEBOUNCE_LIMITS
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.fields.zones import in_zone
@@ -41,8 +40,6 @@ class Period(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         start_unix_ms, end_unix_ms: see `start` and `end`.
         zone: the time zone of the schedule.
     """
-
-    since: ClassVar[int] = 5  # a released name
 
     start_unix_ms: int
     end_unix_ms: int
@@ -121,7 +118,7 @@ class RunInfo(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     number: int = 0
     cause: str = "run"
     covered: Period | None = None
-    _was_period_added: Annotated[bool, Since(6, is_optional=True)] = False
+    _was_period_added: bool = False
 
     @property
     def period(self) -> Period:
@@ -179,13 +176,11 @@ class DataVersions(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         unversioned: the stages before `unchanged_at` that ran again, and stated no usable version.
     """
 
-    since: ClassVar[int] = 6
-
     by_stage: dict[str, str] = {}
     unchanged_at: str = ""
     results_in: str = ""
     has_same_output: bool = False
-    unversioned: Annotated[tuple[str, ...], Since(7, is_optional=True)] = ()
+    unversioned: tuple[str, ...] = ()
 
 
 NO_VERSIONS = DataVersions()
@@ -193,8 +188,6 @@ NO_VERSIONS = DataVersions()
 
 class RunLabel(msgspec.Struct, frozen=True):
     """What identifies a pipeline to people. Without a scheduled time, `due_unix_ms` is 0."""
-
-    since: ClassVar[int] = 6
 
     name: str
     schedule: str
@@ -217,8 +210,8 @@ class RunOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
     ended_unix_ms: int = 0
     error: str = ""
     stale_stage: str = ""
-    _versions: Annotated[DataVersions, Since(6)] = NO_VERSIONS
-    _is_rejected: Annotated[bool, Since(7)] = False  # its state is then "cancelled"
+    _versions: DataVersions = NO_VERSIONS
+    _is_rejected: bool = False  # its state is then "cancelled"
 
     @classmethod
     def of_job(cls, job_outcome: JobOutcome) -> "RunOutcome":

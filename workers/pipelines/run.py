@@ -11,14 +11,13 @@ from enum import Enum
 from functools import cached_property
 from itertools import compress
 from operator import is_not
-from typing import Annotated, Any, ClassVar
+from typing import Any
 
 import msgspec
 from attrs import define, evolve
 
 from coord.errors import ErrorCode, error_from
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten, decode_as
 from coord.workers.jobs.job import is_json
 from coord.workers.jobs.run_info import (
@@ -144,7 +143,7 @@ class StageRun(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     cause_code: str = ""
     gate_override: str = ""
     needs_approval: bool = False
-    _version_warning: Annotated[str, Since(6)] = ""  # why its data version has no effect
+    _version_warning: str = ""  # why its data version has no effect
 
     @property
     def is_skipped_at_timeout(self) -> bool:
@@ -190,12 +189,10 @@ class Baseline(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         retries: the value of `Run.retries` for which it is valid. A manual repair thus ends it.
     """
 
-    since: ClassVar[int] = 6
-
     pipeline: str
     versions: DataVersions
-    overwritten: Annotated[tuple[str, ...], Since(7, is_optional=True)] = ()
-    retries: Annotated[int, Since(7, is_optional=True)] = 0
+    overwritten: tuple[str, ...] = ()
+    retries: int = 0
 
 
 class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
@@ -247,8 +244,8 @@ class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, dict=True)
     is_partial: bool = False
     has_own_definition: bool = False
     cause_code: str = ""
-    _baseline: Annotated[Baseline | None, Since(6, is_optional=True)] = None
-    _versions: Annotated[DataVersions, Since(6)] = NO_VERSIONS
+    _baseline: Baseline | None = None
+    _versions: DataVersions = NO_VERSIONS
 
     @property
     def title(self) -> str:

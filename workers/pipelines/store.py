@@ -352,8 +352,7 @@ class PipelineStore:
             UnknownPipeline: there is no such pipeline, or it was deleted.
             Misuse: the pipeline has no such approval, or there is no reason.
             Refused: the earlier stages have not ended, somebody has already approved or rejected
-                the results, `if_retries` does not match, or a worker is below format level 7.
-                Nothing was changed.
+                the results, or `if_retries` does not match. Nothing was changed.
         """
         approvals = (await self.spec(pipeline)).approvals
         if name not in approvals:

@@ -2,7 +2,7 @@
 
 from contextlib import suppress
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, ClassVar, Literal, TypeAlias
+from typing import TYPE_CHECKING, Literal, TypeAlias
 
 import msgspec
 
@@ -84,7 +84,6 @@ class Recurring(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, tag=
         calendar: the days on which it may be due; None for all.
     """
 
-    since: ClassVar[int] = 4  # a released name
     interval: int
     unit: CalendarUnit
     start: str

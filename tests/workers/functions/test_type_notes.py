@@ -17,8 +17,7 @@ from pydantic import BaseModel
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers import App, Context, Encryption, Flow, Hooks, Kit, PipelineBuilder, State, Unique
 from coord.workers.codecs.type_notes import read_argument_notes
-from coord.workers.flows.messages import Answer
-from coord.workers.flows.recorder import Recorder
+from coord.workers.flows import base
 from coord.workers.functions.note_reader import UNREAD, read_with_note
 from coord.workers.jobs.fields.type_notes import TypeNode, encode_note, warn_of_lost_types
 from coord.workers.jobs.job import RESULT_BYTES_MAX, decode_job, decode_outcome, encode_job
@@ -312,15 +311,11 @@ def test_the_outcome_keeps_the_notes_for_a_copy_of_the_job(app):
     assert read_argument_notes(None, outcome) == job.call(NO).new_job(0).job._type_notes
 
 
-@pytest.mark.parametrize("is_level_reached", [False, True])
-def test_a_durable_function_keeps_its_first_reading_when_the_level_changes(
-    app, monkeypatch, caplog, is_level_reached
+@pytest.mark.parametrize("is_begun_without_notes", [False, True])
+def test_a_durable_function_keeps_its_first_reading(
+    app, monkeypatch, caplog, is_begun_without_notes
 ):
-    answers = [is_level_reached]
     readings = set()
-
-    async def check_level(*_):
-        return Answer(0, is_reached=answers[-1])
 
     @app.job
     def child() -> Rejected:
@@ -332,16 +327,17 @@ def test_a_durable_function_keeps_its_first_reading_when_the_level_changes(
         flow.wait("go")
         flow.sleep(days=1)
 
-    monkeypatch.setattr(Recorder, "_check_level", check_level)
     with Kit(app) as kit:
         handle = parent.enqueue(NO)
-        kit.run()
-        answers.append(not is_level_reached)
+        with monkeypatch.context() as patch:
+            if is_begun_without_notes:  # as by a worker of 0.10.0
+                patch.setattr(base, "with_first_arguments", lambda _run, body, _read_notes: body)
+            kit.run()
         handle.signal("go")
         kit.run()
-        assert mark_of(handle.status().job).format == (4 if is_level_reached else 3)
-    assert readings == {("Rejected", 1) if is_level_reached else ("Similar", 2)}
-    assert ("below format level 7" in caplog.text) is not is_level_reached
+        assert mark_of(handle.status().job).format == (3 if is_begun_without_notes else 4)
+    assert readings == {("Similar", 2) if is_begun_without_notes else ("Rejected", 1)}
+    assert ("below format level 7" in caplog.text) is is_begun_without_notes
 
 
 def test_stored_notes_stay_readable():

@@ -10,21 +10,21 @@ from coord.workers.errors import BadArguments
 from coord.workers.flows.ordered_sets import with_stable_sets
 from coord.workers.flows.plain_values import BadValue
 from coord.workers.flows.records import ARGUMENTS, SUSPENDED, Kind, Record, Status
-from coord.workers.flows.replay.effects import Effects, T
+from coord.workers.flows.replay.effects import T
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.values import UNREADABLE_VALUE
 from coord.workers.functions.arguments import replace_arguments
 from coord.workers.jobs.fields.type_notes import warn_of_lost_types
 from coord.workers.jobs.job import type_notes_of
 
-WITHOUT_NOTES = "a worker below format level 7 has started the durable function, or could replay it"
+WITHOUT_NOTES = "a worker below format level 7 has started the durable function"
 Noted = dict[str | int, object]
 """The arguments that type notes have restored, by name or else by position."""
 
 
 def with_first_arguments(
     run: Run, body: Callable[[], T], read_notes: Callable[[], Noted] | None
-) -> Effects[Callable[[], T]]:
+) -> Callable[[], T]:
     """Return the call of the function, with its arguments as they were read at its start.
 
     An argument can come from three sources. In increasing precedence, they are the annotation
@@ -45,15 +45,16 @@ def with_first_arguments(
     # Decide whether type notes apply. The first run decides, and replays follow it.
     noted: Noted = {}
     if run.journal.records.keys() <= {SUSPENDED}:
-        noted = yield from _decide_first_reading(run, kwargs, read_notes() if read_notes else {})
-    elif read_notes and not (record or run.requires_note_reader):  # the first run applied none
+        noted = read_notes() if read_notes else {}
+        _record_first_reading(run, kwargs, noted)
+    elif read_notes and not (record or run.has_read_type_note):  # the first run applied none
         run.set_reads_type_notes(False)
     elif read_notes and run.mark.reads_type_notes:
         noted = read_notes()
     if read_notes and not run.mark.reads_type_notes:
         for name in type_notes_of(run.link.job):
             warn_of_lost_types(f"job {run.link.job.name}: argument {name!r}", WITHOUT_NOTES)
-    if recorded and not run.requires_note_reader:  # then the record has all noted arguments
+    if recorded and not run.has_read_type_note:  # then the record has all noted arguments
         noted = {}
     # Prefer a recorded value, unless the parameter now has another class.
     for name, value in recorded.items():
@@ -72,25 +73,14 @@ def with_first_arguments(
     return partial(body.func, flow, *with_stable_sets(args), **with_stable_sets(kwargs))
 
 
-def _decide_first_reading(run: Run, kwargs: Mapping[str, object], noted: Noted) -> Effects[Noted]:
-    """Decide whether the job reads type notes, and return the noted arguments that apply."""
+def _record_first_reading(run: Run, kwargs: Mapping[str, object], noted: Noted) -> None:
+    """Record that the job reads type notes, and the noted arguments that it has read."""
     run.set_reads_type_notes(True)
-    if not noted:
-        return noted
-    _, noted_kwargs = replace_arguments((), kwargs, noted)
-    # The record of a lenient function has no classes.
-    record = None if run.declared.is_lenient else _build_record(run, noted_kwargs, noted)
-    # 0.10.0 takes a recorded argument if that has the same outermost class as its own reading.
-    recorded = _decode_record(run, record)
-    suits_old_workers = all(
-        isinstance(name, str) and type(recorded.get(name, ...)) is type(kwargs[name]) is type(value)
-        for name, value in noted.items()
-    )
-    if suits_old_workers or (yield from run.require_note_reader()):
-        _keep(run, record)
-        return noted
-    run.set_reads_type_notes(False)
-    return {}
+    if noted:
+        run.mark_type_note_read()
+        _, noted_kwargs = replace_arguments((), kwargs, noted)
+        # The record of a lenient function has no classes.
+        _keep(run, None if run.declared.is_lenient else _build_record(run, noted_kwargs, noted))
 
 
 def _decode_record(run: Run, record: Record | None) -> dict[str, object]:

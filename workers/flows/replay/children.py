@@ -354,7 +354,7 @@ class Children:
                 found = [(job, stored, decode_outcome(stored)) for job, stored in answer.found]
                 reads_notes = self._run.mark.reads_type_notes
                 if reads_notes and any(outcome and outcome._type_note for _, _, outcome in found):
-                    reads_notes = yield from self._run.require_note_reader()
+                    self._run.mark_type_note_read()
                 for job, stored, outcome in found:
                     if job not in self._outcome_names:
                         name = f"{task_calls.prefix.partition('/')[0]}/{ENDINGS}{job}"

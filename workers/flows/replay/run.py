@@ -24,7 +24,7 @@ from coord.workers.flows.error_text import message_of
 from coord.workers.flows.errors import Cancelled, StepFailed, Suspended
 from coord.workers.flows.identity import READ, Hasher, Parts
 from coord.workers.flows.journal import Journal
-from coord.workers.flows.messages import Answer, Change, CheckLevel, Sleep
+from coord.workers.flows.messages import Answer, Change, Sleep
 from coord.workers.flows.note_codes import Topic
 from coord.workers.flows.plain_values import BadValue, encode_value
 from coord.workers.flows.reachable import import_ahead
@@ -82,7 +82,6 @@ from coord.workers.functions.context import Declaration, Link, NoRetry, Snooze, 
 from coord.workers.functions.hints import checkable
 from coord.workers.jobs.calls.checks import TIME_MS_MAX
 from coord.workers.jobs.fields.names import FLOW_GROUPS
-from coord.workers.jobs.fields.type_notes import TYPE_NOTES_LEVEL
 from coord.workers.jobs.job import JOURNAL_FORMAT, NOTED_JOURNAL_FORMAT, Attempt
 from coord.workers.jobs.lifecycle.durable import Mark, mark_of
 from coord.workers.jobs.states import State
@@ -277,15 +276,13 @@ class Run:
         return hashlib.sha256(identity.encode()).hexdigest()[:32]
 
     @property
-    def requires_note_reader(self) -> bool:
-        """Whether only workers that read type notes may run the job."""
+    def has_read_type_note(self) -> bool:
+        """Whether the journal's format says that the function has read a value with a type note."""
         return self.mark.format >= NOTED_JOURNAL_FORMAT
 
-    def require_note_reader(self) -> Effects[bool]:
-        """Keep the job from workers that ignore type notes; return False while there are such."""
-        if not self.requires_note_reader and (yield CheckLevel(TYPE_NOTES_LEVEL)).is_reached:
-            self.mark = replace(self.mark, format=NOTED_JOURNAL_FORMAT)
-        return self.requires_note_reader
+    def mark_type_note_read(self) -> None:
+        """Record in the journal's format that the function has read a value with a type note."""
+        self.mark = replace(self.mark, format=max(self.mark.format, NOTED_JOURNAL_FORMAT))
 
     # --- naming a call ---
 

@@ -9,14 +9,13 @@ import functools
 import logging
 import zlib
 from collections.abc import Mapping, Sequence
-from typing import ClassVar, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.fields.headers import HEADERS_BYTES_MAX
 
-TYPE_NOTES_LEVEL = 7
 NOTE_HEADER = "coord-types."  # followed by the name of an argument
 NO_ROOM = "it is too close to the size limit"
 SETS = ("set", "frozenset")
@@ -37,7 +36,6 @@ class TypeNode(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True)
         unset: the fields of a Pydantic model that were not given.
     """
 
-    since: ClassVar[int] = TYPE_NOTES_LEVEL
     name: str
     parts: "list[TypeNode | None] | dict[str, TypeNode] | None" = None
     unset: tuple[str, ...] = ()
@@ -129,8 +127,7 @@ def add_note_headers(
 ) -> dict[str, str]:
     """Return headers with one more for each argument's note; warn about notes that do not fit.
 
-    Schedules and pipelines carry notes in this way, because 0.10.0 refuses a definition that has
-    an unknown field. A new field would thus break unchanged programs during an upgrade.
+    Schedules and pipelines carry their notes in this way.
     """
     extended = dict(headers)
     free_bytes = HEADERS_BYTES_MAX - _HEADERS_RESERVE_BYTES

@@ -12,8 +12,6 @@ A stored version must describe the data that every run has read. It no longer co
 - the end of the `data_epoch`.
 """
 
-from typing import ClassVar
-
 import msgspec
 
 from coord.client import ops
@@ -38,8 +36,6 @@ class PartitionVersion(msgspec.Struct, frozen=True, omit_defaults=True):
         claim_revision: when that job was claimed. A job that ended later may have written later.
         started_number: 0.10.0 sets it while a job writes data. Such a version does not count.
     """
-
-    since: ClassVar[int] = 6
 
     digest: str
     number: str

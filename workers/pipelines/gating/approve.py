@@ -19,7 +19,6 @@ from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import only
 from coord.workers.errors import PipelineEnded
 from coord.workers.gates.conditions import SignalRecord, decode_given, encode_given
-from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
 from coord.workers.pipelines import cause_codes
 from coord.workers.pipelines.gating.approvals import unfinished_stages
@@ -41,7 +40,6 @@ from coord.workers.pipelines.run import (
     encode_run,
 )
 
-_REJECTION_LEVEL = 7
 _OVERRIDE_ADVICE = (
     "To approve the old results anyway, use the pipeline's console page, or pass "
     "--allow-outdated (allow_outdated=True)"
@@ -101,7 +99,6 @@ async def reject(
 
     The steward then ends the stages that depend on it. See `PipelineStore.reject` for the errors.
     """
-    await FormatLevel(job_space.client, job_space.places).require(_REJECTION_LEVEL, "a rejection")
     places = PipelinePlaces(job_space.places)
     refusal = f"{name} was not rejected"
     for _ in range(TRIES_MAX):

@@ -14,7 +14,7 @@ one of its schedules.
 
 import hashlib
 from collections.abc import Mapping, Sequence
-from typing import ClassVar, Literal, Self
+from typing import Literal, Self
 
 import msgspec
 from attrs import frozen
@@ -53,7 +53,6 @@ class ScheduleAction(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True)
             reverted this one; "" for none.
     """
 
-    since: ClassVar[int] = 2  # a released name
     what: str
     state: ActionState
     names: tuple[str, ...]

@@ -7,7 +7,7 @@ and runs that are older than the history.
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import ClassVar, TypeAlias, TypeVar
+from typing import TypeAlias, TypeVar
 
 import msgspec
 
@@ -57,7 +57,6 @@ class StoppedRuns(msgspec.Struct, frozen=True):
             effect already.
     """
 
-    since: ClassVar[int] = 2  # a released name
     cancelled: int = 0
     ending: int = 0
 
