@@ -128,7 +128,7 @@ def test_the_public_names_are_those_that_were_agreed_on() -> None:
     pinned = PINNED.read_text().splitlines()
     found = public_lines()
     assert set(found) - set(pinned) == set(), "new: run `make api` if it is meant"
-    assert set(pinned) - set(found) == set(), "lost: nothing public may be removed"
+    assert set(pinned) - set(found) == set(), "lost: add an upgrade step, and run `make api`"
 
 
 @pytest.mark.parametrize("name", public_names())

@@ -4,7 +4,6 @@ python -m tests.house.test_stored_fields   # prints the fields, to record those 
 """
 
 import importlib
-from pathlib import Path
 from typing import Annotated, ClassVar, get_args
 
 import msgspec
@@ -15,9 +14,9 @@ from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL, OLDEST_LEVEL, 
 from coord.workers.jobs.job import Job
 from coord.workers.pipelines.run import Run
 from coord.workers.schedules.schedule import Backfill, Schedule, ScheduleState
+from tests.releases.shop_site import PREVIOUS, ROOT
 
-ROOT = Path(__file__).resolve().parents[2]
-OF_THE_OLDEST_LEVEL = ROOT / "tests/golden/releases/0.11.0/stored-fields.txt"
+OF_THE_OLDEST_LEVEL = PREVIOUS / "stored-fields.txt"
 NOT_STORED = (
     # Between a worker and its children, which have one version.
     "child", "child_protocol", "flows.messages", "worker",

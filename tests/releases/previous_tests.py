@@ -15,15 +15,15 @@ import tomllib
 from collections import defaultdict
 from pathlib import Path
 
-TESTS_COMMIT = "f728148a"
+TESTS_COMMIT = "45de98733"
 """The source of the tests: the previous release, or a later commit with the same behaviour.
 
-The tests import internal names, so after a large renaming they come from its last commit.
+The tests use internal names, so after a large renaming or cleanup they come from its last commit.
 """
-PACKAGES = ("coord", "recipes", "transport", "workers")
-FOLDERS = ("tests/workers", "tests/coord/cli/jobs")
+PACKAGES = ("coord", "recipes", "simulation", "transport", "workers")
+TEST_PATHS = ("tests/workers", "tests/coord/cli/jobs", "tests/docs/test_snippets.py")
 CHANGED = Path(__file__).with_name("changed_tests.toml")
-REASONS = ("internal name", "message", "corrected result")
+REASONS = ("internal name", "message", "upgrade step")
 MARKERS = "not (campaign or foreign or long)"
 RESULTS = "results.json"
 
@@ -70,7 +70,7 @@ def run(code, folder, arguments):
     for name in PACKAGES:
         (folder / name).symlink_to(code / name)
     shutil.copy(__file__, folder)
-    options = ["-p", Path(__file__).stem, "-m", MARKERS, "-o", f"testpaths={' '.join(FOLDERS)}"]
+    options = ["-p", Path(__file__).stem, "-m", MARKERS, "-o", f"testpaths={' '.join(TEST_PATHS)}"]
     options += ["--continue-on-collection-errors", "--tb=short", "--show-capture=no"]
     finished = subprocess.run([sys.executable, "-m", "pytest", *options, *arguments], cwd=folder)
     if finished.returncode != 1:  # which only means that tests have failed

@@ -11,13 +11,14 @@ import pytest
 import coord
 from coord.errors import CoordError
 from coord.testing.local_cluster import wait_for
+from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL
 from simulation.chaos.node_fleet import NodeFleet
 from tests.releases.record_data import SMALL
 from tests.releases.shop_site import PATIENCE_S, PREVIOUS, ROOT, ShopSite
 from tests.violations import guaranteed
 
 pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(900)]
-KEPT_LEVELS = {"member": ("--feature-level", "9"), "worker": ("--format-level", "7")}
+KEPT_LEVELS = {"member": ("--feature-level", "9"), "worker": ("--format-level", str(OLDEST_LEVEL))}
 PLANTED = (
     'raise NameError("recipt")',
     'raise ConnectionError("planted")',

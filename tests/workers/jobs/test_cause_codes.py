@@ -10,8 +10,7 @@ from coord.workers import App, Context, Job, Kit, NoRetry, State, Unique
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.cause_codes import OTHER, code_of, code_of_old_text
 from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL, level_of
-from coord.workers.jobs.job import WAITS_FOR, Attempt, decode_outcome, encode_outcome
-from coord.workers.jobs.lifecycle import attempts
+from coord.workers.jobs.job import Attempt, decode_outcome, encode_outcome
 from coord.workers.worker_registry import CurrentJob
 
 GOLDEN = json.loads((Path(__file__).parents[2] / "golden/cause-codes-4.json").read_text())
@@ -33,13 +32,6 @@ def test_a_stored_code_wins_over_the_text():
 @pytest.mark.parametrize(("code", "text"), OLD_TEXTS.items())
 def test_the_texts_of_earlier_releases_are_recognised(code, text):
     assert code_of(Attempt(1, text)) == code
-
-
-def test_the_previous_release_still_recognises_the_messages():
-    assert code_of_old_text(attempts.LOST) == cause_codes.WORKER_LOST
-    assert code_of_old_text(attempts.LOST_IN_COMPANY) == cause_codes.WORKER_LOST_UNCOUNTED
-    assert code_of_old_text(attempts.CRASHED_IN_COMPANY) == cause_codes.CRASH_UNCOUNTED
-    assert code_of_old_text(WAITS_FOR) == cause_codes.WAITING_FOR_JOB
 
 
 @pytest.mark.parametrize(("reason", "code", "stored"), GOLDEN["cancel requests"])

@@ -80,4 +80,4 @@ async def test_a_refund_is_written_and_read_as_in_the_golden_file():
     (kv,) = (await world.client.get(world.places.ledger("api"), prefix=True)).kvs
     assert {kv.key.decode(): kv.value.decode()} == REFUND
     assert refund_in(kv.value) == 3
-    assert units_in(kv.value) == 0  # all that a steward of 0.10.0 reads
+    assert units_in(kv.value) == 0
