@@ -38,7 +38,7 @@ __all__, __getattr__ = lazy_names(
         "coord.recipes.lock": "Lock",
         "coord.recipes.membership": "Group Member",
         "coord.recipes.mirror": "Mirror",
-        "coord.recipes.monitor": "ChangeKind KeyChange Monitor Sighting What",
+        "coord.recipes.monitor": "ChangeKind KeyChange Monitor",
         "coord.recipes.multilock": "MultiHold MultiLock",
         "coord.recipes.partitioner": "Partitioner Share",
         "coord.recipes.parts.claims": "Claimer",
@@ -52,7 +52,6 @@ __all__, __getattr__ = lazy_names(
         "coord.recipes.registry": "Instance Registry",
         "coord.recipes.rwlock": "RWLock",
         "coord.recipes.semaphore": "Semaphore",
-        "coord.recipes.sharded_queue": "ShardedQueue",
         "coord.recipes.stm": "Isolation Transaction transact",
     },
 )

@@ -61,8 +61,6 @@ from coord.recipes.mirror import Mirror as Mirror
 from coord.recipes.monitor import ChangeKind as ChangeKind
 from coord.recipes.monitor import KeyChange as KeyChange
 from coord.recipes.monitor import Monitor as Monitor
-from coord.recipes.monitor import Sighting as Sighting
-from coord.recipes.monitor import What as What
 from coord.recipes.multilock import MultiHold as MultiHold
 from coord.recipes.multilock import MultiLock as MultiLock
 from coord.recipes.partitioner import Partitioner as Partitioner
@@ -86,7 +84,6 @@ from coord.recipes.registry import Instance as Instance
 from coord.recipes.registry import Registry as Registry
 from coord.recipes.rwlock import RWLock as RWLock
 from coord.recipes.semaphore import Semaphore as Semaphore
-from coord.recipes.sharded_queue import ShardedQueue as ShardedQueue
 from coord.recipes.stm import Isolation as Isolation
 from coord.recipes.stm import Transaction as Transaction
 from coord.recipes.stm import transact as transact

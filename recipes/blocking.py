@@ -8,7 +8,6 @@ an event loop use `coord.recipes` directly. Type checkers and editors read `bloc
 from coord.lazy_names import public_dir
 from coord.recipes.balancer import Balancer as Balancer
 from coord.recipes.blocking_proxy import BlockingProxy as BlockingProxy
-from coord.recipes.blocking_proxy import Face as Face
 from coord.recipes.blocking_proxy import face as face
 from coord.recipes.blocking_proxy import faces
 from coord.recipes.blocking_proxy import transact as transact
@@ -45,7 +44,6 @@ RECIPES = {
     "Registry": "registry",
     "RWLock": "rwlock",
     "Semaphore": "semaphore",
-    "ShardedQueue": "sharded_queue",
     "SignalGate": "gates.signal_gate",
 }
 _RETURNED = {
@@ -59,6 +57,6 @@ _RETURNED = {
     "View": "view",
 }
 
-__all__ = ["Balancer", "BlockingProxy", "Face", "face", "transact", *RECIPES, *_RETURNED]
+__all__ = ["Balancer", "BlockingProxy", "face", "transact", *RECIPES, *_RETURNED]
 __getattr__ = faces("coord.recipes", RECIPES | _RETURNED)
 __dir__ = public_dir(__name__)

@@ -15,7 +15,6 @@ from coord.protocol.requests import Claim, Compare, DeleteRange, Put, TxnOp
 from coord.recipes.balancer import Balancer as Balancer
 from coord.recipes.blobs import BlobStore
 from coord.recipes.blocking_proxy import BlockingProxy as BlockingProxy
-from coord.recipes.blocking_proxy import Face as Face
 from coord.recipes.board import Notice
 from coord.recipes.builds.builder import Result
 from coord.recipes.builds.versions import Built
@@ -744,27 +743,6 @@ class Semaphore:
         """Acquire a permit if one is free; otherwise return None without joining the wait queue."""
     def in_use(self) -> int:
         """Return how many permits are held now."""
-
-class ShardedQueue(Queue):
-    """A queue that is split into shards."""
-    def __init__(
-        self,
-        client: Client | BlockingProxy,
-        /,
-        prefix: Text,
-        shards: int,
-        settings: QueueSettings | None = ...,
-    ) -> None: ...
-    @property
-    def shards(self) -> int: ...
-    def putting(self, body: Text, *, first: bool = ..., key: Text | None = ...) -> Put:
-        """Return the operation that puts an item, for a transaction of your own."""
-    def put(self, body: Text, *, first: bool = ..., key: Text | None = ...) -> str:
-        """Append an item to the shard of `key`, or to the next shard in turn, and return its ID."""
-    def shard_of(self, key: Text) -> int:
-        """Return the shard for a `key` or for the name of a consumer."""
-    def claiming(self, claim: Claim, consumer: str) -> TxnOp:
-        """Return a claim from the consumer's own shard, or from all if that is empty."""
 
 class SignalGate:
     """A gate that is open while its key exists. `coord put KEY` opens it too."""

@@ -167,9 +167,6 @@ class BlockingProxy:
         return _face(self._portal, item)
 
 
-Face = BlockingProxy  # its former name
-
-
 def _constructor(recipe: Any) -> Callable[..., None]:
     @functools.wraps(recipe.__init__)
     def init(

@@ -28,9 +28,6 @@ class ChangeKind(Enum):
     VANISHED = "vanished"  #: its lease expired
 
 
-What = ChangeKind  # its former name
-
-
 @frozen
 class KeyChange:
     """One change: name, what happened, value (the last one if it is gone), and revision."""
@@ -39,9 +36,6 @@ class KeyChange:
     what: ChangeKind
     value: bytes
     revision: int
-
-
-Sighting = KeyChange  # its former name
 
 
 Handler = Callable[[KeyChange], object]

@@ -41,12 +41,12 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.errors": (
             "AppNotFound BackfillInProgress BadArguments DuplicateJob JobFailed NoBackfill "
             "NotEnded NotKept NotReplayable NothingToRetry NothingToUndo PipelineEnded "
-            "PipelineFailed PipelineRuns PipelineStillRunning ScheduleChanged SoftLimitExceeded "
-            "StillFilling UnknownFunction UnknownGate UnknownJob UnknownPipeline UnknownSchedule "
+            "PipelineFailed PipelineStillRunning ScheduleChanged SoftLimitExceeded "
+            "UnknownFunction UnknownGate UnknownJob UnknownPipeline UnknownSchedule "
             "GateFailed QuotaExceeded WorkerStopping"
         ),
         "coord.workers.flows.async_flow": "AsyncFlow",
-        "coord.workers.flows.errors": "Cancelled JournalNotEditable NotMendable StepFailed",
+        "coord.workers.flows.errors": "Cancelled JournalNotEditable StepFailed",
         "coord.workers.flows.flow": "Flow",
         "coord.workers.flows.history": "HistoryEntry",
         "coord.workers.flows.repeat": "Done",
@@ -55,13 +55,13 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.flows.store": "FlowStore FlowView",
         "coord.workers.flows.suspensions": "SuspendedGroup",
         "coord.workers.gates.conditions": (
-            "AllOf AnyOf Arrived Drained Ended JobExists JobThere NoneDead PipelineDone QueueSize "
+            "AllOf AnyOf Arrived Drained Ended JobExists NoneDead PipelineDone QueueSize "
             "Approval RunDone RunTime Signal Size Time Waited all_done"
         ),
         "coord.workers.gates.gate": "Gate GateState",
         "coord.workers.gates.store": "GateStore",
-        "coord.workers.jobs.queries.status": "Found JobStatus",
-        "coord.workers.jobs.job": "Backoff Ending Job JobId JobOutcome",
+        "coord.workers.jobs.queries.status": "JobStatus",
+        "coord.workers.jobs.job": "Backoff Job JobId JobOutcome",
         "coord.workers.jobs.calls.new_job": "NewJob WhenTaken",
         "coord.workers.jobs.calls.options": "Unique",
         "coord.workers.jobs.lifecycle.events": "EventType LifecycleEvent",
@@ -100,15 +100,15 @@ __all__, __getattr__ = lazy_names(
             "Backfill CatchUp Cron Every Once Overlap Recurring Schedule ScheduleRule schedule_for"
         ),
         "coord.workers.schedules.store": "ScheduleStore",
-        "coord.workers.jobs.keys": "KeyLayout Places",
+        "coord.workers.jobs.keys": "Places",
         "coord.workers.steward.steward": "Steward",
-        "coord.workers.steward.chore": "Chore Tenure Term",
+        "coord.workers.steward.chore": "Chore Tenure",
         "coord.workers.testing.kit": "AsyncKit Kit",
         "coord.workers.testing.kit_failures": "UnnoticedFailure",
         "coord.workers.testing.kit_flows": "NotDeterministic",
         "coord.workers.testing.kit_world": "StillRunning Stuck",
         "coord.workers.testing.running_worker": "working",
-        "coord.workers.worker.settings": "CrewSettings PoolSettings WorkerSettings",
+        "coord.workers.worker.settings": "PoolSettings WorkerSettings",
         "coord.workers.worker.worker": "Worker",
     },
 )

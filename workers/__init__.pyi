@@ -27,12 +27,10 @@ from coord.workers.errors import NotKept as NotKept
 from coord.workers.errors import NotReplayable as NotReplayable
 from coord.workers.errors import PipelineEnded as PipelineEnded
 from coord.workers.errors import PipelineFailed as PipelineFailed
-from coord.workers.errors import PipelineRuns as PipelineRuns
 from coord.workers.errors import PipelineStillRunning as PipelineStillRunning
 from coord.workers.errors import QuotaExceeded as QuotaExceeded
 from coord.workers.errors import ScheduleChanged as ScheduleChanged
 from coord.workers.errors import SoftLimitExceeded as SoftLimitExceeded
-from coord.workers.errors import StillFilling as StillFilling
 from coord.workers.errors import UnknownFunction as UnknownFunction
 from coord.workers.errors import UnknownGate as UnknownGate
 from coord.workers.errors import UnknownJob as UnknownJob
@@ -42,7 +40,6 @@ from coord.workers.errors import WorkerStopping as WorkerStopping
 from coord.workers.flows.async_flow import AsyncFlow as AsyncFlow
 from coord.workers.flows.errors import Cancelled as Cancelled
 from coord.workers.flows.errors import JournalNotEditable as JournalNotEditable
-from coord.workers.flows.errors import NotMendable as NotMendable
 from coord.workers.flows.errors import StepFailed as StepFailed
 from coord.workers.flows.flow import Flow as Flow
 from coord.workers.flows.history import HistoryEntry as HistoryEntry
@@ -89,7 +86,6 @@ from coord.workers.gates.conditions import Arrived as Arrived
 from coord.workers.gates.conditions import Drained as Drained
 from coord.workers.gates.conditions import Ended as Ended
 from coord.workers.gates.conditions import JobExists as JobExists
-from coord.workers.gates.conditions import JobThere as JobThere
 from coord.workers.gates.conditions import NoneDead as NoneDead
 from coord.workers.gates.conditions import PipelineDone as PipelineDone
 from coord.workers.gates.conditions import QueueSize as QueueSize
@@ -109,15 +105,12 @@ from coord.workers.jobs.calls.options import Unique as Unique
 from coord.workers.jobs.calls.order import Order as Order
 from coord.workers.jobs.errors import NotRelayed as NotRelayed
 from coord.workers.jobs.job import Backoff as Backoff
-from coord.workers.jobs.job import Ending as Ending
 from coord.workers.jobs.job import Job as Job
 from coord.workers.jobs.job import JobId as JobId
 from coord.workers.jobs.job import JobOutcome as JobOutcome
-from coord.workers.jobs.keys import KeyLayout as KeyLayout
 from coord.workers.jobs.keys import Places as Places
 from coord.workers.jobs.lifecycle.events import EventType as EventType
 from coord.workers.jobs.lifecycle.events import LifecycleEvent as LifecycleEvent
-from coord.workers.jobs.queries.status import Found as Found
 from coord.workers.jobs.queries.status import JobStatus as JobStatus
 from coord.workers.jobs.quota import Quota as Quota
 from coord.workers.jobs.quota import QuotaView as QuotaView
@@ -173,7 +166,6 @@ from coord.workers.schedules.sheets.ownership import AbsentRow as AbsentRow
 from coord.workers.schedules.store import ScheduleStore as ScheduleStore
 from coord.workers.steward.chore import Chore as Chore
 from coord.workers.steward.chore import Tenure as Tenure
-from coord.workers.steward.chore import Term as Term
 from coord.workers.steward.steward import Steward as Steward
 from coord.workers.testing.kit import AsyncKit as AsyncKit
 from coord.workers.testing.kit import Kit as Kit
@@ -183,7 +175,6 @@ from coord.workers.testing.kit_world import StillRunning as StillRunning
 from coord.workers.testing.kit_world import Stuck as Stuck
 from coord.workers.testing.running_worker import working as working
 from coord.workers.timetable.calendar import Calendar as Calendar
-from coord.workers.worker.settings import CrewSettings as CrewSettings
 from coord.workers.worker.settings import PoolSettings as PoolSettings
 from coord.workers.worker.settings import WorkerSettings as WorkerSettings
 from coord.workers.worker.worker import Worker as Worker

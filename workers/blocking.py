@@ -12,7 +12,6 @@ blocking methods are allowed.
 
 from coord.lazy_names import public_dir
 from coord.recipes.blocking_proxy import BlockingProxy as BlockingProxy
-from coord.recipes.blocking_proxy import Face as Face
 from coord.recipes.blocking_proxy import faces
 
 STORES = {

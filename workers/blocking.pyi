@@ -192,9 +192,6 @@ class JobStore:
     @property
     def activity(self) -> ActivityLog: ...
     @property
-    def site(self) -> JobSpace:
-        """The former name of `job_space`."""
-    @property
     def client(self) -> BlockingProxy:
         """The client that this store uses."""
     @property
@@ -341,9 +338,6 @@ class PipelineStore:
     def places(self) -> PipelinePlaces: ...
     @property
     def activity(self) -> ActivityLog: ...
-    @property
-    def site(self) -> JobSpace:
-        """The former name of `job_space`."""
     def start(
         self,
         pipeline: Pipeline,

@@ -69,11 +69,8 @@ class PipelineEnded(Refused):
     """The pipeline has already finished. Nothing was changed."""
 
 
-class PipelineRuns(Refused):
+class PipelineStillRunning(Refused):
     """The pipeline is still running. Nothing was changed."""
-
-
-PipelineStillRunning = PipelineRuns  # the class keeps its name, which stored errors contain
 
 
 class NothingToRetry(Refused):
@@ -105,11 +102,8 @@ class NothingToUndo(Refused):
     """The schedule has no earlier version, or no version with the requested number."""
 
 
-class StillFilling(Refused):
+class BackfillInProgress(Refused):
     """The schedule's previous backfill is still in progress."""
-
-
-BackfillInProgress = StillFilling  # the class keeps its name, which stored errors contain
 
 
 class NoBackfill(Refused):

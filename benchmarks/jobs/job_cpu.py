@@ -114,7 +114,7 @@ async def serve(options: argparse.Namespace) -> None:
 
     from coord.workers import Limit
     from coord.workers.limits.store import LimitStore
-    from coord.workers.worker.settings import CrewSettings, WorkerSettings
+    from coord.workers.worker.settings import PoolSettings, WorkerSettings
     from coord.workers.worker.shutdown import Urgency
     from coord.workers.worker.telemetry import configure_log
     from coord.workers.worker.worker import Worker
@@ -122,7 +122,7 @@ async def serve(options: argparse.Namespace) -> None:
     ignore_load()
     configure_log("info", "console")
     app, job = create(connect=(connect := connector()))
-    pool = CrewSettings("job_cpu_app:app", 64 if options.is_async else 2)
+    pool = PoolSettings("job_cpu_app:app", 64 if options.is_async else 2)
     worker: Any = Worker(await connect(), WorkerSettings("w", pool, ttl_ms=3_000_000))
     for name in LIMITS:
         await LimitStore(await connect()).set(name, Limit(100 * JOBS))

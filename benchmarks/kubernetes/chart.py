@@ -424,7 +424,7 @@ class Drills:
         """A job of 20 s ends in its first attempt, although its pod is deleted."""
         app = self.load.app
         handle = app.handle(app.jobs.enqueue("default", Job("nap", {"seconds": LONG_JOB_S})))
-        until("the job", lambda: handle.progress() and handle.status().state is State.HELD)
+        until("the job", lambda: handle.progress() and handle.status().state is State.RUNNING)
         (pod,) = self.kubelet.living("coord-worker")
         run("kubectl delete pod", pod.pod_name)
         assert (handle.result(PATIENCE_S), handle.wait().history, pod.exit_code) == (1, (), 0)

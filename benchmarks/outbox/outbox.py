@@ -189,7 +189,7 @@ def policies(shop: Shop, seconds: float) -> bool:
         if any(not args["key"].startswith("replace") for args in waiting()):
             return False
         counts = app.jobs.counts("default")
-        return not any(counts[state] for state in (State.PARKED, State.READY, State.HELD))
+        return not any(counts[state] for state in (State.PARKED, State.READY, State.RUNNING))
 
     with tempfile.NamedTemporaryFile("r") as log:
         worker = [sys.executable, "-m", "coord.cli", "worker", "start", "-A", shop.module]

@@ -24,7 +24,7 @@ from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.jobs.store import JobStore
 
-STATES = (State.READY, State.HELD, State.LATER, State.PARKED, State.DEAD, State.DONE)
+STATES = (State.READY, State.RUNNING, State.LATER, State.PARKED, State.DEAD, State.DONE)
 DEAD_SHOWN = 5  # of each queue
 JOBS_LISTED = 100
 VIEW = "coord.view_job"
@@ -109,7 +109,7 @@ def _job(request: Any, alias: str, job_id: str) -> dict[str, Any] | None:
             messages.success(request, "The job is back in its queue.")
         elif "cancel" in request.POST:
             state = jobs.cancel(job_id, f"cancelled by {by}", by=by)
-            outcome = "asked to stop" if state is State.HELD else state.label
+            outcome = "asked to stop" if state is State.RUNNING else state.label
             messages.success(request, f"The job is {outcome}.")
         return None
     if (status := jobs.find(job_id)) is None:

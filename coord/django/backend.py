@@ -466,7 +466,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
             return None, 0
         store = await self.app.store()
         status = await store.find(job_id)
-        if status is None or status.state is not State.HELD:
+        if status is None or status.state is not State.RUNNING:
             return status, 0
         reply = await store.client.get(store.places.workers + status.worker.encode())
         jobs = (job for kv in reply.kvs if (entry := read_entry(kv.value)) for job in entry.jobs)

@@ -27,7 +27,7 @@ from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.states import State
 
 _STATUS = {
-    State.HELD: "RUNNING", State.DONE: "SUCCESSFUL",
+    State.RUNNING: "RUNNING", State.DONE: "SUCCESSFUL",
     State.DEAD: "FAILED", State.CANCELLED: "FAILED", State.EXPIRED: "FAILED",
 }  # fmt: skip
 _CLASS = re.compile(r"([A-Za-z_][\w.]*)(:|$)")

@@ -126,9 +126,6 @@ class ConditionState(msgspec.Struct, frozen=True):
         return f"{self.value} of {self.condition} ({parts})"
 
 
-Verdict = ConditionState  # its former name
-
-
 def reached(condition: Condition, met: Mapping[int, Met]) -> Met | None:
     """Return when the whole condition was met, given the leaves that were met, or None."""
     return evaluate(condition, met, {}, 0).met

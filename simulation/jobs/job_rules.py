@@ -30,7 +30,7 @@ from simulation.jobs.job_keys import JobKey, Kind, parse_job_key
 _ALLOWED = {(state, after) for (state, _), afters in TRANSITIONS.items() for after in afters}
 _PLACES = {
     Kind.READY: State.READY,
-    Kind.HELD: State.HELD,
+    Kind.HELD: State.RUNNING,
     Kind.LATER: State.LATER,
     Kind.PARKED: State.PARKED,
     Kind.DEAD: State.DEAD,
@@ -171,7 +171,7 @@ class JobRules:
         if entry is None:
             if state is Gone.GONE:
                 return None  # an index entry without a job was deleted
-            handed = state is State.HELD and any(e.cause is Cause.CLAIMED for e, _ in changes)
+            handed = state is State.RUNNING and any(e.cause is Cause.CLAIMED for e, _ in changes)
             waits = state in (State.READY, State.LATER, State.PARKED)
             if job is None or not (waits or handed):
                 self._fail(job_id, f"was never enqueued and is {state.value}")
@@ -228,7 +228,7 @@ class JobRules:
         limits = set(job.limits)
         is_over = state in ENDED or state is Gone.GONE
         keeps_admission = state is State.PARKED and indexed[Kind.LEFT] and indexed[Kind.ADMITTED]
-        is_admitted = state in (State.READY, State.HELD) or keeps_admission
+        is_admitted = state in (State.READY, State.RUNNING) or keeps_admission
         wanted = {
             Kind.WAITING: limits if state is State.PARKED and not indexed[Kind.LEFT] else set(),
             Kind.ADMITTED: limits if is_admitted else set(),

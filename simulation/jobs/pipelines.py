@@ -14,7 +14,7 @@ from coord.protocol.model import Event, EventKind, KeyValue
 from coord.workers.errors import (
     NothingToRetry,
     PipelineEnded,
-    PipelineRuns,
+    PipelineStillRunning,
     UnknownPipeline,
 )
 from coord.workers.gates.conditions import AnyOf, Signal, Time
@@ -48,7 +48,7 @@ PIPELINES_MAX = 4  # per program
 SIGNAL = "go"
 SCHEDULE = "scheduled"
 _KEEP_MS = 3_600_000
-_REFUSALS = (NothingToRetry, PipelineEnded, PipelineRuns, UnknownPipeline)
+_REFUSALS = (NothingToRetry, PipelineEnded, PipelineStillRunning, UnknownPipeline)
 _Began = Mapping[tuple[JobId, str], int]
 
 

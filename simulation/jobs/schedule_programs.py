@@ -14,10 +14,10 @@ from coord.client.concurrency.tasks import first_of
 from coord.errors import CoordError
 from coord.recipes.parts.timer import RECHECK_S
 from coord.workers.errors import (
+    BackfillInProgress,
     DuplicateJob,
     NothingToUndo,
     ScheduleChanged,
-    StillFilling,
     UnknownSchedule,
 )
 from coord.workers.jobs.job import Job
@@ -38,7 +38,7 @@ JOB = Job("f", result_ttl_ms=1_000)
 RULES: tuple[Rule, ...] = (
     Every(100), Every(300), Every(1_000, 500), Cron("* * * * * *"), Cron("*/2 * * * * *"),
 )  # fmt: skip
-_REFUSALS = (UnknownSchedule, NothingToUndo, DuplicateJob, ScheduleChanged, StillFilling)
+_REFUSALS = (UnknownSchedule, NothingToUndo, DuplicateJob, ScheduleChanged, BackfillInProgress)
 
 
 class LoopTimer:

@@ -70,11 +70,9 @@ class QueueLog:
             elif place == b"dead":
                 self._settled_once(item, event)
                 self.dead[item] = revision
-        for shard in sorted({_shard_of(item) for item in claimed}):
-            taken = sorted(item for item in claimed if _shard_of(item) == shard)
-            first = [item for item in ready_before if _shard_of(item) == shard][: len(taken)]
-            if taken != first:
-                raise Violation(f"queue: at {revision}, {taken} were taken before {first}")
+        taken, first = sorted(claimed), ready_before[: len(claimed)]
+        if taken != first:
+            raise Violation(f"queue: at {revision}, {taken} were taken before {first}")
         if claimed and not self.claimed_at:
             self.claimed_at = revision
         for item in sorted(unsettled_before - {*self.ready, *self.held}):
@@ -121,10 +119,6 @@ class QueueLog:
     def _settled_once(self, item: str, event: Event) -> None:
         if item in self.done or item in self.dead:
             raise Violation(f"queue: {item} was settled twice: {event}")
-
-
-def _shard_of(item: str) -> str:
-    return item.rpartition("/")[0]
 
 
 def check_queue(

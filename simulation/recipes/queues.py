@@ -25,7 +25,6 @@ from coord.recipes.id_queue import IdQueue
 from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.priority_queue import PriorityQueue
 from coord.recipes.queue import Claimed, Queue, QueueSettings
-from coord.recipes.sharded_queue import ShardedQueue
 from simulation.recipes.actor import Actor
 from simulation.recipes.cancellations import request_briefly
 from simulation.recipes.journal import Delivery, Order, Settlement
@@ -50,7 +49,7 @@ class QueuePlay:
     prefix: bytes
     gate_at: int = 0
     in_batches: bool = False
-    kind: Literal["plain", "priority", "delay", "id", "sharded"] = "plain"
+    kind: Literal["plain", "priority", "delay", "id"] = "plain"
     done_ttl_ms: int | None = None
 
     @property
@@ -60,8 +59,6 @@ class QueuePlay:
 
     def _queue(self, actor: Actor) -> Queue:
         settings = QueueSettings(ATTEMPTS_MAX, self.done_ttl_ms)
-        if self.kind == "sharded":
-            return ShardedQueue(actor.client, self.prefix, 3, settings)
         return _KINDS[self.kind](actor.client, self.prefix, settings)
 
     def _consumer(self, actor: Actor, session: KeptLease, name: str) -> Consumer:
@@ -212,8 +209,6 @@ async def _put_one(actor: Actor, queue: Queue, body: str, first: bool) -> str:
             return await queue.put(body, delay_ms=rng.choice((0, 20, 300)))
         case IdQueue():
             return await queue.put(body, first=first, name=f"n{rng.randrange(6)}")
-        case ShardedQueue():
-            return await queue.put(body, first=first, key=rng.choice((None, "a", "b")))
         case _:
             return await queue.put(body, first=first)
 
@@ -254,4 +249,3 @@ BATCHES = QueuePlay(b"batch/", gate_at=5, in_batches=True)
 PRIORITY = QueuePlay(b"ranked/", kind="priority")
 DELAYED = QueuePlay(b"delayed/", kind="delay")
 NAMED = QueuePlay(b"named/", kind="id")
-SHARDED = QueuePlay(b"sharded/", kind="sharded")

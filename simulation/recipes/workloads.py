@@ -154,7 +154,6 @@ PARTS = (
     _queue("priority queue", queues.PRIORITY),
     _queue("delay queue", queues.DELAYED),
     _queue("id queue", queues.NAMED),
-    _queue("sharded queue", queues.SHARDED),
     Part(
         "size gate", (("fill", gates.fill, 0, 1), ("pass", gates.pass_size, 1, 2)), gates.check_size
     ),

@@ -167,7 +167,7 @@ def test_beat_sends_each_scheduled_time_of_a_hold_once_after_it(
     assert messages(client, places) == sent
 
     client.delete(places.holds + RESTORE)
-    unsent = (State.READY, State.LATER, State.HELD)
+    unsent = (State.READY, State.LATER, State.RUNNING)
     until(lambda: not any(map(JobStore(client).counts(queue).get, unsent)))
     assert messages(client, places) == schedules.find(name).state.firings >= sent + 5
 

@@ -65,7 +65,7 @@ class Stub:
         if self._package == "coord.recipes":
             for module, name in (
                 ("collections.abc", "Callable"), ("typing", "TypeVar"), (FACE, "BlockingProxy"),
-                (FACE, "Face"), ("coord.recipes.balancer", "Balancer"),
+                ("coord.recipes.balancer", "Balancer"),
                 (FACE, "T"), (BLOCKING, "Client"), ("coord.recipes.stm", "Isolation"),
             ):  # fmt: skip
                 self.use(module, name)
@@ -74,7 +74,7 @@ class Stub:
         classes = [_ClassStub(self, kind, made=kind in self._made).text() for kind in self._faces]
         imports = [
             f"from {module} import {name} as {local}"
-            if local in {"Balancer", "BlockingProxy", "Face", f"Async{name}"} or local != name
+            if local in {"Balancer", "BlockingProxy", f"Async{name}"} or local != name
             else f"from {module} import {name}"
             for local, (module, name) in sorted(self._imports.items())
         ]

@@ -20,7 +20,6 @@ NOT_RECIPES = {
     "gate_records", "hold", "line", "partition_view", "port", "timer", "waiting", "block_lock",
     "view", "object_store", "blocking_proxy",
 }  # fmt: skip
-OLDER_RECIPES = {"sharded_queue"}
 _COMMAND_LINE = re.compile(r"(?:^ *|`|\$[ (])coord ([^\n`|&#$)]+)", re.MULTILINE)
 _LINK = re.compile(r"\]\((?!https?://|#|mailto:)([^)#\s]+)")
 _PAGE_PATH = re.compile(r"(?<![\w/])docs/[\w/-]+\.(?:md|txt)\b")
@@ -61,7 +60,7 @@ def test_every_option_says_what_it_does(path: str) -> None:
 def test_every_recipe_has_a_page() -> None:
     pages = "".join(page.read_text() for page in (ROOT / "docs" / "recipes").glob("*.md"))
     shown = set(re.findall(r"\w+", " ".join(re.findall(r"from coord\.recipes import (.*)", pages))))
-    modules = {path.stem for path in (ROOT / "recipes").glob("*.py")} - NOT_RECIPES - OLDER_RECIPES
+    modules = {path.stem for path in (ROOT / "recipes").glob("*.py")} - NOT_RECIPES
     names = [getattr(recipes, name) for name in vars(recipes)["__all__"]]
     homes = {found.__module__.rpartition(".")[2] for found in names if found.__name__ in shown}
     assert modules - homes - shown == set()

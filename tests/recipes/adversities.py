@@ -245,9 +245,9 @@ def _add_hold(make: MakeHold) -> None:
     use(row, make.__name__)
 
 
-def _add_queue(kind: str, *arguments: object) -> None:
+def _add_queue(kind: str) -> None:
     def row(client: Client, name: str) -> Iterator[Use]:
-        queue = getattr(blocking, kind)(client, f"{name}/", *arguments)
+        queue = getattr(blocking, kind)(client, f"{name}/")
 
         def pass_through(n: int) -> None:
             with client.session(ttl=LEASE_S) as session:
@@ -268,7 +268,6 @@ for _hold in HOLDS:
     _add_hold(_hold)
 for _kind in ("Queue", "PriorityQueue", "IdQueue"):
     _add_queue(_kind)
-_add_queue("ShardedQueue", 2)
 
 
 @contextlib.contextmanager

@@ -113,15 +113,12 @@ def test_all_gates_and_queues_have_blocking_versions(client: Client) -> None:
         named = blocking.IdQueue(client, "i/")
         named.put("body", name="job")
         assert named.remove("job")
-        for queue in (
-            blocking.PriorityQueue(client, "p/"),
-            blocking.ShardedQueue(client, "s/", 2),
-        ):
-            gate = blocking.Gate(client, queue.prefix + b"gate", Signal(f"go {queue.prefix!r}"))
-            queue.put("a")
-            gate.force("me")
-            (item,) = blocking.Consumer(queue, session, "me", gate).take()
-            assert gate.wait().by == "me"
+        queue = blocking.PriorityQueue(client, "p/")
+        gate = blocking.Gate(client, "p/gate", Signal("go"))
+        queue.put("a")
+        gate.force("me")
+        (item,) = blocking.Consumer(queue, session, "me", gate).take()
+        assert gate.wait().by == "me"
     moving.join(TIMEOUT_S)
     assert not moving.is_alive()
 

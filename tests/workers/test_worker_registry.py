@@ -121,12 +121,12 @@ def test_values_that_are_neither_entry_nor_order_are_passed_over() -> None:
 async def test_shutdown_urgency_only_increases() -> None:
     notice = Shutdown()
     waiting = asyncio.create_task(notice.at_least(Urgency.STOP))
-    notice.give(Urgency.DRAIN)
+    notice.request(Urgency.DRAIN)
     await settle()
     assert not waiting.done()
-    notice.give(Urgency.NOW)
+    notice.request(Urgency.NOW)
     await waiting
-    notice.give(Urgency.DRAIN)
+    notice.request(Urgency.DRAIN)
     assert notice.urgency is Urgency.NOW
 
 

@@ -34,7 +34,7 @@ class ElectedAttempt(msgspec.Struct, frozen=True):
     async def is_running(self, jobs: JobStore) -> bool:
         """Return whether this attempt still holds the claim on its job."""
         status = await jobs.find(self.job)
-        if status is None or status.state is not State.HELD:
+        if status is None or status.state is not State.RUNNING:
             return False
         return status.kv.create_revision == self.claim_token
 

@@ -87,7 +87,7 @@ class OverviewCache:
                 unix_ms=overview.unix_ms,
                 ended_per_s=sum(self._rates.workers.values()),
                 ready=sum(queue.counts[State.READY] for queue in overview.queues),
-                held=sum(queue.counts[State.HELD] for queue in overview.queues),
+                held=sum(queue.counts[State.RUNNING] for queue in overview.queues),
                 wait_ms=times.wait_ms,
                 run_ms=times.run_ms,
             )

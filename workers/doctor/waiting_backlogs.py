@@ -272,7 +272,7 @@ class _BacklogReader:
     def _was_never_served(self, view: QueueView, job: Job) -> bool:
         """Tell whether there are live workers, but no sign that any has served a queue."""
         workers = self._overview.workers
-        has_run = view.counts[State.DONE] or view.counts[State.DEAD] or view.counts[State.HELD]
+        has_run = view.counts[State.DONE] or view.counts[State.DEAD] or view.counts[State.RUNNING]
         is_known = has_run or job.was_started or job.name in self._successes.last
         return (
             bool(workers) and not is_known and not any(worker.runs(view.name) for worker in workers)

@@ -219,8 +219,8 @@ async def resolve_checked(
     resolved jobs.
 
     Raises:
-        NotMendable: the job has no current or predicted cause that accepts this choice. Or some
-            of the other jobs were running; only those are left unresolved.
+        JournalNotEditable: the job has no current or predicted cause that accepts this choice. Or
+            some of the other jobs were running; only those are left unresolved.
         UnknownJob: the job is unknown, or no longer known.
     """
     view = await flows.view(job_id)

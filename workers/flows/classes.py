@@ -23,6 +23,7 @@ import attrs
 import msgspec
 
 from coord.workers.flows import http_values
+from coord.workers.flows.former_classes import present_name
 from coord.workers.flows.source import find_loaded, qualified_name
 from coord.workers.functions.plain import from_plain, to_plain
 
@@ -109,6 +110,8 @@ def find_class(name: str, base: type = object, likely: tuple[type, ...] = ()) ->
     matching_class = matching_class or find_loaded(name)
     if isinstance(matching_class, type):
         return matching_class if issubclass(matching_class, base) else None
+    if (new_name := present_name(name)) != name:
+        return find_class(new_name, base, likely)
     is_local = "<locals>" in name
     path = name.partition(":")[2]
     if matching_class := next(

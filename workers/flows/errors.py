@@ -54,11 +54,8 @@ class Unkeepable(Misuse):
         super().__init__(detail, code)
 
 
-class NotMendable(Refused):
+class JournalNotEditable(Refused):
     """The journal of a job cannot be changed as requested; the message says why."""
-
-
-JournalNotEditable = NotMendable  # the class keeps its name, which stored errors contain
 
 
 def misuse(detail: str) -> Misuse:

@@ -691,7 +691,7 @@ class Recorder:
             with suppress(UnknownJob):
                 if (
                     await give_up_child(self._store.job_space, keys, job, request.reason)
-                    is State.HELD
+                    is State.RUNNING
                 ):
                     stopping.append((str(job), b""))
 

@@ -25,7 +25,7 @@ from coord.workers.jobs.states import State
 
 JOBS_AT_ONCE = 100
 LIMIT_MAX = 100_000
-_UNFINISHED = (State.HELD, *WAITING, State.DEAD)
+_UNFINISHED = (State.RUNNING, *WAITING, State.DEAD)
 
 
 @frozen

@@ -18,7 +18,7 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.sealing import seal
 from coord.workers.errors import UnknownJob
-from coord.workers.flows.errors import NotMendable, misuse
+from coord.workers.flows.errors import JournalNotEditable, misuse
 from coord.workers.flows.history import HistoryEntry, entry_of
 from coord.workers.flows.plain_values import BadValue, decode_value, encode_value
 from coord.workers.flows.records import (
@@ -146,7 +146,7 @@ class FlowView:
             last: whether the last or the first of several is meant.
 
         Raises:
-            NotMendable: no record matches; the message lists the existing names.
+            JournalNotEditable: no record matches; the message lists the existing names.
         """
         short_names = {
             name: short_name(name) for name, record in self.records.items() if record.is_shown
@@ -158,7 +158,7 @@ class FlowView:
         ]
         if not matches:
             known_names = ", ".join(list(short_names.values())[-NAMES_SHOWN:]) or "none"
-            raise NotMendable(
+            raise JournalNotEditable(
                 f"job {self.found.id} has no record {step!r}; its records are: {known_names}"
             )
         return matches[-1 if last else 0]
@@ -308,8 +308,8 @@ class FlowStore:
             The number of deleted records.
 
         Raises:
-            NotMendable: the job runs or is undone, or it has no such step; or it has finished, and
-                belongs to a pipeline or another job has its unique key.
+            JournalNotEditable: the job runs or is undone, or it has no such step; or it has
+                finished, and belongs to a pipeline or another job has its unique key.
             Refused: child jobs from these steps would continue alongside their replacements.
                 Wait for them, cancel them, or see `keep_children`. Nothing was changed, unless a
                 child started during a redo of more than 450 records; the last are deleted then.
@@ -320,7 +320,9 @@ class FlowStore:
         for _ in range(TRIES_MAX + RECORDS_PAGES):
             view = await self._read_editable_view(job_id)
             if UNDOING in view.records:
-                raise NotMendable(f"job {job_id} is undone; it can only restart from the beginning")
+                raise JournalNotEditable(
+                    f"job {job_id} is undone; it can only restart from the beginning"
+                )
             names = view.following(step)
             children = await self._check_old_children(view, names)
             # The latest go first, so that what is left is always a journal that once existed.
@@ -394,7 +396,7 @@ class FlowStore:
             The name of the step, with its count.
 
         Raises:
-            NotMendable: the job runs, has ended or is being undone, or it has no such step.
+            JournalNotEditable: the job runs, has ended or is being undone, or it has no such step.
             UnknownJob: the job is unknown, or no longer known.
             Misuse: the value cannot be stored.
         """
@@ -408,12 +410,16 @@ class FlowStore:
             record = view.records[name]
             short = short_name(name)
             if view.found.job is None:
-                raise NotMendable(f"job {job_id} is {view.found.state.value}; use `coord job redo`")
+                raise JournalNotEditable(
+                    f"job {job_id} is {view.found.state.value}; use `coord job redo`"
+                )
             is_unneeded = record.status is Status.PLANNED and SUSPENDED not in view.records
             if record.kind not in _ANSWERABLE or is_unneeded:
-                raise NotMendable(f"{short} cannot be answered; choose a step or a wait")
+                raise JournalNotEditable(f"{short} cannot be answered; choose a step or a wait")
             if UNDOING in view.records and record.kind is not Kind.UNDO:
-                raise NotMendable(f"job {job_id} is undone; a retry starts from the beginning")
+                raise JournalNotEditable(
+                    f"job {job_id} is undone; a retry starts from the beginning"
+                )
             stored = seal(self._codecs, packed)
             answered = msgspec.structs.replace(
                 record, status=Status.DONE, value=stored, types=b"", error="", note="",
@@ -438,7 +444,7 @@ class FlowStore:
             by: the name to record for this change. Defaults to the cluster user or the OS user.
 
         Raises:
-            NotMendable: the job does not wait for such a decision, or not for this one.
+            JournalNotEditable: the job does not wait for such a decision, or not for this one.
             UnknownJob: the job is unknown, or no longer known.
         """
         await self._resolve(job_id, choice, by)
@@ -451,8 +457,8 @@ class FlowStore:
             How many jobs continue.
 
         Raises:
-            NotMendable: as for `resolve`; or some of the others were running, and only they are
-                not decided.
+            JournalNotEditable: as for `resolve`; or some of the others were running, and only they
+                are not decided.
             UnknownJob: the job is unknown, or no longer known.
         """
         suspension = await self._resolve(job_id, choice, by)
@@ -466,7 +472,8 @@ class FlowStore:
     ) -> int:
         """Resolve the jobs that are suspended `like` the job `first`, or are `foreseen` to be.
 
-        Return their number, including `first`. Raise NotMendable at the end if any was running.
+        Return their number, including `first`. Raise JournalNotEditable at the end if any was
+        running.
         """
         count = 1
         running_jobs = list[JobId]()
@@ -477,7 +484,7 @@ class FlowStore:
                 return (
                     await self._resolve(job, choice, by, like, remaining.pop(job, None)) is not None
                 )
-            except NotMendable:
+            except JournalNotEditable:
                 running_jobs.append(job)
             except UnknownJob:
                 pass  # it has ended meanwhile
@@ -493,7 +500,7 @@ class FlowStore:
                 count += sum(await with_each(alike, decide))
         count += sum(await with_each(list(remaining), decide))
         if running_jobs:
-            raise NotMendable(
+            raise JournalNotEditable(
                 f"{count} jobs continue, but {len(running_jobs)} were running; repeat this for "
                 f"{running_jobs[0]}"
             )
@@ -565,9 +572,13 @@ class FlowStore:
                     if suspension
                     else "; if `coord job check` found the problem, pass the same -A"
                 )
-                raise NotMendable(f"job {job_id} is not suspended at an ambiguous call{hint}")
+                raise JournalNotEditable(
+                    f"job {job_id} is not suspended at an ambiguous call{hint}"
+                )
             if choice not in suspension.hint.decode().split():
-                raise NotMendable(f"{choice!r} does not resolve job {job_id}: {suspension.note}")
+                raise JournalNotEditable(
+                    f"{choice!r} does not resolve job {job_id}: {suspension.note}"
+                )
             record = Record(
                 Kind.RESOLUTION,
                 Status.DONE,
@@ -589,12 +600,14 @@ class FlowStore:
         return FlowKeys(self._places, view.found.id).prefix + RECORDS.encode()
 
     async def _read_editable_view(self, job_id: JobId | str) -> FlowView:
-        """Read a job's journal; raise NotMendable if it is running, or ended without records."""
+        """Read the journal of a job, unless it is running, or ended without records."""
         view = await self.view(job_id)
-        if view.found.state is State.HELD:
-            raise NotMendable(f"job {job_id} is running; try again when it waits")
+        if view.found.state is State.RUNNING:
+            raise JournalNotEditable(f"job {job_id} is running; try again when it waits")
         if view.found.job is None and not view.records:
-            raise NotMendable(f"job {job_id} is {view.found.state.value}, and has no records left")
+            raise JournalNotEditable(
+                f"job {job_id} is {view.found.state.value}, and has no records left"
+            )
         return view
 
     async def _try_edit_journal(
@@ -611,7 +624,7 @@ class FlowStore:
         into the same transaction.
 
         Raises:
-            NotMendable: the job cannot continue; nothing was changed.
+            JournalNotEditable: the job cannot continue; nothing was changed.
         """
         job_space = self._jobs.job_space
         status = view.found
@@ -620,14 +633,14 @@ class FlowStore:
         # Even without an action, a job that cannot continue must be refused before any change.
         dead_job = status.job if status.state is State.DEAD else None
         if dead_job and (reason := await why_replaced(job_space, status.id, dead_job)):
-            raise NotMendable(
+            raise JournalNotEditable(
                 f"job {status.id} needs `coord job retry --force` to continue: {reason}"
             )
         build_txn = reopen if status.job is None else build_resume_txn
         try:
             resume_txn = await build_txn(job_space, status)
         except NotReplayable as error:
-            raise NotMendable(error.args[0]) from None
+            raise JournalNotEditable(error.args[0]) from None
         if action:
             txn = resume_txn
             changes = [
@@ -718,7 +731,7 @@ async def reopen(job_space: JobSpace, status: JobStatus) -> PendingTxn:
     """Build the transaction that requeues a finished function, with its unique key.
 
     Raises:
-        NotMendable: the job cannot run again; the message says why.
+        JournalNotEditable: the job cannot run again; the message says why.
         NotReplayable: another job has its unique key now.
     """
     places = job_space.places
@@ -726,9 +739,11 @@ async def reopen(job_space: JobSpace, status: JobStatus) -> PendingTxn:
     kv = only(await job_space.client.get(FlowKeys(places, job_id).history))
     if kv is None or (job := decode_job(kv.value)) is None:
         limit = f"{REDO_BYTES_MAX >> 10} KiB"
-        raise NotMendable(f"job {job_id} is no longer stored, or its arguments were over {limit}")
+        raise JournalNotEditable(
+            f"job {job_id} is no longer stored, or its arguments were over {limit}"
+        )
     if job.is_staged:
-        raise NotMendable(f"job {job_id} belongs to a pipeline, which has used its result")
+        raise JournalNotEditable(f"job {job_id} belongs to a pipeline, which has used its result")
     txn = await build_replay_txn(job_space.client, places, job_id, kv, job)
     outcome_unchanged = ops.modified(status.kv.key, "==", status.kv.mod_revision)
     return PendingTxn((*txn.compare, outcome_unchanged), txn.ops)

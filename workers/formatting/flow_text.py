@@ -151,7 +151,7 @@ def _describe_blocking_record(view: FlowView, name: str, record: Record) -> Iter
             yield f"or set its result manually: coord job answer {job} {step} VALUE"
     elif record.is_unreadable:
         yield f"waits at {short_name(name)}: {record.note}"
-    elif record.status is Status.RUNNING and view.found.state is State.HELD:
+    elif record.status is Status.RUNNING and view.found.state is State.RUNNING:
         yield (
             f"has been running {short_name(name)} at {record.line} since"
             f" {when(record.started_unix_ms)}"

@@ -53,7 +53,7 @@ def job_row(status: JobStatus) -> JobRow:
 
 def _last_duration_ms(status: JobStatus) -> int | None:
     attempts = attempts_of(status)
-    if status.state is State.HELD or not attempts or not attempts[-1].started_unix_ms:
+    if status.state is State.RUNNING or not attempts or not attempts[-1].started_unix_ms:
         return None
     return max(0, attempts[-1].ended_unix_ms - attempts[-1].started_unix_ms)
 

@@ -125,7 +125,7 @@ def _describe_state(status: JobStatus) -> str:
     """Return the last column of a job's row: its outcome, worker, wait or last error."""
     if status.ending is not None:
         return _truncate(result_line(status.ending))
-    if status.state is State.HELD:
+    if status.state is State.RUNNING:
         cancel_note = ", cancel requested" if status.cancel_reason is not None else ""
         return f"on {status.worker}{cancel_note}"
     if status.job is None:

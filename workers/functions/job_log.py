@@ -97,7 +97,7 @@ class LogReader:
             Refused: the user may not ask the worker for the log, and no part of it is stored.
         """
         status = self._status
-        if status.state is not State.HELD:
+        if status.state is not State.RUNNING:
             return None
         try:
             piece = await log_so_far(self._store, status.id)

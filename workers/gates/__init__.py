@@ -39,7 +39,7 @@ __all__, __getattr__ = lazy_names(
     {
         "coord.workers.errors": "UnknownGate",
         "coord.workers.gates.conditions": (
-            "AllOf AnyOf Arrived Drained JobExists JobThere NoneDead PipelineDone QueueSize Signal "
+            "AllOf AnyOf Arrived Drained JobExists NoneDead PipelineDone QueueSize Signal "
             "Time Waited all_done"
         ),
         "coord.workers.gates.gate": "Gate GateState",

@@ -6,7 +6,6 @@ from coord.workers.gates.conditions import AnyOf as AnyOf
 from coord.workers.gates.conditions import Arrived as Arrived
 from coord.workers.gates.conditions import Drained as Drained
 from coord.workers.gates.conditions import JobExists as JobExists
-from coord.workers.gates.conditions import JobThere as JobThere
 from coord.workers.gates.conditions import NoneDead as NoneDead
 from coord.workers.gates.conditions import PipelineDone as PipelineDone
 from coord.workers.gates.conditions import QueueSize as QueueSize

@@ -172,9 +172,6 @@ class JobExists(msgspec.Struct, frozen=True, tag="job", forbid_unknown_fields=Tr
             msgspec.structs.force_setattr(self, "job", str(self.job))
 
 
-JobThere = JobExists  # its former name
-
-
 class Signal(msgspec.Struct, frozen=True, tag="signal", forbid_unknown_fields=True):
     """The signal with this name has been sent."""
 
@@ -544,9 +541,6 @@ class LeafState(msgspec.Struct, frozen=True, omit_defaults=True):
         return self.value >= self.target
 
 
-Look = LeafState  # its former name
-
-
 class Evaluation(msgspec.Struct, frozen=True, omit_defaults=True):
     """Whether a condition holds, and why, as a tree of the same shape."""
 
@@ -601,9 +595,6 @@ class Evaluation(msgspec.Struct, frozen=True, omit_defaults=True):
             for leaf in self.leaves()
             if leaf.holds
         )
-
-
-Verdict = Evaluation  # its former name
 
 
 def evaluate(condition: Condition, look: Callable[[Leaf], LeafState]) -> Evaluation:

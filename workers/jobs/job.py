@@ -449,9 +449,6 @@ class JobOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
         yield from fields.items()
 
 
-Ending = JobOutcome  # its former name
-
-
 _json = msgspec.json.Encoder()
 _msgpack = msgspec.msgpack.Encoder()
 _job_decoder = Decoder(Job)

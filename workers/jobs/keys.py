@@ -701,9 +701,6 @@ class Places:
         return self.space + b"gate/"
 
 
-KeyLayout = Places  # its other released name
-
-
 def is_pipeline_id(text: str) -> bool:
     """Tell whether a text has the form of a pipeline's id, which no job's id has."""
     return re.fullmatch(r"[0-9a-f]{20}", text) is not None

@@ -15,8 +15,7 @@ class State(Enum):
     LATER = "later"  #: waits for a time
     PARKED = "parked"  #: waits for a limit, or for a worker that can run it
     READY = "ready"  #: may be claimed
-    HELD = "held"  #: claimed by a worker
-    RUNNING = HELD  #: the same; keys, JSON and metrics call it "held"
+    RUNNING = "held"  #: claimed by a worker; keys, JSON and metrics call it "held"
     DONE = "done"  #: succeeded
     DEAD = "dead"  #: has failed permanently; can be replayed
     CANCELLED = "cancelled"  #: cancelled by request
@@ -40,7 +39,7 @@ class State(Enum):
 
     @classmethod
     def _missing_(cls, value: object) -> "State | None":
-        return cls.HELD if value == "running" else None
+        return cls.RUNNING if value == "running" else None
 
 
 def parse_state(given: State | str) -> State:
@@ -79,19 +78,19 @@ TRANSITIONS: dict[tuple[State, Transition], tuple[State, ...]] = {
     (State.LATER, Transition.FALL_DUE): (State.READY, State.PARKED),
     (State.PARKED, Transition.ADMIT): (State.READY,),
     (State.READY, Transition.PARK): (State.PARKED,),
-    (State.HELD, Transition.PARK): (State.PARKED,),
-    (State.READY, Transition.CLAIM): (State.HELD,),
+    (State.RUNNING, Transition.PARK): (State.PARKED,),
+    (State.READY, Transition.CLAIM): (State.RUNNING,),
     # A left job, claimed by a worker that can run it.
-    (State.PARKED, Transition.CLAIM): (State.HELD,),
-    (State.HELD, Transition.COMPLETE): (State.DONE,),
-    (State.HELD, Transition.RETRY): (State.LATER,),
-    (State.HELD, Transition.SNOOZE): (State.LATER,),
-    (State.HELD, Transition.GIVE_BACK): (State.READY,),
-    (State.HELD, Transition.LEAVE): (State.PARKED, State.LATER),
-    (State.HELD, Transition.LOSE): (State.READY, State.PARKED),  # as before the claim
-    (State.HELD, Transition.BURY): (State.DEAD,),
-    (State.HELD, Transition.CANCEL): (State.CANCELLED,),
-    (State.HELD, Transition.EXPIRE): (State.EXPIRED,),
+    (State.PARKED, Transition.CLAIM): (State.RUNNING,),
+    (State.RUNNING, Transition.COMPLETE): (State.DONE,),
+    (State.RUNNING, Transition.RETRY): (State.LATER,),
+    (State.RUNNING, Transition.SNOOZE): (State.LATER,),
+    (State.RUNNING, Transition.GIVE_BACK): (State.READY,),
+    (State.RUNNING, Transition.LEAVE): (State.PARKED, State.LATER),
+    (State.RUNNING, Transition.LOSE): (State.READY, State.PARKED),  # as before the claim
+    (State.RUNNING, Transition.BURY): (State.DEAD,),
+    (State.RUNNING, Transition.CANCEL): (State.CANCELLED,),
+    (State.RUNNING, Transition.EXPIRE): (State.EXPIRED,),
     (State.LATER, Transition.CANCEL): (State.CANCELLED,),
     (State.PARKED, Transition.CANCEL): (State.CANCELLED,),
     (State.READY, Transition.CANCEL): (State.CANCELLED,),

@@ -64,11 +64,6 @@ class JobStore:
         self.activity: ActivityLog = ActivityLog(client, self.job_space.places, timer)
 
     @property
-    def site(self) -> JobSpace:
-        """The former name of `job_space`."""
-        return self.job_space
-
-    @property
     def client(self) -> JobClient:
         """The client that this store uses."""
         return self.job_space.client
@@ -241,8 +236,8 @@ class JobStore:
             by: who cancels a durable function; by default, the user of the cluster or the process.
 
         Returns:
-            CANCELLED if it is cancelled now, HELD if it was asked to stop, or the state in which it
-            had already ended.
+            CANCELLED if it is cancelled now, RUNNING if it was asked to stop, or the state in which
+            it had already ended.
 
         Raises:
             UnknownJob: the job does not exist, or its result has expired.
@@ -458,7 +453,7 @@ class JobStore:
             The number of removed jobs.
 
         Raises:
-            Misuse: the state is HELD; cancel running jobs instead.
+            Misuse: the state is RUNNING; cancel running jobs instead.
         """
         return await purge.purge(self.job_space, queue, state, until_revision, warn)
 

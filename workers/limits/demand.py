@@ -25,7 +25,7 @@ SAMPLE_JOBS = 32
 async def estimate_rate_demand(job_space: JobSpace, queue: QueueView) -> int:
     """Return how many parked jobs of an open queue an autoscaler should count."""
     parked_count = queue.counts[State.PARKED]
-    ceiling = min(parked_count, math.ceil(GROWTH * queue.counts[State.HELD]))
+    ceiling = min(parked_count, math.ceil(GROWTH * queue.counts[State.RUNNING]))
     if not ceiling or not queue.counts[State.READY]:
         return 0
     prefix = job_space.places.queue(queue.name).parked

@@ -94,7 +94,7 @@ async def count_jobs(store: JobStore, cache: ScrapeCache | None = None) -> JobNu
         relays=facts.relays,
         quotas=facts.quotas,
         demand={
-            queue.name: queue.counts[State.HELD] + await count_startable(store, queue)
+            queue.name: queue.counts[State.RUNNING] + await count_startable(store, queue)
             for queue in queues
         },
         unrun=overview.unrun,

@@ -13,7 +13,7 @@ from coord.workers.overview.values import QUEUES_MAX
 from coord.workers.worker.worker import Worker
 
 GAUGE, COUNTER, HISTOGRAM = Kind
-_STATES = (State.READY, State.HELD, State.LATER, State.PARKED, State.DEAD, State.DONE)
+_STATES = (State.READY, State.RUNNING, State.LATER, State.PARKED, State.DEAD, State.DONE)
 
 
 def _count_by_state(numbers: JobNumbers) -> dict[tuple[str, ...], float]:

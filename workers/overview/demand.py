@@ -23,5 +23,5 @@ async def read_demand(store: JobStore, queues: Iterable[str]) -> dict[str, int]:
     names = await queues_with_jobs(store.client, store.places, patterns)
     views = await with_each(names, store.view)
     ready = sum([await count_startable(store, view) for view in views])
-    running = sum(view.counts[State.HELD] for view in views)
+    running = sum(view.counts[State.RUNNING] for view in views)
     return {"jobs": ready + running, "ready": ready, "running": running}

@@ -145,7 +145,7 @@ async def count_startable(jobs: JobStore, view: QueueView) -> int:
         return (await jobs.client.get(released, prefix=True, count_only=True)).count
     # The jobs of a queue without a worker stay parked while others need their limits.
     counts = view.counts
-    startable = counts[State.READY] or int(counts[State.PARKED] > 0 and not counts[State.HELD])
+    startable = counts[State.READY] or int(counts[State.PARKED] > 0 and not counts[State.RUNNING])
     with if_permitted():
         startable += await estimate_rate_demand(jobs.job_space, view)
     return startable

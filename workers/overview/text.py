@@ -24,7 +24,7 @@ from coord.workers.overview.values import (
 from coord.workers.pipelines.run import STAGE_ENDED, Run, StageState
 from coord.workers.worker_registry import CurrentJob, WorkerEntry
 
-QUEUE_STATES = (State.READY, State.HELD, State.LATER, State.PARKED, State.DEAD, State.DONE)
+QUEUE_STATES = (State.READY, State.RUNNING, State.LATER, State.PARKED, State.DEAD, State.DONE)
 ERROR_CHARS = 40
 UNRUNNABLE_LISTED = 10
 ROWS_MAX = {"queues": 15, "errors": 6, "workers": 12, "running": 12, "pipelines": 6, "schedules": 6}

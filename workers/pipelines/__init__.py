@@ -56,11 +56,10 @@ __all__, __getattr__ = lazy_names(
     {
         "coord.workers.functions.stages": "listed template",
         "coord.workers.errors": (
-            "NothingToRetry PipelineEnded PipelineFailed PipelineRuns PipelineStillRunning "
-            "UnknownPipeline"
+            "NothingToRetry PipelineEnded PipelineFailed PipelineStillRunning UnknownPipeline"
         ),
         "coord.workers.gates.conditions": (
-            "AllOf AnyOf Drained Ended JobExists JobThere PipelineDone QueueSize RunTime Signal "
+            "AllOf AnyOf Drained Ended JobExists PipelineDone QueueSize RunTime Signal "
             "Approval Size Time Waited"
         ),
         "coord.workers.pipelines.job_explanation": "explain_job",
@@ -68,7 +67,7 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.pipelines.results": "Failure",
         "coord.workers.pipelines.retry_plan": "StageRetry",
         "coord.workers.pipelines.run": "Run RunState StageState",
-        "coord.workers.pipelines.spec": "Call Collect ForEach JobTemplate Pipeline Stage",
+        "coord.workers.pipelines.spec": "Collect ForEach JobTemplate Pipeline Stage",
         "coord.workers.pipelines.store": "PipelineStore",
     },
 )

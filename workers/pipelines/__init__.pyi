@@ -3,7 +3,6 @@
 from coord.workers.errors import NothingToRetry as NothingToRetry
 from coord.workers.errors import PipelineEnded as PipelineEnded
 from coord.workers.errors import PipelineFailed as PipelineFailed
-from coord.workers.errors import PipelineRuns as PipelineRuns
 from coord.workers.errors import PipelineStillRunning as PipelineStillRunning
 from coord.workers.errors import UnknownPipeline as UnknownPipeline
 from coord.workers.functions.stages import listed as listed
@@ -14,7 +13,6 @@ from coord.workers.gates.conditions import Approval as Approval
 from coord.workers.gates.conditions import Drained as Drained
 from coord.workers.gates.conditions import Ended as Ended
 from coord.workers.gates.conditions import JobExists as JobExists
-from coord.workers.gates.conditions import JobThere as JobThere
 from coord.workers.gates.conditions import PipelineDone as PipelineDone
 from coord.workers.gates.conditions import QueueSize as QueueSize
 from coord.workers.gates.conditions import RunTime as RunTime
@@ -30,7 +28,6 @@ from coord.workers.pipelines.retry_plan import StageRetry as StageRetry
 from coord.workers.pipelines.run import Run as Run
 from coord.workers.pipelines.run import RunState as RunState
 from coord.workers.pipelines.run import StageState as StageState
-from coord.workers.pipelines.spec import Call as Call
 from coord.workers.pipelines.spec import Collect as Collect
 from coord.workers.pipelines.spec import ForEach as ForEach
 from coord.workers.pipelines.spec import JobTemplate as JobTemplate

@@ -111,7 +111,7 @@ async def reasons_of(store: PipelineStore, status: JobStatus) -> AsyncIterator[R
         cause = status.ending.cause if status.ending is not None else ""
         yield Reason("end", f"it has ended{f': {cause}' if cause else ''}")
         return
-    if status.state is State.HELD:
+    if status.state is State.RUNNING:
         cancel_text = (
             ""
             if status.cancel_reason is None

@@ -12,7 +12,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply, TxnOp
 from coord.recipes.errors import Contended
 from coord.recipes.parts.paging import Pages, read_keys
-from coord.workers.errors import NotReplayable, PipelineRuns
+from coord.workers.errors import NotReplayable, PipelineStillRunning
 from coord.workers.jobs.job import JobId, JobOutcome, decode_job, decode_outcome, encode_outcome
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
 from coord.workers.jobs.lifecycle.transitions import PendingTxn
@@ -294,7 +294,7 @@ async def _plan_continuation(
         try:
             request = evolve(request, given_up=(stage, job_id))
             retry = await _prepare_job_repair(job_space, pipeline, run, request, job_id)
-        except PipelineRuns:
+        except PipelineStillRunning:
             raise
         except Refused as error:  # no retry could leave out this job, so it is still given up
             remarks.append(f"the pipeline cannot continue yet: {error}")

@@ -35,7 +35,7 @@ from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import read_keys
 from coord.workers.codecs.chain import Codecs
-from coord.workers.errors import PipelineRuns, UnknownPipeline
+from coord.workers.errors import PipelineStillRunning, UnknownPipeline
 from coord.workers.gates.conditions import signal_names_of
 from coord.workers.gates.run_reads import read_schedule_as
 from coord.workers.jobs.concurrently import with_each
@@ -548,7 +548,7 @@ async def _read_pipeline(job_space: JobSpace, pipeline: str) -> tuple[KeyValue, 
 
     Raises:
         UnknownPipeline: the pipeline does not exist, or its run is unreadable.
-        PipelineRuns: the pipeline is being cancelled.
+        PipelineStillRunning: the pipeline is being cancelled.
     """
     places = PipelinePlaces(job_space.places)
     keys = (places.run, places.end, places.spec, places.cancel, places.soft_cancel)
@@ -559,7 +559,9 @@ async def _read_pipeline(job_space: JobSpace, pipeline: str) -> tuple[KeyValue, 
     if kv is None or run is None or spec_kv is None:
         raise UnknownPipeline(f"no pipeline {pipeline!r}")
     if live_kv and any(cancels):
-        raise PipelineRuns("the pipeline is being cancelled; it can be retried once it has ended")
+        raise PipelineStillRunning(
+            "the pipeline is being cancelled; it can be retried once it has ended"
+        )
     return kv, run, spec_kv, reply.revision
 
 

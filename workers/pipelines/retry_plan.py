@@ -14,7 +14,7 @@ from attrs import evolve, field, frozen
 from msgspec.structs import replace
 
 from coord.errors import ErrorCode, Refused, error_from
-from coord.workers.errors import NothingToRetry, PipelineRuns
+from coord.workers.errors import NothingToRetry, PipelineStillRunning
 from coord.workers.gates.conditions import Approval, Size, leaves
 from coord.workers.jobs.lifecycle.durable import WITH_NEW_KEYS
 from coord.workers.pipelines.data_flow import REACTING, find_consumers, iter_sources
@@ -143,7 +143,7 @@ def plan_retry(
     Raises:
         Misuse: there is no such stage.
         NothingToRetry: no job would run.
-        PipelineRuns: the pipeline is stopping, or is running without a failure.
+        PipelineStillRunning: the pipeline is stopping, or is running without a failure.
         Refused: the result could be wrong; the message names the stage and how to proceed.
     """
     stages = {stage.name: run.stages.get(stage.name, StageRun()) for stage in spec.stages}
@@ -306,7 +306,7 @@ def _get_requested_restarts(spec: Pipeline, request: RetryRequest) -> set[str]:
 
 def _build_nothing_to_retry_error(run: Run, request: RetryRequest) -> Refused:
     if run.state not in RUN_ENDED:
-        return PipelineRuns("the pipeline is still running, and has no failed job to retry")
+        return PipelineStillRunning("the pipeline is still running, and has no failed job to retry")
     if not request.stage:
         return NothingToRetry()
     return NothingToRetry(
@@ -472,7 +472,7 @@ def _check_journals(continued: Collection[str], job_counts: Leftovers) -> None:
 def _check_request(spec: Pipeline, run: Run, request: RetryRequest) -> None:
     """Raise if a request names unknown stages, or does not fit the state of the run."""
     if run.state is RunState.STOPPING:
-        raise PipelineRuns("the pipeline is stopping; it can be retried once it has ended")
+        raise PipelineStillRunning("the pipeline is stopping; it can be retried once it has ended")
     names = [stage.name for stage in spec.stages]
     if request.again and not request.stage:
         detail = f"--again needs --stage; the stages are {', '.join(names)}"

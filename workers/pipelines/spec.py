@@ -164,8 +164,6 @@ class JobTemplate(
         return replace(self, args={**self.args, name: value})
 
 
-Call = JobTemplate  # its former name, which variables and fields still use
-
 # The two subclasses add no stored fields. They only tell the process that builds a pipeline how
 # the arguments of a template are validated, and compare equal to a plain `JobTemplate`.
 

@@ -77,7 +77,7 @@ class StageJobs:
             txns = []
             for name, status in zip(names, statuses, strict=True):
                 txns.append(await self._build_cancel_txn(name, status, cause))
-                if status is not None and status.state is State.HELD:
+                if status is not None and status.state is State.RUNNING:
                     requested_ids.append(name)
             await commit_txns(self.tenure, txns)
         return requested_ids
@@ -120,7 +120,7 @@ class StageJobs:
         if status is None or status.state in ENDED:
             return self._build_close_missing_txn(name)
         code = cause_codes.PIPELINE_STOPPED
-        if status.state is State.HELD:
+        if status.state is State.RUNNING:
             return ask_to_end(self.job_space.places, status.id, status.kv, cause, code)
         # Use the same text as for a running job.
         reason = cause_codes.encode_cancel_request(cause, code)

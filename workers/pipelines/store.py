@@ -26,7 +26,7 @@ from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.params import encode_run_params
 from coord.workers.errors import (
     PipelineEnded,
-    PipelineRuns,
+    PipelineStillRunning,
     UnknownPipeline,
 )
 from coord.workers.gates.conditions import SignalRecord, encode_given
@@ -98,11 +98,6 @@ class PipelineStore:
         self.activity: ActivityLog = ActivityLog(
             client, self.job_space.places, self.job_space.timer
         )
-
-    @property
-    def site(self) -> JobSpace:
-        """The former name of `job_space`."""
-        return self.job_space
 
     @recorded("pipeline")
     async def start(
@@ -426,7 +421,8 @@ class PipelineStore:
                 one. It may then overwrite the newer results.
 
         Raises:
-            PipelineRuns: it is stopping, or is running without a failure or a new definition.
+            PipelineStillRunning: it is stopping, or is running without a failure or a new
+                definition.
             NotEnded: another run of its schedule, which forbids overlap, has not ended.
             NothingToRetry: all jobs in question have succeeded.
             Refused: it was replaced, or the result could be wrong; the message says what to do.
@@ -572,12 +568,12 @@ class PipelineStore:
         """Delete an ended pipeline now, with all its results.
 
         Raises:
-            PipelineRuns: it has not ended; cancel it first.
+            PipelineStillRunning: it has not ended; cancel it first.
             UnknownPipeline: there is no such pipeline, or it was deleted.
         """
         run = await self.status(pipeline)
         if run.state not in RUN_ENDED:
-            raise PipelineRuns
+            raise PipelineStillRunning
         expiry_key = self.places.forget_at(run.ended_unix_ms + run.keep_ms, pipeline)
         client = self.job_space.client
         txn_ops = removal(self.places, pipeline, run.once, run.info)
@@ -586,7 +582,7 @@ class PipelineStore:
         # A concurrent retry may have made the pipeline live again since its status was read.
         reply = await client.txn([ops.missing(self.places.run(pipeline))], txn_ops)
         if not reply.succeeded:
-            raise PipelineRuns
+            raise PipelineStillRunning
         await clear(client, self.places, pipeline)
         # Delete the expiry entry last. If this program dies earlier, the steward deletes the
         # remaining data when the entry is due.

@@ -62,9 +62,6 @@ class Tenure:
         return self.office.guard()
 
 
-Term = Tenure  # its former name
-
-
 class Chore(Protocol):
     """Background work that must run in exactly one process at a time."""
 

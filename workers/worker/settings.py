@@ -170,9 +170,6 @@ class PoolSettings(_PoolSettingsAliases):
         return min(self.slots, chosen or default)
 
 
-CrewSettings = PoolSettings  # its former name
-
-
 def _validate_queues(instance: object, attribute: object, value: tuple[str, ...]) -> None:
     """Raise unless the queues are valid, distinct, and neither too few nor too many."""
     for queue in value:

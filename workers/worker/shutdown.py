@@ -38,8 +38,6 @@ class Shutdown:
             self._changed.set()
             self._changed = asyncio.Event()
 
-    give = request  # the older name of `request`
-
     async def at_least(self, urgency: Urgency) -> None:
         """Wait until the urgency is at least this high."""
         while self.urgency < urgency:

@@ -186,11 +186,6 @@ class Worker:
             untested=session.breaker.untested if session else (),
         )
 
-    @property
-    def notice(self) -> Shutdown:
-        """The older name of `shutdown`."""
-        return self.shutdown
-
     def restart_children(self) -> None:
         """Replace each child as soon as it has finished its jobs."""
         self._pool.restart()

@@ -54,7 +54,7 @@ async def cancel(
         raise click.UsageError("pass job IDs, or use --all-of QUEUE")
     wanted = list(job_ids)
     if queue:
-        for state in (State.HELD, *WAITING):
+        for state in (State.RUNNING, *WAITING):
             wanted += [status.id async for status in store.every(queue, state)]
         confirm(f"cancel {len(wanted)} jobs of {queue}", yes)
 

@@ -24,9 +24,9 @@ from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.jobs.store import LIST_JOBS, JobStore
 
-_STATES = [*(state.label for state in State), State.HELD.value]
+_STATES = [*(state.label for state in State), State.RUNNING.value]
 _ORDER = (
-    State.HELD,
+    State.RUNNING,
     State.READY,
     State.PARKED,
     State.LATER,

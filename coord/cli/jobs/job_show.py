@@ -75,7 +75,7 @@ async def show(store: JobStore, form: Format, job_id: JobId, app: str | None) ->
 
 async def _last_progress_unix_ms(store: JobStore, status: JobStatus) -> int:
     """Return when a running job last reported progress or a checkpoint; 0 if that is unknown."""
-    if status.state is State.HELD:
+    if status.state is State.RUNNING:
         with if_permitted():
             if listed := await current_job(store.client, store.places, status.worker, status.id):
                 return listed.progressed_unix_ms

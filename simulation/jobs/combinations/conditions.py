@@ -147,7 +147,9 @@ class Moment:
     def _is_drained(self, queue: str) -> bool:
         if self.counts_filling and self.history.is_being_filled(queue, self.revision):
             return False
-        return not self.history.jobs(self.revision, *IN_LINE, State.HELD, State.LATER, queue=queue)
+        return not self.history.jobs(
+            self.revision, *IN_LINE, State.RUNNING, State.LATER, queue=queue
+        )
 
     def _means_in_line(self, queue: str, place: str) -> bool:
         own = self.history.gate(self.gate, self.revision) if place == "claimable" else None

@@ -139,7 +139,7 @@ def _from_its_claims(record: Record, trace: JobTrace) -> Iterator[JobFeature]:
     history = record.history
     queue = trace.id.queue
     releases = set()
-    for claim in trace.entries(State.HELD):
+    for claim in trace.entries(State.RUNNING):
         life = record.lives[claim.worker]
         seat = record.plan.seats[life.seat]
         waiting = history.jobs(claim.revision, *IN_LINE, queue=queue)
@@ -150,7 +150,7 @@ def _from_its_claims(record: Record, trace: JobTrace) -> Iterator[JobFeature]:
             yield JobFeature.PRIORITY
         before = [
             other
-            for other, stay in history.jobs(claim.revision, State.HELD)
+            for other, stay in history.jobs(claim.revision, State.RUNNING)
             if stay.worker == claim.worker
             if (stay.revision, other.id) < (claim.revision, trace.id)
             if not record.requests[stay.label].function.batch  # those share a slot

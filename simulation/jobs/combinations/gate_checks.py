@@ -45,7 +45,7 @@ def check_gates(record: Record) -> None:
     """
     history = record.history
     for trace in history.traces.values():
-        for claim in trace.entries(State.HELD):
+        for claim in trace.entries(State.RUNNING):
             if trace.continued(claim):  # a closed queue does not stop the jobs that have begun
                 continue
             # A job that was left to a suitable worker has not returned: it stays in its batch.

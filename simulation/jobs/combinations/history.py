@@ -116,12 +116,12 @@ class JobTrace:
         last = [stay for stay in self.stays if stay.revision < claim.revision][-2:]
         if len(last) < 2 or last[0].worker != claim.worker or last[0].job != last[1].job:
             return None
-        return [stay for stay in self.entries(State.HELD) if stay.revision < claim.revision][-1]
+        return [stay for stay in self.entries(State.RUNNING) if stay.revision < claim.revision][-1]
 
     def tokens(self, claim: Stay) -> list[int]:
         """Return the revisions of a claim and of all that have `continued` it."""
         tokens = [claim.revision]
-        for later in self.entries(State.HELD):
+        for later in self.entries(State.RUNNING):
             if (before := self.continued(later)) is not None and before.revision == tokens[-1]:
                 tokens.append(later.revision)
         return tokens
@@ -144,7 +144,7 @@ class JobTrace:
             after.revision
             for before, after in steps
             if before.state is State.PARKED and after.state is not State.PARKED
-            if not (before.is_left and after.state is State.HELD)
+            if not (before.is_left and after.state is State.RUNNING)
         )
         return max(admissions, default=0)
 
@@ -269,7 +269,7 @@ class History:
 
     def admitted(self, limit: str, revision: int) -> list[tuple[JobTrace, Stay]]:
         """Return the jobs that had a slot of a limit at a revision."""
-        jobs = self.jobs(revision, State.READY, State.HELD)
+        jobs = self.jobs(revision, State.READY, State.RUNNING)
         return [(trace, stay) for trace, stay in jobs if limit in stay.job.limits]
 
 
@@ -291,7 +291,7 @@ def _stay(
     if trace.stays and (last := trace.last).is_open:
         # A debounced call that joins a job before its retry makes a new job of it.
         is_renewed = last.state is State.LATER and last.label != job.args["label"]
-        was_claimed = (last.was_claimed or last.state is State.HELD) and not is_renewed
+        was_claimed = (last.was_claimed or last.state is State.RUNNING) and not is_renewed
     since = trace.last.in_line_since if trace.stays and trace.last.state in IN_LINE else revision
     stay = Stay(revision, now_ms, State(place), job, worker, was_claimed=was_claimed)
     return stay if stay.state is State.LATER else evolve(stay, in_line_since=since)

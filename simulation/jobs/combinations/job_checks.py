@@ -39,7 +39,7 @@ def check_jobs(record: Record) -> None:
             _check_causes(trace, stay)
             if stay.ending is not None:
                 _check_outcome(record, trace, stay, stay.ending)
-        for claim in trace.entries(State.HELD):
+        for claim in trace.entries(State.RUNNING):
             _check_claim(record, trace, claim)
         _check_attempts(record, trace)
         if time_ms := record.requests[trace.first.label].retry_for_ms:
@@ -274,7 +274,7 @@ def _check_retry_for(record: Record, trace: JobTrace, time_ms: int) -> None:
         if not before.is_open or stay.job.snoozes > before.job.snoozes:
             failures = []  # a replay and a snooze restart the time
             continue
-        if before.state is not State.HELD or stay.state not in (State.LATER, State.DEAD):
+        if before.state is not State.RUNNING or stay.state not in (State.LATER, State.DEAD):
             continue
         is_over = bool(failures) and due_unix_ms >= failures[0].ended_unix_ms + time_ms
         if stay.ending is not None:
@@ -378,7 +378,7 @@ def _check_cancels(record: Record) -> None:
         trace = record.history.traces[cancel.job]
         if cancel.answer is None:
             continue
-        if cancel.answer is not State.HELD:
+        if cancel.answer is not State.RUNNING:
             if all(stay.state is not cancel.answer for stay in trace.stays):
                 raise Violation(f"{cancel}, but the job was never in that state")
             continue

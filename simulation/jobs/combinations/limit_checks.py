@@ -25,7 +25,7 @@ def check_limits(record: Record) -> None:
         _check_rate(limit, rule, starts)
     _check_enqueued_in_order(record)
     for trace in record.history.traces.values():
-        for claim in trace.entries(State.HELD):
+        for claim in trace.entries(State.RUNNING):
             limit = queue_limit(trace.id.queue)
             rule_and_revision = record.history.rule(limit, claim.revision)
             if (
@@ -108,7 +108,7 @@ def _check_turn(record: Record, start: Start) -> None:
         # A replayed job does not call back one that was admitted while it had ended.
         if other.replayed(claim.revision) <= trace.admitted(claim.revision):
             raise Violation(f"{start} is out of order: {other.id} has the same key and is older")
-    for other, stay in history.jobs(claim.revision, State.HELD):
+    for other, stay in history.jobs(claim.revision, State.RUNNING):
         rival = record.requests[stay.label]
         is_ordered = request.order_key and request.order_key == rival.order_key
         is_debounced = request.function.is_debounced and rival.function.is_debounced

@@ -108,7 +108,7 @@ class Rest:
             yield "fix", ""
             yield from self._closures(trace)
             return
-        if stay.state is State.HELD:
+        if stay.state is State.RUNNING:
             return
         if self._is_spawn_behind_cancel(trace):
             yield "spawn", ""
@@ -159,7 +159,7 @@ class Rest:
         replayed = trace.replayed(self._revision)
         return trace.last.state is State.LATER and any(
             cancel.job == trace.id
-            and cancel.answer is State.HELD
+            and cancel.answer is State.RUNNING
             and cancel.asked_revision > replayed
             for cancel in self._record.cancels
         )
@@ -167,7 +167,7 @@ class Rest:
     def _is_in_doubt(self, trace: JobTrace) -> bool:
         """Tell whether a durable function is suspended, and had a run that was cut short."""
         moves = pairwise(stay.state for stay in trace.stays)
-        was_cut_short = any(before is State.HELD and after in IN_LINE for before, after in moves)
+        was_cut_short = any(before is State.RUNNING and after in IN_LINE for before, after in moves)
         keys = FlowKeys(PLACES, trace.id)
         if not (was_cut_short and self._put_at(keys.suspension)):
             return False

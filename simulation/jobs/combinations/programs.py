@@ -18,7 +18,7 @@ from coord.workers.errors import (
     NotEnded,
     NothingToRetry,
     PipelineEnded,
-    PipelineRuns,
+    PipelineStillRunning,
     UnknownGate,
     UnknownJob,
     UnknownSchedule,
@@ -60,7 +60,7 @@ _TOO_LATE = (
     NotEnded,
     NothingToRetry,
     PipelineEnded,
-    PipelineRuns,
+    PipelineStillRunning,
     UnknownGate,
     UnknownJob,
     UnknownSchedule,
@@ -223,7 +223,7 @@ class User:
 
     async def _cancel(self) -> None:
         waiting = (State.READY, State.LATER, State.PARKED)
-        if job_id := self._some_job(*self._rng.choice((waiting, (State.HELD,)))):
+        if job_id := self._some_job(*self._rng.choice((waiting, (State.RUNNING,)))):
             cancel = Cancel(job_id, self._record.revision)
             self._record.cancels.append(cancel)
             cancel.answer = await self._jobs.cancel(job_id, "on purpose")
@@ -238,7 +238,7 @@ class User:
                     await self._jobs.delete(job_id, only_dead=True)
 
     async def _signal(self) -> None:
-        if job_id := self._some_job(State.LATER, State.HELD):
+        if job_id := self._some_job(State.LATER, State.RUNNING):
             with contextlib.suppress(Refused):  # it has ended
                 await self._jobs.signal(job_id, SIGNAL, 1)
 

@@ -182,7 +182,7 @@ class Record:
         Raises:
             Violation: there is none.
         """
-        claims = self.history.traces[start.job].entries(State.HELD)
+        claims = self.history.traces[start.job].entries(State.RUNNING)
         own = [c for c in claims if c.worker == start.worker and c.revision <= start.revision]
         if not own:
             raise Violation(f"{start} without a claim")

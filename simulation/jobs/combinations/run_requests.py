@@ -9,7 +9,7 @@ from random import Random
 from attrs import frozen
 
 from coord.errors import Refused
-from coord.workers.errors import NoBackfill, StillFilling, UnknownSchedule
+from coord.workers.errors import BackfillInProgress, NoBackfill, UnknownSchedule
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.durable import job_under
 from coord.workers.pipelines.keys import is_pipeline_id
@@ -36,7 +36,7 @@ class RunRequests:
     async def backfill(self) -> None:
         """Start a backfill of the last seconds."""
         rng = self.rng
-        with suppress(StillFilling, UnknownSchedule), self._unless_work_would_repeat():
+        with suppress(BackfillInProgress, UnknownSchedule), self._unless_work_would_repeat():
             first = iso(self.schedules.timer.now_unix_ms() - rng.randrange(500, 3_000))
             failed = rng.random() < 0.2
             missing = rng.random() < 0.2

@@ -293,5 +293,5 @@ class ScheduleLog:
     def _may_meet(self, run: _Run, deadline: Deadline) -> bool:
         if deadline.kind == "finish_by":
             return self._state(run, self._revision) == "done"
-        claims = (stay for trace in self._jobs(run) for stay in trace.entries(State.HELD))
+        claims = (stay for trace in self._jobs(run) for stay in trace.entries(State.RUNNING))
         return any(stay.revision <= self._revision for stay in claims)

@@ -82,7 +82,7 @@ class Meter:
             worker, run = (self._runs.get(job_id) or [("", _Run(0, 0, ""))])[-1]
             if run.last_report in (BEGIN, BEAT) and now_s - run.last_s < _SILENT_S:
                 busy[worker] += 1
-            elif entry.state is State.HELD:
+            elif entry.state is State.RUNNING:
                 is_stored_soon = entry.holders[-1] == worker and run.last_report in (END, FAIL)
                 if entry.holders[-1] in slots and not is_stored_soon:
                     runnable.append(job_id)

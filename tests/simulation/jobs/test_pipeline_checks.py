@@ -3,7 +3,7 @@
 import pytest
 
 from coord.protocol.model import Cause, Event, EventKind, KeyValue
-from coord.workers.jobs.job import Ending, JobId, encode_outcome
+from coord.workers.jobs.job import JobId, JobOutcome, encode_outcome
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import PipelinePlaces, group_of
@@ -21,7 +21,7 @@ JOB = "default:500000000000002c70001"
 def read_log(*, retries_before_stop: int, retries_after_stop: int) -> None:
     """Read the log of a pipeline whose notice of a stop is deleted, and whose job then runs."""
     notice = Stop("p", "a job is dead", "only").notice(PLACES, JOB)
-    outcome = Ending(State.DONE, "f", token=6, worker="w", started_unix_ms=1)
+    outcome = JobOutcome(State.DONE, "f", token=6, worker="w", started_unix_ms=1)
     changes = [
         (PLACES.spec("p"), encode(Pipeline("p", (Stage("only", (JobTemplate("f"),)),)))),
         (PLACES.run("p"), encode_run(Run("p", {}, 0, retries=retries_before_stop))),
@@ -47,7 +47,7 @@ def read_outage(*, claimed: int, began: int) -> None:
     """Read a log with a stop at 4, a claim that is lost with its lease at 6, and a new one at 7."""
     notice, job = Stop("p", "a job is dead", "only").notice(PLACES, JOB), JobId.parse(JOB)
     held = SPACE.queue(job.queue).held + f"w/{job.item}".encode()
-    outcome = Ending(State.DONE, "f", token=7, worker="w", started_unix_ms=1)
+    outcome = JobOutcome(State.DONE, "f", token=7, worker="w", started_unix_ms=1)
     changes = [
         (1, PLACES.spec("p"), encode(Pipeline("p", (Stage("only", (JobTemplate("f"),)),)))),
         (2, SPACE.workers + b"w", b"alive"),

@@ -63,7 +63,7 @@ async def run_next(store: JobStore, queue: str, result: object, state: State = S
         (kv,) = claim.kvs
         job = decode_job(kv.value)
         assert job is not None
-        found = await store.list(queue, State.HELD)
+        found = await store.list(queue, State.RUNNING)
         encoded = msgspec.Raw(msgspec.json.encode(result))
         outcome = JobOutcome(state, job.name, kv.create_revision, 1, result=encoded, cause="broke")
         move = end_held(store.places, found.jobs[0].id, job, "w", outcome)

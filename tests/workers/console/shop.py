@@ -180,7 +180,7 @@ def paths(served: Served) -> dict[str, str]:
 
     async def find(jobs: JobStore) -> dict[str, str]:
         dead = await jobs.list("payments", State.DEAD, limit=1)
-        held = await jobs.list("reports", State.HELD, limit=1)
+        held = await jobs.list("reports", State.RUNNING, limit=1)
         (pipeline, _), *_ = await PipelineStore(jobs.client, jobs.places).list()
         return {"dead-job": f"jobs/{dead.jobs[0].id}", "running-job": f"jobs/{held.jobs[0].id}",
                 "pipeline": f"pipelines/{pipeline}"}  # fmt: skip

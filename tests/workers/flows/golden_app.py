@@ -11,7 +11,18 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-from coord.workers import App, AsyncFlow, Backoff, Flow, Kit, NoRetry, Snooze
+from coord.workers import (
+    App,
+    AsyncFlow,
+    BackfillInProgress,
+    Backoff,
+    Flow,
+    JournalNotEditable,
+    Kit,
+    NoRetry,
+    PipelineStillRunning,
+    Snooze,
+)
 
 app = App()
 effects: list[str] = []
@@ -202,6 +213,27 @@ def comprehending(flow: Flow) -> Any:
     names = {each: step(lambda each=each: do(each)) for each in "ab"}
     flow.wait("go", str, days=3)
     return [confirmed[0].cents, confirmed[1], lines, names]
+
+
+REFUSALS = (BackfillInProgress, JournalNotEditable, PipelineStillRunning, NoRetry)
+
+
+def refuse(index: int) -> None:
+    effects.append(f"refuse {index}")
+    raise REFUSALS[index]("not now")
+
+
+@app.job(name="caught_errors_of_coord")
+def caught_errors_of_coord(flow: Flow) -> list[int]:
+    """Up to 0.11.0, journals have other names for these classes."""
+    caught = []
+    for index, refusal in enumerate(REFUSALS):
+        try:
+            flow.options(max_attempts=1).step(refuse, index)
+        except refusal:
+            caught.append(index)
+    flow.step(do, flow.wait("go"))
+    return caught
 
 
 def finish(kit: Kit, name: str, job_id: str) -> dict[str, Any]:

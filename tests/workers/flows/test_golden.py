@@ -15,7 +15,7 @@ from tests.workers.flows.golden_app import app, finish
 GOLDEN = Path(__file__).parents[2] / "golden"
 CASES = {
     (release, name): case
-    for release in ("0.3", "0.4", "0.4-timeouts-loops", "0.4-draws", "0.5")
+    for release in ("0.3", "0.4", "0.4-timeouts-loops", "0.4-draws", "0.5", "0.11-class-names")
     for name, case in json.loads((GOLDEN / f"journals-{release}.json").read_text()).items()
 }
 

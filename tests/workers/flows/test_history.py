@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from coord.workers import App, DuplicateJob, Encryption, Flow, Kit, NotMendable, Unique
+from coord.workers import App, DuplicateJob, Encryption, Flow, JournalNotEditable, Kit, Unique
 from tests.workers.flows.both import Shop, do
 from tests.workers.flows.test_steps import keys
 
@@ -68,7 +68,7 @@ def test_a_finished_function_runs_again_from_a_step(shop: Shop, kit: Kit) -> Non
     shop.app.jobs.resume("default")
     assert (handle.result(), shop.effects) == (3, ["charge", "ship", "ship"])
     other = job.enqueue()
-    with pytest.raises(NotMendable, match=f"taken by job {other.id}"):
+    with pytest.raises(JournalNotEditable, match=f"taken by job {other.id}"):
         shop.app.flows.redo(handle.id, "ship")
     assert (handle.get_state("stage"), keys(kit)) == ("shipped", [])
 

@@ -5,7 +5,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from coord.workers import Kit, NotMendable, State
+from coord.workers import JournalNotEditable, Kit, State
 from coord.workers.formatting.flow_text import journal_lines
 from tests.workers.flows.both import Shop, do
 
@@ -135,9 +135,11 @@ def test_a_plain_function_of_the_same_name_leaves_a_started_job_alone(release: R
 def test_impossible_journal_repairs_are_rejected(release: Release) -> None:
     flows, handle = release.shop.app.flows, release.deploy(release.calling("a")).enqueue()
     release.kit.run()
-    with pytest.raises(NotMendable, match="has no record 'b'; its records are: a#1, @sleep#1"):
+    with pytest.raises(
+        JournalNotEditable, match="has no record 'b'; its records are: a#1, @sleep#1"
+    ):
         flows.redo(handle.id, "b")
     flows.answer(handle.id, "sleep", None)
     assert handle.result() == ["a"]
-    with pytest.raises(NotMendable, match="is done; use `coord job redo`"):
+    with pytest.raises(JournalNotEditable, match="is done; use `coord job redo`"):
         flows.answer(handle.id, "a", 1)

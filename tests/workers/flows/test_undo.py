@@ -34,7 +34,7 @@ def test_a_cancellation_between_steps(shop: Shop, kit: Kit, done: int) -> None:
 
     handle = trip(shop, act)
     kit.advance(seconds=done)
-    assert [handle.cancel("no time"), handle.cancel("again")] == [State.HELD, State.HELD]
+    assert [handle.cancel("no time"), handle.cancel("again")] == [State.RUNNING, State.RUNNING]
     assert (handle.wait().state, handle.wait().cause) == (State.CANCELLED, "no time")
     assert (shop.effects, keys(kit)) == (undone(done), [])
 

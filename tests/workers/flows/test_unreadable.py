@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.workers import NotMendable, State
+from coord.workers import JournalNotEditable, State
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.durable import RECORDS, FlowKeys
 from tests.workers.flows.releases import Releases
@@ -33,7 +33,7 @@ def test_only_a_person_drops_a_signal_and_only_that_one(releases: Releases) -> N
     for value in ("one", "two", 3):
         releases.handle.signal("go", value)
     releases.kit.run()
-    with pytest.raises(NotMendable, match="'new' does not resolve"):
+    with pytest.raises(JournalNotEditable, match="'new' does not resolve"):
         releases.resolve("new")
     releases.resolve("drop")
     assert releases.app.flows.view(releases.handle.id).signals == {"go": 2}

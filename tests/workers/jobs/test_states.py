@@ -21,7 +21,7 @@ def test_final_states_allow_only_replay_and_three_other_transitions() -> None:
 
 def test_only_a_running_job_can_succeed() -> None:
     assert {state for state, to in TRANSITIONS.items() if State.DONE in to} == {
-        (State.HELD, Transition.COMPLETE)
+        (State.RUNNING, Transition.COMPLETE)
     }
 
 

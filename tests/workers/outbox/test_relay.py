@@ -72,7 +72,7 @@ def test_only_committed_rows_are_enqueued_in_order(kit, db, url):
     assert app.jobs.find(outbox.find(last.id)).args == {"order": b"\xff"}
     assert outbox.find(first.id) < outbox.find(last.id)
     assert (
-        kit.counts()[State.READY] + kit.counts()[State.HELD] + kit.counts()[State.DONE]
+        kit.counts()[State.READY] + kit.counts()[State.RUNNING] + kit.counts()[State.DONE]
         == BATCH_ROWS + 2
     )
 

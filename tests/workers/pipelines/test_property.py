@@ -14,7 +14,7 @@ import pytest
 
 from coord.protocol.requests import TxnOp
 from coord.testing.local import in_loop, settle
-from coord.workers.errors import NothingToRetry, PipelineEnded, PipelineRuns
+from coord.workers.errors import NothingToRetry, PipelineEnded, PipelineStillRunning
 from coord.workers.gates.conditions import Signal
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.lifecycle.transitions import enqueue
@@ -149,7 +149,7 @@ class _Play:
             await self.world.store.signal(self.made, "go", allow_unknown=True)
 
     async def retry(self) -> None:
-        with suppress(PipelineRuns, NothingToRetry):
+        with suppress(PipelineStillRunning, NothingToRetry):
             await self.world.store.retry(self.made)
 
     async def check(self) -> None:

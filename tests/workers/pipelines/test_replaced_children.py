@@ -21,7 +21,7 @@ from coord.workers import (
     listed,
 )
 from coord.workers.doctor.run_health import are_made_up
-from coord.workers.flows.errors import NotMendable
+from coord.workers.flows.errors import JournalNotEditable
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.recovery.bulk_retry import replay_unseen
 
@@ -219,7 +219,7 @@ def test_the_refusal_outlives_the_pipeline_and_force_overrides_it(kit: Kit) -> N
 
 def test_a_replaced_function_is_not_revived_through_its_journal(kit: Kit) -> None:
     kit.pipelines.retry(bad_night(kit, "durable"), "bill", again=True)
-    with pytest.raises(NotMendable, match="has restarted"):
+    with pytest.raises(JournalNotEditable, match="has restarted"):
         app.flows.redo(dead(kit, "send_durably"), "deliver")
 
 

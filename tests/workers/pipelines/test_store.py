@@ -13,7 +13,7 @@ from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.errors import (
     NothingToRetry,
     PipelineEnded,
-    PipelineRuns,
+    PipelineStillRunning,
     UnknownPipeline,
 )
 from coord.workers.pipelines import cleanup, start
@@ -212,7 +212,7 @@ async def test_an_action_in_the_wrong_state_is_rejected_and_changes_nothing() ->
     store = world.store
     made = await store.start(ONE)
     for doing in (store.retry(made), store.remove(made)):
-        with pytest.raises(PipelineRuns):
+        with pytest.raises(PipelineStillRunning):
             await doing
     async with world.steward():
         await world.work(made)

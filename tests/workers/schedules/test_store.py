@@ -11,10 +11,10 @@ from coord.process.user import this_person
 from coord.testing.local import LocalClient, settle
 from coord.workers.app.app import App
 from coord.workers.errors import (
+    BackfillInProgress,
     NotEnded,
     NothingToUndo,
     ScheduleChanged,
-    StillFilling,
     UnknownSchedule,
 )
 from coord.workers.jobs.job import Job
@@ -296,7 +296,7 @@ async def test_a_backfill_says_how_many_and_refuses_a_second_one_meanwhile(
     day_ms = 24 * 3_600_000
     period = (START_UNIX_MS - day_ms, START_UNIX_MS)
     assert await world.schedules.backfill("report", *period, max_running=0) == 24
-    with pytest.raises(StillFilling):
+    with pytest.raises(BackfillInProgress):
         await world.schedules.backfill("report", START_UNIX_MS - day_ms, START_UNIX_MS)
     await world.steward()
     await settle()

@@ -142,7 +142,7 @@ async def test_the_job_of_a_lost_worker_reaches_workers_that_have_its_function(
     kind = entry.key.split(b"/")[-3].decode()
     await store.client.claim(at.left(kind), at.taken(kind) + b"x/", lease)
     await store.client.claim(at.parked + item, at.held_by("x") + item, lease)
-    assert (await job.status()).state is State.HELD
+    assert (await job.status()).state is State.RUNNING
     await cast(Any, store.client).revoke(lease)
     async with releases.working("new", releases.new):
         outcome = await job.wait(timeout_s=30)

@@ -66,15 +66,15 @@ ERROR_LINE_CHARS_MAX = 500
 Action = Literal["retry", "cancel", "delete", "wake"]
 APPLIES = {
     "retry": frozenset({State.DEAD}),
-    "cancel": frozenset({State.HELD, *WAITING}),
-    "delete": frozenset(State) - {State.HELD},
+    "cancel": frozenset({State.RUNNING, *WAITING}),
+    "delete": frozenset(State) - {State.RUNNING},
     "wake": frozenset({State.LATER}),
 }
 """The states of jobs that each action applies to."""
 _NOT_FILTERS = ("after", "limit", "order", "by_function")
 _REPEATED = ("queue", "state", "argument")
 _ACTIONS_THAT_END_JOBS = ("cancel", "delete")
-COUNTED = frozenset({State.HELD, State.DEAD, *WAITING})
+COUNTED = frozenset({State.RUNNING, State.DEAD, *WAITING})
 """States that the store counts. Done, cancelled and expired jobs of a queue are not separated."""
 
 JOB_ROW = get_type_hints(JobRow) | {"is_suspended?": bool}
@@ -222,7 +222,7 @@ async def show_job(request: Request, id: Id, full: bool = False) -> dict[str, An
             details[part][field] = full_value if full else redacted(details[part][field])
             is_cut |= details[part][field] != full_value
     running_job = None
-    if status.state is State.HELD:
+    if status.state is State.RUNNING:
         running_job = await current_job(
             console.jobs.client, console.jobs.places, status.worker, status.id
         )
@@ -424,11 +424,11 @@ async def _cancel_or_wake(
     jobs = console.jobs
     if action == "wake":
         state = await jobs.wake(job_id, by=console.user)
-        if state not in (State.READY, State.HELD):
+        if state not in (State.READY, State.RUNNING):
             raise Refused(f"the job is not delayed: it is {state.label}")
     else:
         state = await jobs.cancel(job_id, reason or f"by {console.user}", by=console.user)
-        if state not in (State.CANCELLED, State.HELD):
+        if state not in (State.CANCELLED, State.RUNNING):
             raise Refused(f"the job has already ended: {state.value}")
 
 
@@ -495,14 +495,14 @@ async def _build_rows(console: Console, page: Page) -> list[dict[str, Any]]:
     return [
         job_row(status)
         | ({"is_suspended": True} if status.id in suspended else {})
-        | ({"duration_ms": running_ms.get(status.id)} if status.state is State.HELD else {})
+        | ({"duration_ms": running_ms.get(status.id)} if status.state is State.RUNNING else {})
         for status in jobs
     ]
 
 
 async def _read_running_times(console: Console, jobs: Sequence[JobStatus]) -> dict[str, int]:
     """Return for how many ms each job has been running, as far as its worker lists it."""
-    workers = {status.worker for status in jobs if status.state is State.HELD}
+    workers = {status.worker for status in jobs if status.state is State.RUNNING}
     keys = [console.jobs.places.workers + worker.encode() for worker in workers]
     now_unix_ms = console.jobs.job_space.timer.now_unix_ms()
     with if_permitted():
@@ -540,7 +540,7 @@ def _parse_match(request: Request) -> Match:
     fields: dict[str, Any] = {
         name: query[name].strip() for name in query if name not in _NOT_FILTERS
     }
-    known_states = {state.label for state in State} | {State.HELD.value}
+    known_states = {state.label for state in State} | {State.RUNNING.value}
     unknown = set(query.getlist("state")) - known_states
     if unknown:
         states = ", ".join(state.label for state in State)

@@ -113,7 +113,7 @@ async def _summarize_job(console: Console, status: JobStatus) -> dict[str, Any]:
     """Return a job's list row, with the start and end times of its attempts."""
     return job_row(status) | {
         "started_unix_ms": await read_start_time(console, status)
-        if status.state is State.HELD
+        if status.state is State.RUNNING
         else 0,
         "spans": [
             {

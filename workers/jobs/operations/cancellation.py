@@ -57,15 +57,15 @@ async def try_cancel(
     """Try once to cancel a job in the state in which it was read.
 
     Returns:
-        CANCELLED for a waiting job, HELD if the job was only asked to stop or undo, or the state of
-        a finished job. None if the job has changed or a guard has failed.
+        CANCELLED for a waiting job, RUNNING if the job was only asked to stop or undo, or the state
+        of a finished job. None if the job has changed or a guard has failed.
     """
     if status.state in ENDED:
         return status.state
-    state = State.HELD
+    state = State.RUNNING
     if status.job is not None and status.job.is_durable and not now:
         txn = await build_undo_txn(job_space, status, reason, by)
-    elif status.state is State.HELD:
+    elif status.state is State.RUNNING:
         code = cause_codes.WITHOUT_UNDO if now else cause_codes.OTHER
         txn = ask_to_end(job_space.places, status.id, status.kv, reason, code)
     else:
@@ -131,7 +131,7 @@ async def build_undo_txn(
         make_user_action(job_space, reason, by)
     )
     # The worker rewrites the value while the job runs, so only the claim is compared.
-    if status.state is State.HELD:
+    if status.state is State.RUNNING:
         return PendingTxn(
             (ops.created(status.kv.key, "==", status.kv.create_revision),), (undo_request,)
         )

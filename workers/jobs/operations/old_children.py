@@ -95,7 +95,7 @@ async def read_unfinished_children(job_space: JobSpace, parent: JobId) -> list[J
 
 async def read_all_unfinished_children(job_space: JobSpace) -> list[JobStatus]:
     """Return the waiting and running children of all durable functions; this reads every queue."""
-    states = {State.HELD, *WAITING}
+    states = {State.RUNNING, *WAITING}
     return await find_all(
         job_space, await queues(job_space), states, lambda status: bool(_ancestors_of(status))
     )

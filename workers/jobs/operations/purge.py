@@ -58,7 +58,7 @@ async def purge(
     site: JobSpace, queue: str, state: State, until_revision: int = 0, warn: Warn = None
 ) -> int:
     """Remove the jobs of one state from a queue; see `JobStore.purge`."""
-    if state is State.HELD:
+    if state is State.RUNNING:
         detail = "cancel running jobs instead"
         raise Misuse(
             f"cannot purge jobs in the state {state.value!r}: {detail}", ErrorCode.INVALID_OPTION
@@ -250,7 +250,7 @@ async def delete(
     status = await (find_moved if only_dead else find_surely)(job_space, job_id)
     if only_dead and status.state is not State.DEAD:
         raise Refused(f"job {job_id} is no longer dead, so it was not deleted")
-    if status.state is State.HELD:
+    if status.state is State.RUNNING:
         raise Refused("the job is running; cancel it first")
     if await leads_to_job(job_space, status):
         current_id = (await find_moved(job_space, job_id)).id

@@ -63,9 +63,9 @@ async def wake(job_space: JobSpace, job_id: JobId, by: str) -> State:
     """Make a delayed job ready, or end a running job's next snooze; see `JobStore.wake`."""
     for _ in range(TRIES_MAX):
         status = await find_moved(job_space, job_id)
-        if status.job is None or status.state not in (State.LATER, State.HELD):
+        if status.job is None or status.state not in (State.LATER, State.RUNNING):
             return status.state
-        is_held = status.state is State.HELD
+        is_held = status.state is State.RUNNING
         txn = transitions.nudge(status.kv) if is_held else await build_resume_txn(job_space, status)
         keys = FlowKeys(job_space.places, status.id)
         journal_ops = (
@@ -76,5 +76,5 @@ async def wake(job_space: JobSpace, job_id: JobId, by: str) -> State:
         if (
             await send(job_space.client, job_space.places, txn.compare, (*txn.ops, *journal_ops))
         ).succeeded:
-            return State.HELD if is_held else State.READY
+            return State.RUNNING if is_held else State.READY
     raise Contended

@@ -160,7 +160,7 @@ def place_of(site: JobSpace, queue: str, state: State) -> bytes:
     queue_keys = site.places.queue(check_name("queue", queue))
     places = {
         State.READY: queue_keys.ready,
-        State.HELD: queue_keys.held,
+        State.RUNNING: queue_keys.held,
         State.LATER: queue_keys.later,
         State.PARKED: queue_keys.parked,
         State.DEAD: queue_keys.dead,
@@ -183,5 +183,5 @@ def found_at(queue: str, states: Set[State], prefix: bytes, kv: KeyValue) -> Job
         status = ended(JobId(queue, kv.key.removeprefix(prefix).decode()), kv)
         return status if status.state in states else None
     (state,) = states
-    worker = holder_of(prefix, kv.key) if state is State.HELD else ""
+    worker = holder_of(prefix, kv.key) if state is State.RUNNING else ""
     return status_from_key(JobId(queue, kv.key.rpartition(b"/")[2].decode()), state, kv, worker)

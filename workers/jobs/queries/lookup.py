@@ -115,7 +115,7 @@ def _build_status(
         return ended(job_id, done)
     if held is None:
         return None
-    status = status_from_key(job_id, State.HELD, held, holder_of(queue_keys.held, held.key))
+    status = status_from_key(job_id, State.RUNNING, held, holder_of(queue_keys.held, held.key))
     return evolve(status, cancel_reason=reason)
 
 

@@ -183,7 +183,9 @@ async def _find_ranges(
             None, (frozenset(place_states & states) for place_states in PLACES)
         ):
             place = place_of(job_space, queue, next(iter(shared_states)))
-            if State.HELD in shared_states:  # ordered by worker; there are at most as many as slots
+            if (
+                State.RUNNING in shared_states
+            ):  # ordered by worker; there are at most as many as slots
                 held_range = _Range(queue, shared_states, place, place, ops.prefix_end(place))
                 while held_range.has_more:
                     await held_range.read(job_space, revision)

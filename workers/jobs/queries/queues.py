@@ -195,7 +195,7 @@ def _build_view(
         name=name,
         counts={
             State.READY: counts.get(queue_keys.ready, 0),
-            State.HELD: counts.get(queue_keys.held, 0),
+            State.RUNNING: counts.get(queue_keys.held, 0),
             State.LATER: counts.get(queue_keys.later, 0),
             State.PARKED: counts.get(queue_keys.parked, 0),
             State.DEAD: dead_count,

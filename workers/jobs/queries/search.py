@@ -22,7 +22,7 @@ from coord.workers.jobs.states import ENDED, State
 SCANNED_MAX = 2_000  # jobs read per search
 READ_AT_ONCE = 200
 PLACES: tuple[frozenset[State], ...] = (
-    frozenset({State.HELD}),
+    frozenset({State.RUNNING}),
     frozenset({State.READY}),
     frozenset({State.PARKED}),
     frozenset({State.LATER}),

@@ -57,7 +57,7 @@ class JobStatus:
             return self.ending.attempt
         if self.job is None:
             return self.kv.claims
-        if self.state is State.HELD:
+        if self.state is State.RUNNING:
             return attempts.current(self.job)
         return attempts.used(self.job)
 
@@ -83,9 +83,6 @@ class JobStatus:
         """Yield (name, value) pairs, so that `dict(status)` can be serialized as JSON."""
         fields = dict.fromkeys(_LEADING_KEYS) | describe_job(self)
         yield from fields.items()
-
-
-Found = JobStatus  # its former name
 
 
 class JobSummary(TypedDict):

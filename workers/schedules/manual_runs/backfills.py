@@ -28,8 +28,8 @@ from coord.errors import Refused
 from coord.recipes.errors import Contended
 from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import (
+    BackfillInProgress,
     NoBackfill,
-    StillFilling,
 )
 from coord.workers.jobs.calls.checks import check_whole
 from coord.workers.jobs.interfaces import user_of
@@ -121,14 +121,14 @@ async def _store_backfill(
     A request for outdated runs is merged into an unfinished backfill.
 
     Raises:
-        StillFilling: another backfill is unfinished, and this request cannot join it.
+        BackfillInProgress: another backfill is unfinished, and this request cannot join it.
     """
     key = context.places.backfill(name)
     user = await user_of(context.client)
     for _ in range(TRIES_MAX):
         snapshot = await known_schedule(context, name, request.revision)
         if snapshot.backfill is not None and (request.stage or not request.outdated):
-            raise StillFilling(f"the previous backfill of schedule {name!r} has not ended")
+            raise BackfillInProgress(f"the previous backfill of schedule {name!r} has not ended")
         times, warnings = await select_due_times(context, snapshot, request)
         new_backfill = _new_backfill(snapshot.schedule, request, times, user, context.codecs)
         if not times:

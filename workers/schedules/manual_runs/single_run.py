@@ -22,7 +22,7 @@ from coord.recipes.parts.interfaces import only
 from coord.workers.errors import (
     NotEnded,
     NothingToRetry,
-    PipelineRuns,
+    PipelineStillRunning,
 )
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
@@ -374,7 +374,7 @@ async def _prepare_live_retry(
     """Prepare to retry a live pipeline with a failed job or an old definition; else None."""
     if isinstance(run_id, JobId):
         return None
-    with suppress(PipelineRuns, NothingToRetry):
+    with suppress(PipelineStillRunning, NothingToRetry):
         retry = await prepare_retry(job_space, run_id, RetryRequest(removed=removed), None)
         return retry if retry.is_live else None
     return None

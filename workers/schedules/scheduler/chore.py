@@ -26,7 +26,7 @@ from coord.protocol.requests import TxnOp
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.timer import Timer
-from coord.workers.errors import NothingToRetry, PipelineRuns
+from coord.workers.errors import NothingToRetry, PipelineStillRunning
 from coord.workers.gates.condition_watches import ConditionWatches
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
@@ -409,7 +409,7 @@ class _Scheduler:
                 if interval.stage and not interval.continues:
                     check_alone(schedule, interval.stage)
                 intervals.append(await with_period(self._job_space, schedule, interval))
-            except (PipelineRuns, NothingToRetry):
+            except (PipelineStillRunning, NothingToRetry):
                 log.info("repaired meanwhile", schedule=schedule.name, pipeline=failed_run)
             except (Refused, Misuse) as error:
                 log.warning("a run cannot be continued", pipeline=failed_run, error=str(error))
@@ -511,7 +511,7 @@ async def cancel_previous(
         return move
     if job_status.job.is_durable and job_status.ending is None:
         cancellation = await build_undo_txn(job_space, job_status, WHY, "its schedule")
-    elif job_status.state is JobState.HELD:
+    elif job_status.state is JobState.RUNNING:
         cancellation = ask_to_end(tenure.places, job_id, job_status.kv, WHY)
     elif job_status.state in WAITING:
         cancellation = await cancelled(job_space, job_status, WHY)

@@ -22,7 +22,7 @@ from coord.errors import ErrorCode, Refused
 from coord.recipes.parts.interfaces import only
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.params import decode_run_params
-from coord.workers.errors import NothingToRetry, PipelineRuns, Repetition, UnknownPipeline
+from coord.workers.errors import NothingToRetry, PipelineStillRunning, Repetition, UnknownPipeline
 from coord.workers.functions.catalog import Catalog, read_catalog
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
@@ -523,7 +523,7 @@ async def prepare_continuation(
         job_space, record.continues, request, schedule.pipeline if record.stage else None
     )
     if retry.is_live:
-        raise PipelineRuns
+        raise PipelineStillRunning
     if record.stage and retry.run.state is not RunState.DONE:
         raise Refused(
             f"stage {record.stage} cannot run by itself, because pipeline {record.continues} has "

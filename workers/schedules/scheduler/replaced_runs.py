@@ -7,7 +7,7 @@ from coord.errors import CoordError, Refused
 from coord.process.lazy_log import LazyLog
 from coord.protocol.requests import Compare, Txn, TxnOp
 from coord.recipes.parts.interfaces import only
-from coord.workers.errors import NothingToRetry, PipelineRuns
+from coord.workers.errors import NothingToRetry, PipelineStillRunning
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.transitions import purge_dead
@@ -50,7 +50,7 @@ async def build_supersede_ops(
     They delete a dead job, because retrying that job later would run its scheduled time twice.
 
     Raises:
-        PipelineRuns, NothingToRetry: the failed run was retried in the meantime.
+        PipelineStillRunning, NothingToRetry: the failed run was retried in the meantime.
         Refused: the failed run is a pipeline that has recorded steps by now. 0.6.0 replaced
             pipelines that had none.
     """
@@ -67,7 +67,7 @@ async def build_supersede_ops(
     if (
         await job_space.client.get(PipelinePlaces(job_space.places).run(failed_id), count_only=True)
     ).count:
-        raise PipelineRuns
+        raise PipelineStillRunning
     if await detect_recorded_steps(job_space, failed_id):
         raise Refused(
             f"no new run was started: pipeline {failed_id} was retried in the meantime, and "

@@ -208,7 +208,7 @@ async def has_reached(job_space: JobSpace, run: RunRecord, kind: DeadlineKind) -
 def _job_has_begun(job_status: JobStatus) -> bool:
     was_started = job_status.job is not None and job_status.job.was_started
     was_taken = job_status.ending is not None and _was_taken(job_status.ending)
-    return job_status.state is State.HELD or job_status.attempt > 0 or was_started or was_taken
+    return job_status.state is State.RUNNING or job_status.attempt > 0 or was_started or was_taken
 
 
 def _was_taken(outcome: JobOutcome) -> bool:

@@ -34,7 +34,7 @@ from coord.workers.timetable.intervals import read_fired
 
 R = TypeVar("R")
 LINE_JOBS = 64  # read at once from the line of an order key
-_UNFINISHED = frozenset({State.HELD, *WAITING})
+_UNFINISHED = frozenset({State.RUNNING, *WAITING})
 ALL_RUNS = 0
 Wanted: TypeAlias = Mapping[str, int]
 """For each schedule, the number of one run, ALL_RUNS, or `runs_up_to` a number."""

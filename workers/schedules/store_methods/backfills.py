@@ -116,7 +116,7 @@ class Backfills(ScheduleReads):
         Raises:
             UnknownSchedule: there is no schedule of this name.
             ScheduleChanged: `revision` is given, and the schedule has another.
-            StillFilling: the previous backfill has not ended, and the runs cannot join it.
+            BackfillInProgress: the previous backfill has not ended, and the runs cannot join it.
             Misuse: the period is empty, has more than 10,000 scheduled times, or ends in the
                 future.
             Refused: the history is too short for `failed` or `missing`, or as for `run`.

@@ -26,9 +26,9 @@ from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import LIST_JOBS, JobStore
 
-COUNTED = (State.READY, State.HELD, State.LATER, State.PARKED, State.DEAD, State.DONE)
+COUNTED = (State.READY, State.RUNNING, State.LATER, State.PARKED, State.DEAD, State.DONE)
 COLUMNS = ("queue", *(state.label for state in COUNTED), "suspended", "limit", "closed by")
-_PURGED = [state.value for state in State if state is not State.HELD]
+_PURGED = [state.value for state in State if state is not State.RUNNING]
 
 
 @click.group(

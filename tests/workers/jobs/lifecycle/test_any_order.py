@@ -111,7 +111,7 @@ class _World:
     def check_times(self) -> None:
         now = self.timer.now_unix_ms()
         for job_id, entry in self.rules.jobs.items():
-            early = entry.state in (State.READY, State.HELD) and entry.job.due_unix_ms > now
+            early = entry.state in (State.READY, State.RUNNING) and entry.job.due_unix_ms > now
             assert not early, f"{job_id} was not due"
 
     async def act(self, action: str) -> None:

@@ -84,7 +84,7 @@ async def test_cancelling_a_running_job_asks_its_worker_durably() -> None:
     async with store.client.session() as session:
         assert isinstance(session, LocalSession)
         await claimed(store, session)
-        assert await store.cancel(job_id, "too slow") is State.HELD
+        assert await store.cancel(job_id, "too slow") is State.RUNNING
         found = await store.find(job_id)
         assert found is not None
         assert (found.worker, found.cancel_reason, found.attempt) == ("w", "too slow", 1)
@@ -195,7 +195,7 @@ async def test_purging_dead_jobs_leaves_nothing_of_them_and_running_ones_cannot_
         assert isinstance(session, LocalSession)
         kv = await claimed(store, session)
         with pytest.raises(Misuse, match="cancel running jobs"):
-            await store.purge("mail", State.HELD)
+            await store.purge("mail", State.RUNNING)
         await end(store, job_id, kv, State.DEAD)
     assert await store.purge("mail", State.DEAD) == 1
     assert await store.find(job_id) is None

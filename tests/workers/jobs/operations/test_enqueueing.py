@@ -353,7 +353,7 @@ async def test_no_call_is_left_to_a_job_that_is_being_cancelled(policy: WhenTake
     async with store.client.session() as session:
         worker = HandWorker(store.client, session.lease)
         (held,) = await worker.take("mail")
-        assert await store.cancel(first) is State.HELD
+        assert await store.cancel(first) is State.RUNNING
         why = "is taken by" if policy is WhenTaken.REJECT else "cancelled but still running"
         with pytest.raises(DuplicateJob, match=why) as refusal:
             await store.enqueue("mail", unique(), 4, policy)
@@ -373,5 +373,5 @@ async def test_a_cancel_does_not_end_the_window_of_a_key() -> None:
     first = await store.enqueue("mail", job)
     async with store.client.session() as session:
         await HandWorker(store.client, session.lease).take("mail")
-        assert await store.cancel(first) is State.HELD
+        assert await store.cancel(first) is State.RUNNING
         assert await store.enqueue("mail", job, 4, WhenTaken.KEEP) == first

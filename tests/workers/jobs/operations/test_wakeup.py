@@ -44,7 +44,7 @@ def test_a_wake_up_is_not_lost_on_a_running_job_and_leaves_no_entry() -> None:
         runs.append(ctx.attempt)
         ctx.progress(len(runs), 9, "asked")
         if len(runs) == 1:
-            assert app.jobs.wake(handle.id) is State.HELD
+            assert app.jobs.wake(handle.id) is State.RUNNING
         if len(runs) < 4:
             raise Snooze(86_400_000)
 

@@ -81,7 +81,7 @@ async def test_a_running_job_is_found_by_one_key_however_many_others_run() -> No
         client.keys = 0
         found = await store.find(ids[17])
         assert found is not None
-        assert (found.state, found.worker) == (State.HELD, "w3")
+        assert (found.state, found.worker) == (State.RUNNING, "w3")
         assert client.keys == 1
 
 
@@ -104,4 +104,4 @@ async def test_a_job_taken_from_where_it_was_left_to_others_is_found() -> None:
         await client.claim(at.parked, at.held_by("w"), session.lease)
         found = await store.find(job_id)
         assert found is not None
-        assert (found.state, found.worker) == (State.HELD, "w")
+        assert (found.state, found.worker) == (State.RUNNING, "w")

@@ -45,7 +45,7 @@ async def test_counts_are_of_one_revision_and_by_state() -> None:
         counts = await store.counts("mail")
     assert counts == {
         State.READY: 1,
-        State.HELD: 1,
+        State.RUNNING: 1,
         State.LATER: 1,
         State.PARKED: 1,
         State.DEAD: 0,
@@ -101,8 +101,8 @@ async def test_jobs_that_run_are_listed_with_their_worker() -> None:
     async with store.client.session() as session:
         await store.client.claim(at.ready, at.held_by("b"), session.lease)
         await store.client.claim(at.ready, at.held_by("a"), session.lease)
-        first = await store.list("mail", State.HELD, 1)
-        second = await store.list("mail", State.HELD, 1, first.after)
+        first = await store.list("mail", State.RUNNING, 1)
+        second = await store.list("mail", State.RUNNING, 1, first.after)
     assert [(found.id, found.worker) for found in (*first.jobs, *second.jobs)] == [
         (ids[1], "a"),
         (ids[0], "b"),

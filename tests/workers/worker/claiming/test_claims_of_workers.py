@@ -275,7 +275,7 @@ async def test_a_stalled_worker_cannot_complete_a_job_that_another_has_claimed(
                 await settle()
             found = await store.find(job)
             assert found is not None
-            assert found.state is State.HELD
+            assert found.state is State.RUNNING
             assert found.worker == "other"
             assert kv.claims == 2
     assert worker.tally.done == 0

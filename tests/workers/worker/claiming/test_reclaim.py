@@ -82,7 +82,7 @@ async def test_a_job_that_another_worker_has_claimed_is_given_up(
         await settle(400)
         found = await shop.store.find(taken)
         assert found
-        assert found.state is (State.HELD if meddle is claim else State.DEAD)
+        assert found.state is (State.RUNNING if meddle is claim else State.DEAD)
         assert not await shop.started()
 
 
