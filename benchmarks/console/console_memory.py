@@ -23,9 +23,9 @@ from tests.workers.console.chromium import Page, chromium
 
 MINUTE_S = 60
 PAGES = {
-    "all": ("/api/overview",),
-    "jobs": ("/api/jobs",),
-    "schedules": ("/api/schedules", "/api/calendar"),
+    "all": ("/api/v1/overview",),
+    "jobs": ("/api/v1/jobs",),
+    "schedules": ("/api/v1/schedules", "/api/v1/calendar"),
 }
 """What pages of each topic ask for whenever there is news."""
 
@@ -49,7 +49,7 @@ async def look(address: str, topic: str) -> None:
     async with httpx.AsyncClient(base_url=address, timeout=None, trust_env=False) as http:
         while True:
             until_s = time.monotonic() + MINUTE_S
-            async with http.stream("GET", f"/api/live?topic={topic}") as news:
+            async with http.stream("GET", f"/api/v1/live?topic={topic}") as news:
                 async for line in news.aiter_lines():
                     if line.startswith("data:"):
                         for path in PAGES[topic]:

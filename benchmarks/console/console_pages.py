@@ -21,10 +21,10 @@ from coord.workers.jobs.store import JobStore
 
 ASKED = 50  # times each
 PATHS = {
-    "overview": "/api/overview",
-    "first page of jobs": "/api/jobs",
-    "jobs of one state": "/api/jobs?queue=mail&state=ready",
-    "a text that no job has": "/api/jobs?text=nowhere",
+    "overview": "/api/v1/overview",
+    "first page of jobs": "/api/v1/jobs",
+    "jobs of one state": "/api/v1/jobs?queue=mail&state=ready",
+    "a text that no job has": "/api/v1/jobs?text=nowhere",
 }
 
 

@@ -43,7 +43,7 @@ def test_a_tutorial_prints_what_it_shows(page: Path, tmp_path: Path) -> None:
             shell.run("python reindex.py")
             assert "COORD_ENDPOINTS" not in (tmp_path / "dev.log").read_text()
         if "## Look at it in the console" in steps:
-            jobs = httpx.get(f"{shell.wait_for_console()}/api/jobs?state=dead", trust_env=False)
+            jobs = httpx.get(f"{shell.wait_for_console()}/api/v1/jobs?state=dead", trust_env=False)
             assert "bad address" in jobs.text
         shell.press_control_c()
         shell.follow(clean_up)

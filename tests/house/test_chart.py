@@ -128,7 +128,7 @@ def test_workers_for_a_pattern_are_scaled_by_all_its_queues():
         ]
         return scaled["spec"]["triggers"][0]["metadata"]
 
-    assert trigger()["url"].endswith("/api/demand?queue=mail.*")
+    assert trigger()["url"].endswith("/api/v1/demand?queue=mail.*")
     assert 'queue=~"mail[.].*"' in trigger(**PROMETHEUS)["query"]
 
 

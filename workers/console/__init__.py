@@ -12,7 +12,6 @@ The HTTP API:
   operation, routes, openapi  typed functions as operations, their routes and their description
   job_options                 job options and schedule settings in request bodies
   bearer, idempotency         the headers Authorization and Idempotency-Key
-  old_routes                  route tables that are kept for backward compatibility
 
 The data that pages show:
   live_feed, overview_cache  reads and watches that all pages of a user share

@@ -32,7 +32,7 @@ class Match(msgspec.Struct, frozen=True, forbid_unknown_fields=True, dict=True):
         text: part of its queue, name, tags, arguments or errors, ignoring case; or its id.
         since_unix_ms: it was enqueued at this time or later.
         until_unix_ms: it was enqueued at this time or earlier; 0 for no limit.
-        error: the id of the group of its error, as in `/api/errors`.
+        error: the id of the group of its error, as in `/api/v1/errors`.
         until_revision: it has not changed since this revision, such as that of a count; 0 for all.
         argument: for each NAME=VALUE, an argument or a field within one has this name and this
             whole value, ignoring case. A final * in VALUE stands for any text.

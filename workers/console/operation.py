@@ -1,8 +1,4 @@
-"""API operations: handlers whose annotations validate requests and describe them in OpenAPI.
-
-An operation is served under `/api/v1`. If a release has offered it under `/api`, it is also served
-there, and reads requests as leniently as that release did.
-"""
+"""API operations: handlers whose annotations validate requests and describe them in OpenAPI."""
 
 import inspect
 import re
@@ -24,7 +20,6 @@ from coord.workers.console.responses import (
     failure_response,
     json_response,
     page_response,
-    read_body,
     status_of,
 )
 from coord.workers.jobs.operations.ids import resolved
@@ -59,12 +54,11 @@ class Parameter:
 
 @frozen
 class Operation:
-    """A handler with its method and paths; see `operation`."""
+    """A handler with its method and path; see `operation`."""
 
     handler: Handler
     method: str
     path: str
-    released: str
     name: str
     answer: object = field(default=None, eq=False)
     events: dict[str, type] | None = field(default=None, eq=False)
@@ -79,7 +73,7 @@ class Operation:
     @cached_property
     def parameters(self) -> dict[str, Parameter]:
         """The parameters, by their names in the handler."""
-        path_names = re.findall(r"{(\w+)}", self.path or self.released)
+        path_names = re.findall(r"{(\w+)}", self.path)
         return {
             name: Parameter(
                 HEADERS.get(name, name),
@@ -99,13 +93,6 @@ class Operation:
             Parameter(query_field.name, "query", query_field.type, False) for query_field in fields
         )
         return [*self.parameters.values(), *query_parameters]
-
-    async def __call__(self, request: Request) -> Any:
-        """Handle a request at the unversioned `/api` path, and return the handler's result."""
-        arguments = self._parse_parameters(request, is_lenient=True)
-        if kind := self.types.get("body"):
-            arguments["body"] = await read_body(request, kind)
-        return await self._call_handler(request, arguments)
 
     async def respond(self, request: Request) -> Response:
         """Handle a request: 400 if it violates the description, 422 if coord rejects its values."""
@@ -128,7 +115,7 @@ class Operation:
 
     async def _call_handler(self, request: Request, arguments: dict[str, Any]) -> Any:
         """Call the handler, after resolving any job ID in the path."""
-        if "/jobs/{id}" in self.path + self.released:
+        if "/jobs/{id}" in self.path:
             arguments["id"] = await resolved(console_of(request).jobs.job_space, arguments["id"])
         return await self.handler(request, **arguments)
 
@@ -140,24 +127,20 @@ class Operation:
         if unknown := request.query_params.keys() - valid_names:
             valid_text = ", ".join(sorted(valid_names)) or "none"
             raise Misuse(f"unknown parameter {min(unknown)!r:.100}; valid parameters: {valid_text}")
-        arguments = self._parse_parameters(request, is_lenient=False)
+        arguments = {
+            name: value
+            for name, parameter in self.parameters.items()
+            if (value := _read_parameter(request, parameter)) is not None
+        }
         if kind := self.types.get("body"):
             decode = partial(msgspec.json.decode, type=kind)
             arguments["body"] = await decode_body(request, lambda body: decode(body or b"{}"))
         return arguments
 
-    def _parse_parameters(self, request: Request, *, is_lenient: bool) -> dict[str, object]:
-        return {
-            name: value
-            for name, parameter in self.parameters.items()
-            if (value := _read_parameter(request, parameter, is_lenient)) is not None
-        }
-
 
 def operation(
     route: str,
     *,
-    released: bool | str = False,
     name: str = "",
     answer: object = None,
     events: dict[str, type] | None = None,
@@ -171,7 +154,6 @@ def operation(
 
     Args:
         route: the method and the path, such as "GET /queues/{name}".
-        released: whether it is also served under `/api`, or its other path there.
         name: the name in generated clients; by default, that of the function.
         answer: if it returns a dict, the types of its fields. A name that ends in "?" is optional.
             `[FIELDS]` means a list of such dicts, and `(FIELDS, None)` means one dict or null.
@@ -180,29 +162,16 @@ def operation(
         verbatim: do not hide secrets in the response's URLs, unless a console page is asking.
     """
     method, path = route.split()
-    if isinstance(released, str):
-        released_path = released
-    elif released:
-        released_path = path
-    else:
-        released_path = ""
     return lambda handler: Operation(
         handler=handler,
         method=method,
         path=path,
-        released=released_path,
         name=name or handler.__name__,
         answer=answer,
         events=events,
         query=query,
         verbatim=verbatim,
     )
-
-
-def adapter(route: str) -> Callable[[Handler], Operation]:
-    """Serve a function only under `/api`, where a route differs from its `/api/v1` form."""
-    method, path = route.split()
-    return lambda handler: Operation(handler, method, "", path, handler.__name__)
 
 
 def _locate_parameter(name: str, path_names: list[str]) -> Literal["path", "query", "header"]:
@@ -212,7 +181,7 @@ def _locate_parameter(name: str, path_names: list[str]) -> Literal["path", "quer
     return "header" if name in HEADERS else "query"
 
 
-def _read_parameter(request: Request, parameter: Parameter, is_lenient: bool) -> Any:
+def _read_parameter(request: Request, parameter: Parameter) -> Any:
     """Return the value of a parameter, or None if it is absent; raise Misuse if it is invalid."""
     name = parameter.name
     if parameter.location == "path":
@@ -222,10 +191,6 @@ def _read_parameter(request: Request, parameter: Parameter, is_lenient: bool) ->
         texts = source.getlist(name)
     if get_origin(parameter.kind) is tuple:
         return tuple(texts) or None
-    if is_lenient and parameter.kind is bool:
-        return bool(texts)
-    if is_lenient:
-        texts = [text for text in texts[-1:] if text or parameter.location != "header"]
     if len(texts) > 1 or (parameter.is_required and not texts):
         raise Misuse(f"{name} must be given once")
     try:

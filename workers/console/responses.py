@@ -83,13 +83,8 @@ def get(path: str, handler: Handler) -> Route:
 
 
 def post(path: str, handler: Handler) -> Route:
-    """Return a route for POST like `get`; its changes go into the activity log."""
-
-    async def handle_and_record(request: Request) -> object:
-        async with console_of(request).jobs.activity.acting("console"):
-            return await handler(request)
-
-    return Route(path, _make_endpoint(handle_and_record), methods=["POST"])
+    """Return a route for POST like `get`."""
+    return Route(path, _make_endpoint(handler), methods=["POST"])
 
 
 async def read_body(request: Request, kind: type[T]) -> T:
@@ -149,22 +144,6 @@ async def read_bytes(request: Request) -> bytes:
                 f"the body is larger than {BODY_BYTES_MAX} bytes", ErrorCode.REQUEST_TOO_LARGE
             )
     return body
-
-
-def int_parameter(request: Request, name: str, default: int, most: int) -> int:
-    """Return a number from the query string; operations have typed parameters instead.
-
-    Raises:
-        Misuse: it is not a number from 1 to `most`.
-    """
-    text = request.query_params.get(name)
-    if text is None:
-        return default
-    if not text.isdecimal() or len(text) > len(str(most)) or not 1 <= int(text) <= most:
-        raise Misuse(
-            f"{name} is {text!r:.100}, not a number from 1 to {most}", ErrorCode.INVALID_OPTION
-        )
-    return int(text)
 
 
 def json_response(value: object, status: int = 200) -> Response:

@@ -39,7 +39,7 @@ from coord.workers.console.api import (
 from coord.workers.console.openapi import Json, describe
 from coord.workers.console.operation import Operation
 from coord.workers.console.request_guard import V1
-from coord.workers.console.responses import error_response, get, post
+from coord.workers.console.responses import error_response, get
 
 _RESOURCES = (
     enqueue, job_results, jobs, flows, errors, pipelines, stages, schedules, schedule_actions, runs,
@@ -53,17 +53,7 @@ def _collect_operations(*resources: ModuleType) -> list[Operation]:
     return list(dict.fromkeys(member for member in members if isinstance(member, Operation)))
 
 
-def released_routes(*resources: ModuleType) -> list[Route]:
-    """Return the routes under `/api` of the operations in these modules."""
-    released = (operation for operation in _collect_operations(*resources) if operation.released)
-    # Fixed paths come first, so that /jobs/count is not taken for /jobs/{id}.
-    return [
-        (get if operation.method == "GET" else post)(f"/api{operation.released}", operation)
-        for operation in sorted(released, key=lambda operation: operation.released.count("{"))
-    ]
-
-
-OPERATIONS = [operation for operation in _collect_operations(*_RESOURCES) if operation.path]
+OPERATIONS = _collect_operations(*_RESOURCES)
 
 
 @cache
@@ -94,8 +84,7 @@ ROUTES: list[Route] = [
         Route(V1 + operation.path, operation.respond, methods=[operation.method])
         for operation in OPERATIONS
     ),
-    *released_routes(*_RESOURCES),
     *(route for part in _RESOURCES for route in getattr(part, "ROUTES", ())),
 ]
-FALLBACK = Route(V1 + "/{rest:path}", _respond_to_unknown_route, methods=list(HTTPMethod))
+FALLBACK = Route("/api/{rest:path}", _respond_to_unknown_route, methods=list(HTTPMethod))
 """Answers 404 or 405 where the route of the pages would match."""

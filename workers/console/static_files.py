@@ -48,8 +48,6 @@ def file_routes() -> list[Route]:
         return Response(files[name], headers=headers, media_type=TYPES[Path(name).suffix])
 
     async def serve_page(request: Request) -> Response:
-        if request.path_params["path"].startswith("api/"):
-            return error_response(f"unknown path {request.url.path:.200}", 404)
         headers = {"cache-control": "no-cache", "link": build_link_header(request)}
         html = index.replace(b'="/', b'="%s/' % request.scope["root_path"].encode())
         return Response(html, headers=headers, media_type="text/html")

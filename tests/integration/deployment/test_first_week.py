@@ -69,7 +69,7 @@ def test_dev_runs_everything_follows_edits_and_ends_with_control_c(tmp_path):
         project.until_logged("schedule added name=sweep")
         project.until_logged("console at")  # it starts concurrently
         console = re.findall(r"console at (\S+)", project.log.read_text())[0]
-        assert "sweep" in httpx.get(f"{console}/api/schedules", trust_env=False, timeout=60).text
+        assert "sweep" in httpx.get(f"{console}/api/v1/schedules", trust_env=False, timeout=60).text
         project.run("job submit sweep --max-attempts 1")
         project.until_logged("coord job run sweep")
         (tmp_path / "shop.py").write_text(shop + "def (")

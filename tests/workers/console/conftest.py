@@ -48,7 +48,7 @@ class Browser:
 
     def get(self, path: str, status: int = 200) -> Any:
         """Send a GET request and return the JSON response."""
-        reply = self.http.get(path)
+        reply = self.http.get(path, headers=self.headers)
         assert reply.status_code == status, reply.text
         return reply.json()
 
@@ -100,11 +100,9 @@ def check_described(reply: Any) -> None:
     if reply.status_code != 200 or reply.headers.get("content-type") != "application/json":
         return
     asked = reply.request
-    for each in sorted(OPERATIONS, key=lambda each: each.released.count("{")):
-        paths = (f"/api/v1{each.path}", f"/api{each.released}")
-        if each.method == asked.method and any(
-            compile_path(path)[0].match(asked.url.path) for path in paths
-        ):
+    for each in sorted(OPERATIONS, key=lambda each: each.path.count("{")):
+        pattern = compile_path(f"/api/v1{each.path}")[0]
+        if each.method == asked.method and pattern.match(asked.url.path):
             msgspec.json.decode(reply.read(), type=answer_type(each))
             return
 

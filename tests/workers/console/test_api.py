@@ -33,7 +33,7 @@ def enqueue(browser: Browser, *jobs: Job, queue: str = "mail") -> list[str]:
 
 
 def test_an_empty_cluster_has_an_overview(browser: Browser) -> None:
-    found = browser.get("/api/overview")
+    found = browser.get("/api/v1/overview")
     assert found["queues"] == []
     assert [member["name"] for member in found["members"]] == ["n1"]
 
@@ -41,38 +41,37 @@ def test_an_empty_cluster_has_an_overview(browser: Browser) -> None:
 def test_jobs_are_searched_page_by_page(browser: Browser) -> None:
     ids = enqueue(browser, *(Job("send", {"to": f"ann{n}"}, tags=("vip",)) for n in range(5)))
     enqueue(browser, Job("other"), queue="other")
-    first = browser.get("/api/jobs?queue=mail&limit=3")
-    second = browser.get(f"/api/jobs?queue=mail&limit=3&after={first['after']}")
+    first = browser.get("/api/v1/jobs?queue=mail&limit=3")
+    second = browser.get(f"/api/v1/jobs?queue=mail&limit=3&after={first['after']}")
     assert [job["id"] for job in first["jobs"] + second["jobs"]] == ids
     assert second["after"] == ""
-    assert [job["id"] for job in browser.get("/api/jobs?text=ANN3")["jobs"]] == [ids[3]]
-    assert browser.get("/api/jobs/count?tag=vip&state=ready") == {
+    assert [job["id"] for job in browser.get("/api/v1/jobs?text=ANN3")["jobs"]] == [ids[3]]
+    assert browser.get("/api/v1/bulk/jobs/count?tag=vip&state=ready") == {
         "count": 5,
         "after": "",
         "revision": ANY,
     }
-    assert browser.get("/api/jobs/count")["count"] == 6
+    assert browser.get("/api/v1/bulk/jobs/count")["count"] == 6
 
 
 def test_the_id_of_a_row_finds_its_job_and_a_malformed_one_none(browser: Browser) -> None:
     row = Row("a" * 32, 0, NewJob("mail", Job("send")))
     job_id = browser.call(lambda: enqueue_rows(browser.jobs, [row]))[row.id]
-    assert browser.get(f"/api/jobs/{row.id}")["id"] == job_id
-    assert [job["id"] for job in browser.get(f"/api/jobs?order=newest&text={row.id}")["jobs"]] == [
-        job_id
-    ]
+    assert browser.get(f"/api/v1/jobs/{row.id}/details")["id"] == job_id
+    assert [
+        job["id"] for job in browser.get(f"/api/v1/jobs?order=newest&text={row.id}")["jobs"]
+    ] == [job_id]
     for unknown in ("abc", "b" * 32):
-        for path in ("/api/jobs/", "/api/v1/jobs/"):
-            browser.get(path + unknown, 404)
+        browser.get(f"/api/v1/jobs/{unknown}", 404)
 
 
 def test_a_job_says_why_it_waits(browser: Browser) -> None:
     (job_id,) = enqueue(browser, Job("send", {"to": SCRIPT, "password": "1234"}))
-    browser.post("/api/queues/mail/pause", reason="the provider is down")
-    found = browser.get(f"/api/jobs/{job_id}")
+    browser.post("/api/v1/queues/mail/pause", reason="the provider is down")
+    found = browser.get(f"/api/v1/jobs/{job_id}/details")
     assert found["job"]["args"] == {"to": SCRIPT, "password": "(hidden)"}
     assert "the provider is down" in found["waits_for"][0]["words"]
-    assert browser.post("/api/queues/mail/resume")["shut"] == {}
+    assert browser.post("/api/v1/queues/mail/resume")["shut"] == {}
 
 
 def test_the_demand_counts_running_jobs_and_those_that_could_start(browser: Browser) -> None:
@@ -85,11 +84,11 @@ def test_the_demand_counts_running_jobs_and_those_that_could_start(browser: Brow
         await HandWorker(jobs.client, lease.lease, jobs.places).take("mail", 1)
 
     browser.call(take_one)
-    assert browser.get("/api/demand") == {"jobs": 4, "ready": 3, "running": 1}
-    assert browser.get("/api/demand?queue=mail&queue=mail&queue=unused")["jobs"] == 3
-    assert browser.get("/api/demand?queue=ma*&queue=mail&queue=x.*")["jobs"] == 3
-    browser.post("/api/queues/mail/pause")
-    assert browser.get("/api/demand?queue=mail") == {"jobs": 1, "ready": 0, "running": 1}
+    assert browser.get("/api/v1/demand") == {"jobs": 4, "ready": 3, "running": 1}
+    assert browser.get("/api/v1/demand?queue=mail&queue=mail&queue=unused")["jobs"] == 3
+    assert browser.get("/api/v1/demand?queue=ma*&queue=mail&queue=x.*")["jobs"] == 3
+    browser.post("/api/v1/queues/mail/pause")
+    assert browser.get("/api/v1/demand?queue=mail") == {"jobs": 1, "ready": 0, "running": 1}
 
 
 def test_parked_jobs_are_a_demand_for_one_worker(browser: Browser) -> None:
@@ -100,40 +99,45 @@ def test_parked_jobs_are_a_demand_for_one_worker(browser: Browser) -> None:
 
     browser.call(park)
     enqueue(browser, Job("a"), Job("b"))
-    assert browser.get("/api/demand?queue=mail")["jobs"] == 1
+    assert browser.get("/api/v1/demand?queue=mail")["jobs"] == 1
 
 
 def test_jobs_that_match_are_cancelled_and_deleted(browser: Browser) -> None:
     enqueue(browser, *(Job("send") for _ in range(3)), Job("keep"))
-    done = browser.post("/api/jobs/cancel", match={"queue": ["mail"], "name": "send"})
+    done = browser.post("/api/v1/bulk/jobs/cancel", match={"queue": ["mail"], "name": "send"})
     assert done == {"done": 3, "refused": [], "warnings": [], "after": ""}
-    gone = browser.post("/api/jobs/delete", match={"state": ["cancelled"]})
+    gone = browser.post("/api/v1/bulk/jobs/delete", match={"state": ["cancelled"]})
     assert gone["done"] == 3
-    assert [job["name"] for job in browser.get("/api/jobs")["jobs"]] == ["keep"]
+    assert [job["name"] for job in browser.get("/api/v1/jobs")["jobs"]] == ["keep"]
 
 
 def test_errors_say_what_is_wrong(browser: Browser) -> None:
     (job_id,) = enqueue(browser, Job("send"))
-    refused = browser.post("/api/jobs/retry", ids=[job_id])["refused"]
+    refused = browser.post("/api/v1/bulk/jobs/retry", ids=[job_id])["refused"]
     assert refused[0]["id"] == job_id
     assert refused[0]["error"]
-    assert browser.get("/api/jobs/mail:5000000000000012a0000", 404)["outcome"] == "not done"
-    assert "state" in browser.get("/api/jobs?state=asleep", 400)["error"]
-    assert "colour" in browser.get("/api/jobs?colour=red", 400)["error"]
-    assert "reasn" in browser.post("/api/queues/mail/pause", 400, reasn="typo")["error"]
-    assert browser.get("/api/nothing", 404)["error"]
-    assert "no-id" in browser.get("/api/jobs/no-id/log", 404)["error"]
-    assert "limit" in browser.get(f"/api/jobs?limit={'9' * 5000}", 400)["error"]
+    assert browser.get("/api/v1/jobs/mail:5000000000000012a0000", 404)["outcome"] == "not done"
+    assert "state" in browser.get("/api/v1/jobs?state=asleep", 422)["error"]
+    assert "colour" in browser.get("/api/v1/jobs?colour=red", 400)["error"]
+    assert "reasn" in browser.post("/api/v1/queues/mail/pause", 400, reasn="typo")["error"]
+    assert browser.get("/api/v1/nothing", 404)["error"]
+    assert "no-id" in browser.get("/api/v1/jobs/no-id/log", 404)["error"]
+    assert "limit" in browser.get(f"/api/v1/jobs?limit={'9' * 5000}", 400)["error"]
+
+
+def test_a_path_without_a_version_is_unknown(browser: Browser) -> None:
+    assert "/api/v1/openapi.json" in browser.get("/api/jobs", 404)["error"]
+    assert "/api/v1/openapi.json" in browser.post("/api/queues/mail/pause", 404)["error"]
 
 
 def test_a_schedule_is_tried_set_changed_run_and_undone(browser: Browser) -> None:
     rule = {"type": "cron", "line": "0 3 * * *", "zone": "Europe/Berlin"}
-    tried = browser.post("/api/schedules/try", rule=rule)
+    tried = browser.post("/api/v1/rules/preview", rule=rule)
     assert len(tried["next"]) == 10
     assert "T03:00:00+0" in tried["next"][0]["there"]
     assert (
         "cron line"
-        in browser.post("/api/schedules/try", 400, rule={**rule, "line": "61 *"})["error"]
+        in browser.post("/api/v1/rules/preview", 422, rule={**rule, "line": "61 *"})["error"]
     )
     settings = {"cron": "0 3 * * *", "zone": "Europe/Berlin"}
     month = browser.post("/api/v1/rules/preview?month=2098-02", settings=settings)
@@ -141,17 +145,18 @@ def test_a_schedule_is_tried_set_changed_run_and_undone(browser: Browser) -> Non
     for both in ({}, {"rule": rule, "settings": settings}):
         assert "either" in browser.post("/api/v1/rules/preview", 422, **both)["error"]
     arguments = {"token": "abc", "city": "Bonn"}
-    made = browser.post("/api/schedules/report/set", job="report", rule=rule, args=arguments)
-    shown = browser.get("/api/schedules/report")
+    made = browser.post(
+        "/api/v1/schedules",
+        name="report",
+        settings={"job": "report", "rule": rule, "args": arguments},
+    )
+    shown = browser.get("/api/v1/schedules/report")
     assert shown["job"]["args"] == {"token": "(hidden)", "city": "Bonn"}
     edited: dict[str, Any] = {**shown["job"]["args"], "city": "Ulm"}
-    browser.post("/api/schedules/report/set", args=edited, revision=made["revision"], why="moved")
-    assert (
-        "meanwhile"
-        in browser.post("/api/schedules/report/set", 409, queue="x", revision=made["revision"])[
-            "error"
-        ]
-    )
+    path, revision = "/api/v1/schedules/report/edit", made["revision"]
+    browser.post(path, settings={"args": edited}, revision=revision, why="moved")
+    refused = browser.post(path, 409, settings={"queue": "x"}, revision=revision)
+    assert "meanwhile" in refused["error"]
 
     async def kept() -> Any:
         return (
@@ -159,9 +164,9 @@ def test_a_schedule_is_tried_set_changed_run_and_undone(browser: Browser) -> Non
         ).kvs
 
     assert b'"abc"' in b"".join(kv.value for kv in browser.call(kept))
-    assert browser.post("/api/schedules/report/run")["job"].startswith("default:")
-    browser.post("/api/schedules/report/undo")
-    after = browser.get("/api/schedules/report")
+    assert browser.post("/api/v1/schedules/report/run")["id"].startswith("default:")
+    browser.post("/api/v1/schedules/report/undo")
+    after = browser.get("/api/v1/schedules/report")
     assert after["job"]["args"]["city"] == "Bonn"
     assert [edit["what"] for edit in after["history"]] == ["set", "set", "undo"]
     assert after["history"][1]["why"] == "moved"
@@ -169,13 +174,17 @@ def test_a_schedule_is_tried_set_changed_run_and_undone(browser: Browser) -> Non
 
 def test_the_calendar_counts_scheduled_times_by_hour(browser: Browser) -> None:
     each_minute = {"type": "every", "interval_ms": 60_000}
-    browser.post("/api/schedules/often/set", job="f", rule=each_minute)
-    browser.post("/api/schedules/hourly/set", job="f", rule={"type": "cron", "line": "30 * * * *"})
-    browser.post("/api/schedules/hourly/pause")
-    (often,) = browser.get("/api/calendar")["schedules"]
+    browser.post("/api/v1/schedules", name="often", settings={"job": "f", "rule": each_minute})
+    browser.post(
+        "/api/v1/schedules",
+        name="hourly",
+        settings={"job": "f", "rule": {"type": "cron", "line": "30 * * * *"}},
+    )
+    browser.post("/api/v1/schedules/hourly/pause")
+    (often,) = browser.get("/api/v1/calendar")["schedules"]
     assert often["counts"][1:] == [10] * 23
-    browser.post("/api/schedules/hourly/resume")
-    hourly, _ = browser.get("/api/calendar")["schedules"]
+    browser.post("/api/v1/schedules/hourly/resume")
+    hourly, _ = browser.get("/api/v1/calendar")["schedules"]
     assert hourly["counts"][1:] == [1] * 23
 
 
@@ -190,14 +199,14 @@ def test_a_gate_says_what_it_waits_for_and_is_approved(browser: Browser) -> None
         await gates.set(Gate("release", condition, "mail"))
 
     browser.call(work)
-    (gate,) = browser.get("/api/gates")
+    (gate,) = browser.get("/api/v1/gates")
     assert gate["signals"] == ["tested"]
     assert [part["target"] for part in gate["verdict"]["parts"]] == [1, 3]
-    (need,) = [need for need in browser.get("/api/overview")["needs"] if need["kind"] == "gate"]
+    (need,) = [need for need in browser.get("/api/v1/overview")["needs"] if need["kind"] == "gate"]
     assert need["offers"][0]["label"] == "Approve tested"
     done = browser.post(need["offers"][0]["path"], **need["offers"][0]["body"])
     assert done["signals"] == []
-    assert browser.post("/api/gates/release/open")["state"]["is_open"]
+    assert browser.post("/api/v1/gates/release/open")["state"]["is_open"]
 
 
 def test_a_pipeline_shows_its_stages_and_takes_an_approval(browser: Browser) -> None:
@@ -214,39 +223,39 @@ def test_a_pipeline_shows_its_stages_and_takes_an_approval(browser: Browser) -> 
         return await store.start(Pipeline("release", stages))
 
     made = browser.call(work)
-    (listed,) = browser.get("/api/pipelines")["pipelines"]
+    (listed,) = browser.get("/api/v1/pipelines")["pipelines"]
     assert listed["id"] == made
-    browser.post(f"/api/pipelines/{made}/signal", signal="go")
-    shown = browser.get(f"/api/pipelines/{made}")
+    browser.post(f"/api/v1/pipelines/{made}/signals", name="go")
+    shown = browser.get(f"/api/v1/pipelines/{made}/details")
     assert [stage["needs"] for stage in shown["stages"]] == [[], ["test"]]
     assert shown["stages"][0]["signals"] == []
 
 
 def test_limits_workers_and_members_are_listed(browser: Browser) -> None:
-    browser.post("/api/limits/queue.mail/set", concurrency=3)
-    assert browser.get("/api/limits")[0]["text"] == "3 at once"
-    assert browser.post("/api/limits/queue.mail/remove")["removed"]
-    named = browser.post("/api/limits/t.m%C3%BC%20%3F%5Cx2f/set", concurrency=1)["name"]
+    browser.post("/api/v1/limits/queue.mail/set", concurrency=3)
+    assert browser.get("/api/v1/limits")[0]["text"] == "3 at once"
+    assert browser.post("/api/v1/limits/queue.mail/remove")["removed"]
+    named = browser.post("/api/v1/limits/t.m%C3%BC%20%3F%5Cx2f/set", concurrency=1)["name"]
     assert named == r"t.mü ?\x2f"
-    assert browser.post("/api/limits/t.m%C3%BC%20%3F%5Cx2f/remove")["removed"]
-    assert browser.get("/api/workers") == []
-    assert browser.get("/api/members")["leader"].startswith("n1 leads")
-    assert "no live worker" in browser.post("/api/workers/bob/drain", 409)["error"]
+    assert browser.post("/api/v1/limits/t.m%C3%BC%20%3F%5Cx2f/remove")["removed"]
+    assert browser.get("/api/v1/workers") == []
+    assert browser.get("/api/v1/members")["leader"].startswith("n1 leads")
+    assert "no live worker" in browser.post("/api/v1/workers/bob/drain", 409)["error"]
 
 
 def test_a_gate_is_not_set_over_an_edit_by_somebody_else(browser: Browser) -> None:
     condition = {"type": "queue", "queue": "mail", "at_least": 100}
-    made = browser.post("/api/gates/batch/set", condition=condition, queue="mail")
+    made = browser.post("/api/v1/gates/batch/set", condition=condition, queue="mail")
     assert made["verdict"]["target"] == 100
     before = {field: made[field] for field in ("name", "condition", "queue")}
     fewer = {**condition, "at_least": 50}
-    edited = browser.post("/api/gates/batch/set", condition=fewer, queue="mail", before=before)
+    edited = browser.post("/api/v1/gates/batch/set", condition=fewer, queue="mail", before=before)
     assert edited["verdict"]["target"] == 50
-    refused = browser.post("/api/gates/batch/set", 409, condition=condition, before=before)
+    refused = browser.post("/api/v1/gates/batch/set", 409, condition=condition, before=before)
     assert "meanwhile" in refused["error"]
     assert (
         "is always true"
-        in browser.post("/api/gates/batch/set", 400, condition={**condition, "at_least": 0})[
+        in browser.post("/api/v1/gates/batch/set", 422, condition={**condition, "at_least": 0})[
             "error"
         ]
     )
@@ -272,7 +281,7 @@ def test_the_overview_has_waiting_and_running_times(browser: Browser) -> None:
             assert (await jobs.client.txn(move.compare, move.ops)).succeeded
 
     browser.call(work)
-    (sample,) = browser.get("/api/overview")["samples"]
+    (sample,) = browser.get("/api/v1/overview")["samples"]
     assert 60_000 <= sample["wait_ms"] < 120_000
     assert sample["run_ms"] == 500
 
@@ -281,7 +290,7 @@ def test_the_queues_of_celery_applications_are_listed(browser: Browser) -> None:
     declared = Keys(space_prefix("console")).declared("mail")
     browser.call(lambda: browser.jobs.client.put(declared, ""))
     try:
-        (queue,) = (each for each in browser.get("/api/celery") if each["space"] == "console")
+        (queue,) = (each for each in browser.get("/api/v1/celery") if each["space"] == "console")
     finally:
         browser.call(lambda: browser.jobs.client.txn(success=[ops.delete(declared)]))
     assert (queue["name"], queue["ready"]) == ("mail", 0)
@@ -302,16 +311,15 @@ def test_a_durable_function_is_shown_and_repaired(browser: Browser) -> None:
     prefix = browser.jobs.places.flows + f"{job_id}/record/0/".encode()
     puts = [ops.put(prefix + name.encode(), encode_record(each)) for name, each in records.items()]
     browser.call(lambda: browser.jobs.client.txn(success=puts))
-    path = f"/api/jobs/{job_id}"
-    step, wait = browser.get(path)["journal"]["rows"]
+    path = f"/api/v1/jobs/{job_id}"
+    step, wait = browser.get(f"{path}/details")["journal"]["rows"]
     assert (step["value"], wait["signal"]) == ({"token": "(hidden)"}, "packed")
     assert step["arguments"] == {"password": "(hidden)"}
-    for _ in range(2):
-        browser.post(f"{path}/signal", signal="packed", value=True, idempotency_key="1")
+    browser.post(f"{path}/signals", name="packed", value=True)
     assert browser.post(f"{path}/wake") == {"state": "ready"}
     assert browser.post(f"{path}/answer", step="packed", value=False) == {"step": "@wait.packed#1"}
     assert browser.post(f"{path}/redo", step="log_in") == {"forgotten": 2}
-    journal = browser.get(path)["journal"]
+    journal = browser.get(f"{path}/details")["journal"]
     assert [row["name"].split()[0] for row in journal["rows"]] == ["wake", "answer", "redo"]
     assert journal["signals"] == {"packed": 1}
 
@@ -320,13 +328,19 @@ def test_no_page_shows_the_secrets_of_a_url_in_an_error(browser: Browser) -> Non
     job = browser.call(lambda: browser.jobs.enqueue("mail", Job("send")))
     cause = "OSError: postgres://ann:sesame!x@db/shop, then /v1/send?api_key=sesame"
     browser.call(lambda: bury(browser.jobs, cause))
-    for path in ("jobs", f"jobs/{job}?full", f"jobs/{job}/cause", "errors", "overview"):
-        shown = str(browser.get(f"/api/{path}"))
+    for path in (
+        "jobs",
+        f"jobs/{job}/details?full=true",
+        f"jobs/{job}/cause",
+        "errors",
+        "overview",
+    ):
+        shown = str(browser.get(f"/api/v1/{path}"))
         assert ("(hidden)" in shown, "sesame" in shown) == (True, False), path
     assert browser.get(f"/api/v1/jobs/{job}")["error"] == cause
 
 
-@pytest.mark.parametrize("path", ["v1/jobs", "jobs/start", "schedules/s/set"])
+@pytest.mark.parametrize("path", ["v1/jobs", "log-in"])
 @pytest.mark.parametrize("half", [r"\ud83d", r"\uDE00"])
 def test_half_a_surrogate_pair_is_named(browser: Browser, path: str, half: str) -> None:
     body = r'{"name": "\ud83d\ude00 \\ud800 HALF"}'.replace("HALF", half)

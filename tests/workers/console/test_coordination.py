@@ -34,7 +34,7 @@ def client(endpoints):
 
 
 def get(browser, path, status=200, **query):
-    return browser.get(f"/api/{path}?{urlencode(query)}", status)
+    return browser.get(f"/api/v1/{path}?{urlencode(query)}", status)
 
 
 def all_pages(browser, path, field, **query):
@@ -187,8 +187,9 @@ def test_a_user_sees_only_what_its_roles_may_read(tmp_path):
             assert [each["key"] for each in get(browser, "keys/changes")["changes"]] == [own]
             assert [each["prefix"] for each in get(browser, "locks")["locks"]] == ["teams/a/"]
             assert all(get(browser, path)["is_partial"] for path in ("keys", "locks", "services"))
-            for path in ("keys/history", "leases", f"leases/{lease:x}"):
-                get(browser, path, 403, key=other)
+            get(browser, "keys/history", 403, key=other)
+            for path in ("leases", f"leases/{lease:x}"):
+                get(browser, path, 403)
             browser.post("/api/log-in", user="root", password=ROOT_PASSWORD)
             assert get(browser, "keys")["entries"] == [{"prefix": "teams/", "count": 2}]
             assert get(browser, "keys", prefix=key_text(SYSTEM))["entries"] == []

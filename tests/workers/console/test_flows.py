@@ -51,7 +51,7 @@ def test_all_jobs_with_one_cause_are_resolved(browser: Browser) -> None:
     ids = [browser.call(partial(suspend, browser.jobs, *each)) for each in jobs]
 
     def groups(query: str = "") -> list[tuple[str, int]]:
-        found = browser.get(f"/api/errors{query}")["suspended"]
+        found = browser.get(f"/api/v1/errors{query}")["suspended"]
         return [(each["cause"], each["count"]) for each in found]
 
     def states() -> list[str]:
@@ -59,22 +59,22 @@ def test_all_jobs_with_one_cause_are_resolved(browser: Browser) -> None:
         return [browser.call(partial(flows.view, each)).found.state.value for each in ids]
 
     assert (groups("?queue=default"), groups("?name=other")) == ([("added", 2), ("gone", 1)], [])
-    path = f"/api/jobs/{ids[0]}/resolve/all"
+    path = f"/api/v1/jobs/{ids[0]}/resolve/all"
     browser.post(path, 400, choice="maybe")
     assert "does not resolve" in str(browser.post(path, 409, choice="same"))
-    browser.post("/api/jobs/other:500000000000000020000/resolve/all", 404, choice="new")
+    browser.post("/api/v1/jobs/other:500000000000000020000/resolve/all", 404, choice="new")
     assert states() == ["later"] * 4
     assert browser.post(path, choice="new") == {"done": 3}
     assert states() == ["ready", "ready", "ready", "later"]
-    (record,) = browser.get("/api/activity")["records"]
+    (record,) = browser.get("/api/v1/activity")["records"]
     assert (record["action"], record["detail"]) == ("resolve_all", "new")
 
 
 def test_a_suspension_is_resolved(browser: Browser) -> None:
     record = Record(Kind.SUSPENSION, Status.WAITING, value=encode_value("@resolved.1"), hint=b"new")
     job_id = waiting(browser, {}, SUSPENDED, record)
-    path = f"/api/jobs/{job_id}"
-    assert browser.get(path)["journal"]["is_suspended"]
+    path = f"/api/v1/jobs/{job_id}"
+    assert browser.get(f"{path}/details")["journal"]["is_suspended"]
     browser.post(f"{path}/resolve", 400, choice="maybe")
     assert "does not resolve" in str(browser.post(f"{path}/resolve", 409, choice="same"))
     browser.post(f"{path}/resolve", choice="new")
@@ -100,10 +100,10 @@ def test_values_for_an_encrypted_job_are_encrypted_or_refused(browser: Browser) 
     assert app.codecs is not None
     args = app.codecs.encode_args("order", {"customer": "ann"})
     record = Record(Kind.SIGNAL, Status.WAITING, occurrence=1)
-    path = f"/api/jobs/{waiting(browser, args, '0/@wait.iban#1', record)}"
-    for application, status in ((None, 400), (app, 200)):
+    path = f"/api/v1/jobs/{waiting(browser, args, '0/@wait.iban#1', record)}"
+    for application, status in ((None, 422), (app, 200)):
         browser.http.app._application.state.application = application
-        browser.post(f"{path}/signal", status, signal="iban", value="DE00 1234")
+        browser.post(f"{path}/signals", status, name="iban", value="DE00 1234")
         browser.post(f"{path}/answer", status, step="iban", value="DE00 1234")
     kvs = browser.call(lambda: browser.jobs.client.get(browser.space, prefix=True)).kvs
     assert not [kv.key for kv in kvs if b"DE00 1234" in kv.value]
@@ -119,7 +119,7 @@ def test_attempts_of_a_step_are_distinguished_until_they_are_compacted() -> None
         )
 
     def spans() -> list[tuple[object, ...]]:
-        (row,) = browser.get(f"/api/jobs/{job_id}")["journal"]["rows"]
+        (row,) = browser.get(f"/api/v1/jobs/{job_id}/details")["journal"]["rows"]
         names = ("first", "last", "from_unix_ms", "to_unix_ms", "error")
         return [tuple(each[name] for name in names) for each in row["spans"]]
 
@@ -142,8 +142,8 @@ def test_attempts_of_a_step_are_distinguished_until_they_are_compacted() -> None
 
 
 def test_a_journal_is_repaired_only_if_unchanged_since_it_was_shown(browser: Browser) -> None:
-    path = "/api/jobs/" + waiting(browser, {}, "0/pay#1", Record(Kind.STEP, Status.WAITING, 1))
-    seen = browser.get(path)["journal"]["last_change"]
+    path = "/api/v1/jobs/" + waiting(browser, {}, "0/pay#1", Record(Kind.STEP, Status.WAITING, 1))
+    seen = browser.get(f"{path}/details")["journal"]["last_change"]
     browser.post(f"{path}/answer", step="pay", value="first", last_change=seen)
     bodies = {"answer": {"step": "pay"}, "redo": {"step": "pay"}, "resolve": {"choice": "new"}}
     for action, body in bodies.items():

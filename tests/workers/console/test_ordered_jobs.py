@@ -30,8 +30,8 @@ def test_the_first_job_of_an_order_key_ends_last(browser, monkeypatch, action, b
     monkeypatch.setattr(jobs, "ACT_JOBS", 4)
     monkeypatch.setattr(concurrently, "AT_ONCE", 2)
     body = {"ids": ids} if by_ids else {"match": {"state": ["ready", "parked"]}}
-    answers = [browser.post(f"/api/jobs/{action}", **body)]
+    answers = [browser.post(f"/api/v1/bulk/jobs/{action}", **body)]
     while after := answers[-1]["after"]:
-        answers.append(browser.post(f"/api/jobs/{action}", **body, after=after))
+        answers.append(browser.post(f"/api/v1/bulk/jobs/{action}", **body, after=after))
     assert sum(each["done"] for each in answers) == len(ids)
     assert fronts == {ids[0], None}

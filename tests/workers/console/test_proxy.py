@@ -114,11 +114,15 @@ def test_a_proxy_that_adds_tokens_records_each_name(consoles, tmp_path):
             session = http.get("/session").json()
             assert (session["user"], session["can_log_out"]) == (user, False)
             http.headers["x-coord-token"] = session["token"]
-            body = {"job": user, "cron": "@yearly"}
-            http.post("/schedules/news/set", json=body).raise_for_status()
-        history = http.get("/schedules/news").json()["history"]
+            body = {"settings": {"job": user, "cron": "@yearly"}}
+            if user == "ann":
+                http.post("/v1/schedules", json=body | {"name": "news"}).raise_for_status()
+            else:
+                http.post("/v1/schedules/news/edit", json=body).raise_for_status()
+        history = http.get("/v1/schedules/news").json()["history"]
         assert [edit["by"] for edit in history] == ["ann", "bob"]
-        assert http.get("/schedules/news", auth=("new", "x")).status_code == 401
-        assert http.get("/schedules/news", auth=("ann", "wrong")).status_code == 401
+        assert http.get("/v1/schedules/news", auth=("new", "x")).status_code == 401
+        assert http.get("/v1/schedules/news", auth=("ann", "wrong")).status_code == 401
         other_site = {"origin": "http://other.example"}
-        assert http.post("/schedules/news/pause", json={}, headers=other_site).status_code == 403
+        paused = http.post("/v1/schedules/news/pause", json={}, headers=other_site)
+        assert paused.status_code == 403

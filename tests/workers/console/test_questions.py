@@ -125,16 +125,17 @@ def test_an_approval_does_not_pass_to_the_next_batch(page, served):
 
 def test_a_new_gate_replaces_none_and_an_edit_keeps_a_hidden_note(browser):
     gate = {"condition": {"type": "signal", "name": "go"}, "note": "ftp://ann:s3same@host"}
-    shown = gate | {"note": browser.post("/api/gates/g/set", **gate, is_new=True)["note"]}
-    assert "already" in browser.post("/api/gates/g/set", 409, **gate, is_new=True)["error"]
-    browser.post("/api/gates/g/set", **shown, queue="mail", before=shown | {"name": "g"})
+    shown = gate | {"note": browser.post("/api/v1/gates/g/set", **gate, is_new=True)["note"]}
+    assert "already" in browser.post("/api/v1/gates/g/set", 409, **gate, is_new=True)["error"]
+    browser.post("/api/v1/gates/g/set", **shown, queue="mail", before=shown | {"name": "g"})
     stored = browser.call(lambda: browser.sessions.anonymous.gates.explain("g")).gate
     assert (shown["note"], stored.note) == ("ftp://ann:(hidden)@host", gate["note"])
 
 
 def test_only_the_backfill_that_was_shown_is_started_or_cancelled(browser):
-    path = "/api/schedules/s"
-    revision = browser.post(f"{path}/set", job="send", cron=far_cron())["revision"]
+    path = "/api/v1/schedules/s"
+    settings = {"job": "send", "cron": far_cron()}
+    revision = browser.post("/api/v1/schedules", name="s", settings=settings)["revision"]
     browser.post(f"{path}/backfill", 409, first="2024-01-01", revision=revision - 1)
     browser.post(f"{path}/backfill", first="2024-01-01", revision=revision)
     assert "another" in browser.post(f"{path}/backfill/cancel", 409, period=[1, 2])["error"]

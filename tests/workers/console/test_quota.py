@@ -12,5 +12,5 @@ def test_a_job_that_does_not_fit_gets_429(browser):
     app.job(name="send")(lambda: None)
     quotas = QuotaStore(browser.jobs.client, browser.jobs.places)
     browser.call(lambda: quotas.set("space", Quota(max_jobs=1)))
-    browser.post("/api/jobs/start", name="send")
-    assert "quota space" in browser.post("/api/jobs/start", 429, name="send")["error"]
+    browser.post("/api/v1/jobs", name="send")
+    assert "quota space" in browser.post("/api/v1/jobs", 429, name="send")["error"]

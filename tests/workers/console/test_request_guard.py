@@ -7,13 +7,11 @@ from tests.workers.console.conftest import ADDRESS, Browser
 pytestmark = pytest.mark.integration
 
 
-def test_a_change_needs_json_and_the_token(browser: Browser) -> None:
-    form = browser.http.post(
-        "/api/queues/mail/pause", data={"reason": "x"}, headers=browser.headers
-    )
+def test_a_login_needs_json_and_the_token(browser: Browser) -> None:
+    form = browser.http.post("/api/log-in", data={"user": "x"}, headers=browser.headers)
     assert form.status_code == 403
     assert "application/json" in form.json()["error"]
-    bare = browser.http.post("/api/queues/mail/pause", json={})
+    bare = browser.http.post("/api/log-in", json={})
     assert bare.status_code == 403
     assert "token" in bare.json()["error"]
 

@@ -175,21 +175,21 @@ async def drain(app: App, worker: str) -> None:
 
 
 IDS = '{"ids": ["%"]}'
-GO = '{"signal": "go"}'
+GO = '{"name": "go"}'
 OPERATIONS = (
     Operation("list jobs", World.queue, lambda app, it: app.jobs.list(it, "dead", 1),
               "job list % --state dead --limit 1", "jobs?queue=%&limit=1"),
     Operation("read arguments", World.waiting, lambda app, it: app.handle(it).status(),
-              "job show %", "jobs/%"),
+              "job show %", "jobs/%/details"),
     Operation("read results", World.done, lambda app, it: app.handle(it).result(),
               "job wait %", "jobs/%"),
     Operation("read errors and logs", World.dead, lambda app, it: app.handle(it).wait(),
               "job logs %", "jobs/%/cause"),
     Operation("read groups of errors", World.queue, None, "errors %", "errors?queue=%"),
     Operation("read progress", World.running, lambda app, it: app.handle(it).progress(),
-              "job show %", "jobs/%"),
+              "job show %", "jobs/%/details"),
     Operation("read journals", World.durable, lambda app, it: app.flows.history(it),
-              "job history %", "jobs/%"),
+              "job history %", "jobs/%/details"),
     Operation("read published state", World.durable, lambda app, it: app.handle(it).get_state("s"),
               "job state %", None),
     Operation("read streams", World.done, lambda app, it: list(app.handle(it).stream()),
@@ -197,16 +197,16 @@ OPERATIONS = (
     Operation("follow a live log", World.running, lambda app, it: app.wait(read_live_log(app, it)),
               "job logs % --follow", "jobs/%/log"),
     Operation("enqueue", World.queue, lambda app, it: app.jobs.enqueue(it, Job("f")),
-              "job submit f --queue %", 'jobs/start {"name": "f", "queue": "%"}'),
+              "job submit f --queue %", 'jobs {"name": "f", "options": {"queue": "%"}}'),
     *(
         Operation(f"cancel a {each.__name__} job", each, lambda app, it: app.jobs.cancel(it),
-                  "job cancel %", f"jobs/cancel {IDS}")
+                  "job cancel %", f"bulk/jobs/cancel {IDS}")
         for each in (World.waiting, World.running, World.durable)
     ),
     Operation("start a delayed job now", World.waiting, lambda app, it: app.jobs.wake(it),
               "job wake %", "jobs/%/wake {}"),
     Operation("signal or approve a durable job", World.durable,
-              lambda app, it: app.jobs.signal(it, "go"), "job signal % go", f"jobs/%/signal {GO}"),
+              lambda app, it: app.jobs.signal(it, "go"), "job signal % go", f"jobs/%/signals {GO}"),
     Operation("redo a step", World.suspended, lambda app, it: app.flows.redo(it, "ship"),
               "job redo % --from ship --yes", 'jobs/%/redo {"step": "ship"}'),
     Operation("answer a step", World.suspended, lambda app, it: app.flows.answer(it, "ship", 1),
@@ -215,23 +215,23 @@ OPERATIONS = (
               lambda app, it: app.flows.resolve(it, "same"),
               "job resolve % same", 'jobs/%/resolve {"choice": "same"}'),
     Operation("retry a dead job", World.dead, lambda app, it: app.jobs.replay(it),
-              "job retry %", f"jobs/retry {IDS}"),
+              "job retry %", f"bulk/jobs/retry {IDS}"),
     Operation("delete a dead job", World.dead, lambda app, it: app.jobs.delete(it),
-              "job delete % --yes", f"jobs/delete {IDS}"),
+              "job delete % --yes", f"bulk/jobs/delete {IDS}"),
     Operation("pause a queue", World.queue, lambda app, it: app.jobs.pause(it),
               "queue pause %", "queues/%/pause {}"),
     Operation("set a limit", World.name, lambda app, it: app.limits.set(it, Rule(concurrency=1)),
               "limit set % --concurrency 1", 'limits/%/set {"concurrency": 1}'),
     Operation("read a pipeline", World.pipeline, lambda app, it: app.pipelines.spec(it),
-              "pipeline show %", "pipelines/%"),
+              "pipeline show %", "pipelines/%/details"),
     Operation("start a pipeline", World.pipeline_file, lambda app, _: app.pipelines.start(PIPELINE),
               "pipeline start %", None),
     Operation("approve a stage", World.pipeline, lambda app, it: app.pipelines.signal(it, "go"),
-              "pipeline signal % go", f"pipelines/%/signal {GO}"),
+              "pipeline signal % go", f"pipelines/%/signals {GO}"),
     Operation("reject a stage", World.approval,
               lambda app, it: app.pipelines.reject(it, "go", "wrong"),
               "pipeline reject % go --reason wrong",
-              'v1/pipelines/%/reject {"name": "go", "reason": "wrong"}'),
+              'pipelines/%/reject {"name": "go", "reason": "wrong"}'),
     Operation("cancel a pipeline", World.pipeline, lambda app, it: app.pipelines.cancel(it),
               "pipeline cancel % --yes", "pipelines/%/cancel {}"),
     Operation("read a schedule", World.schedule, lambda app, it: app.schedules.find(it),
@@ -241,7 +241,7 @@ OPERATIONS = (
     Operation("edit a schedule", World.schedule, lambda app, it: app.schedules.pause(it),
               "schedule pause %", "schedules/%/pause {}"),
     Operation("signal a gate", World.gate, lambda app, it: app.gates.signal(it, "go"),
-              "gate signal % go", f"gates/%/signal {GO}"),
+              "gate signal % go", 'gates/%/signal {"signal": "go"}'),
     Operation("drain a worker", World.worker, lambda app, it: app.wait(drain(app, it)),
               "worker drain %", "workers/%/drain {}"),
     Operation("read the activity log", World.name, None, "activity --limit 1", "activity"),
@@ -291,7 +291,7 @@ class User:
         path, _, body = request.replace("%", subject).partition(" ")
         headers = self.browser.headers | {"content-type": "application/json"}
         method = "POST" if body else "GET"
-        reply = self.browser.http.request(method, f"/api/{path}", content=body, headers=headers)
+        reply = self.browser.http.request(method, f"/api/v1/{path}", content=body, headers=headers)
         assert reply.status_code == 200 or DENIED in reply.text, (self.name, reply.text)
         return DENIED not in reply.text
 

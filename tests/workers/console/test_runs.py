@@ -17,7 +17,7 @@ from tests.workers.console.conftest import Browser
 from tests.workers.console.served import IN_BROWSER, Served, bury
 
 pytestmark = IN_BROWSER
-AT = "/api/schedules/nightly"
+AT = "/api/v1/schedules/nightly"
 NOT_THIS_YEAR = Calendar(exclude=(date(datetime.now(UTC).year, 7, 1),))  # so it never fires
 YEARLY = Cron("30 0 1 7 *", "Europe/Berlin", calendar=NOT_THIS_YEAR)
 LOAD = (JobTemplate("load", {"file": "a.csv", "password": "hunter2"}, "mail"),)
@@ -47,7 +47,7 @@ def need(browser: Browser, kind: str) -> Any:
 
     def find() -> Any:
         return next(
-            (it for it in browser.get("/api/overview")["needs"] if it["kind"] == kind), None
+            (it for it in browser.get("/api/v1/overview")["needs"] if it["kind"] == kind), None
         )
 
     until(find, f"a {kind} needs attention")
@@ -57,10 +57,10 @@ def need(browser: Browser, kind: str) -> Any:
 @pytest.mark.usefixtures("steward")
 def test_an_approval_names_its_day(browser: Browser) -> None:
     declare(browser, Stage("load", LOAD, gate=Signal("go")))
-    assert len(browser.post(f"{AT}/backfill", first="2020-01-01", last="2021-07-01")["dues"]) == 2
+    assert browser.post(f"{AT}/backfill", first="2020-01-01", last="2021-07-01")["total"] == 2
     card = need(browser, "pipeline")
     assert card["title"] == "etl of 2020-07-01 00:30 CEST"
-    assert browser.get(f"/api/pipelines/{card['name']}")["title"] == card["title"]
+    assert browser.get(f"/api/v1/pipelines/{card['name']}/details")["title"] == card["title"]
     assert browser.post(f"{AT}/backfill/cancel")["cancelled"] == 1
 
 
@@ -74,18 +74,24 @@ def test_skipped_scheduled_times_need_attention(browser: Browser, monkeypatch) -
 @pytest.mark.usefixtures("steward")
 def test_a_failed_pipeline_needs_attention_and_shows_no_secret(browser: Browser) -> None:
     declare(browser, Stage("load", LOAD))
-    path = "/api/pipelines/" + browser.post(f"{AT}/run", due="2020-07-01")["job"]
-    until(lambda: browser.get(path)["stages"][0]["open"], "its job is enqueued")
+    path = "/api/v1/pipelines/" + browser.post(f"{AT}/run", due="2020-07-01")["id"]
+    until(lambda: browser.get(f"{path}/details")["stages"][0]["open"], "its job is enqueued")
     browser.call(lambda: bury(browser.jobs, "no customer_id"))
-    until(lambda: browser.get(path)["state"] == "failed", "it has failed")
-    (error,) = browser.get(path)["stages"][0]["errors"]
+    until(lambda: browser.get(f"{path}/details")["state"] == "failed", "it has failed")
+    (error,) = browser.get(f"{path}/details")["stages"][0]["errors"]
     assert (error["args"]["file"], error["cause"]) == ("a.csv", "no customer_id")
-    for each in (path, "/api/pipelines?ended", f"/api/jobs/{error['job']}", "/api/jobs", AT):
+    for each in (
+        f"{path}/details",
+        "/api/v1/pipelines?ended=true",
+        f"/api/v1/jobs/{error['job']}/details",
+        "/api/v1/jobs",
+        AT,
+    ):
         assert "hunter2" not in str(browser.get(each)), each
     browser.post(need(browser, "pipeline")["offers"][0]["path"])
-    assert browser.get(path)["state"] == "running"
-    until(lambda: browser.get("/api/overview")["pipelines"], "the overview has it")
-    assert "hunter2" not in str(browser.get("/api/overview"))
+    assert browser.get(f"{path}/details")["state"] == "running"
+    until(lambda: browser.get("/api/v1/overview")["pipelines"], "the overview has it")
+    assert "hunter2" not in str(browser.get("/api/v1/overview"))
 
 
 @pytest.mark.usefixtures("steward")
@@ -95,13 +101,13 @@ def test_the_grid_has_the_last_run_of_each_local_day(browser: Browser) -> None:
         return [each["has_gaps"] or each["stages"]["load"]["state"] for each in days]
 
     declare(browser, Stage("load", LOAD, gate=Signal("go")), Cron("0 0 * * *", "Europe/Berlin"))
-    first = browser.post(f"{AT}/run", due="2020-03-30")["job"]
-    browser.post(f"/api/pipelines/{first}/cancel")
+    first = browser.post(f"{AT}/run", due="2020-03-30")["id"]
+    browser.post(f"/api/v1/pipelines/{first}/cancel")
     until(lambda: cells() == [True, True, "cancelled"], "it is cancelled")
     browser.post(f"{AT}/run", due="2020-03-30", overlap=True)
     assert cells() == [True, True, "gate"]
-    for query in ("last=someday", "last=9999-12-31", "days=1000"):
-        browser.get(f"{AT}/grid?{query}", 400)
+    for query, status in (("last=someday", 422), ("last=9999-12-31", 422), ("days=1000", 400)):
+        browser.get(f"{AT}/grid?{query}", status)
 
 
 @pytest.mark.usefixtures("steward")
@@ -112,24 +118,26 @@ def test_a_stage_and_its_jobs_lead_to_each_other_in_every_state(browser: Browser
         states = {each["id"]: each["state"] for each in first["jobs"] + rest["jobs"]}
         job = min(states)
         assert (len(states), rest["after"], states[job]) == (21, "", state)
-        assert browser.get(f"/api/jobs/{job}")["pipeline"]["id"] in path
+        assert browser.get(f"/api/v1/jobs/{job}/details")["pipeline"]["id"] in path
         shown = browser.get(f"{path}/stages/load/jobs/{job}")
         assert shown["arguments"] == {"file": "a.csv", "password": "(hidden)"}
         return str(job)
 
     declare(browser, Stage("load", LOAD * 21))
-    path = "/api/pipelines/" + browser.post(f"{AT}/run")["job"]
-    until(lambda: browser.get(path)["stages"][0]["open"] == 21, "its jobs are enqueued")
+    path = "/api/v1/pipelines/" + browser.post(f"{AT}/run")["id"]
+    until(
+        lambda: browser.get(f"{path}/details")["stages"][0]["open"] == 21, "its jobs are enqueued"
+    )
     check("ready")
     browser.post(f"{path}/cancel")
-    until(lambda: browser.get(path)["state"] == "cancelled", "it is cancelled")
+    until(lambda: browser.get(f"{path}/details")["state"] == "cancelled", "it is cancelled")
     check("cancelled")
     browser.post(f"{path}/retry")
-    until(lambda: browser.get(path)["stages"][0]["open"] == 21, "its jobs are back")
+    until(lambda: browser.get(f"{path}/details")["stages"][0]["open"] == 21, "its jobs are back")
     browser.call(lambda: bury(browser.jobs, "no customer_id"))
-    browser.post("/api/jobs/delete", ids=[job := check("dead")])
+    browser.post("/api/v1/bulk/jobs/delete", ids=[job := check("dead")])
     assert browser.get(f"{path}/stages/load/jobs/{job}")["why"] == "no customer_id"
-    log_path = f"{path}/stages/load/jobs/{job}/log/full".replace("/api/", "/api/v1/")
+    log_path = f"{path}/stages/load/jobs/{job}/log/full"
     assert browser.get(f"{log_path}?index=9") == {"text": None}
 
 
@@ -140,7 +148,7 @@ def test_pipelines_are_filtered_and_listed_newest_first(browser: Browser) -> Non
     found: Any = {"after": ""}
     for year in (2019, 2018):
         found = browser.get(
-            f"/api/pipelines?order=newest&text=ETL+201&limit=1&after={found['after']}"
+            f"/api/v1/pipelines?order=newest&text=ETL+201&limit=1&after={found['after']}"
         )
         assert [each["title"][:11] for each in found["pipelines"]] == [f"etl of {year}"]
 

@@ -1,4 +1,4 @@
-"""One table of cases has the same outcome through Python, the commands and both HTTP APIs."""
+"""One table of cases has the same outcome through Python, the commands and the HTTP API."""
 
 import asyncio
 import shlex
@@ -110,7 +110,7 @@ def timed_out(app, it):
 
 @frozen
 class Case:
-    """One request in four ways, where % stands for its subject; each is made twice.
+    """One request in three ways, where % stands for its subject; each is made twice.
 
     Attributes:
         says: a part of the answer, or of the refusal.
@@ -121,75 +121,70 @@ class Case:
     subject: Callable[..., Any]
     python: Callable[..., Any]
     command: str
-    released: str
-    v1: str
+    http: str
     says: str = ""
     is_refused: bool = False
     leaves: tuple[Any, ...] | None = None
 
 
 def waiting(title, subject, says):
-    return Case(title, subject, timed_out, "job show %", "jobs/%", "jobs/%/details", says)
+    return Case(title, subject, timed_out, "job show %", "jobs/%/details", says)
 
 
 CASES = (
     Case("edit an argument", schedule,
          lambda app, it: app.schedules.edit(it, args={"title": "你好"}),
-         "schedule set % title=你好", 'schedules/%/set {"args": {"title": "你好"}}',
+         "schedule set % title=你好",
          'schedules/%/edit {"settings": {"args": {"title": "你好"}}}',
          leaves=(args, {"title": "你好"})),
     Case("misspell an argument", schedule,
          lambda app, it: app.schedules.edit(it, args={"title": "a", "precent": 5}),
          "schedule set % title=a precent=5",
-         'schedules/%/set {"args": {"title": "a", "precent": 5}}',
          'schedules/%/edit {"settings": {"args": {"title": "a", "precent": 5}}}',
          "precent", True, (args, {"title": "Hello"})),
     Case("give an unknown zone", schedule, lambda app, it: app.schedules.edit(it, zone="Mars/Base"),
-         "schedule set % --zone Mars/Base", 'schedules/%/set {"zone": "Mars/Base"}',
+         "schedule set % --zone Mars/Base",
          'schedules/%/edit {"settings": {"zone": "Mars/Base"}}', "Mars/Base", True),
     Case("give a past time", schedule, lambda app, it: app.schedules.edit(it, at="2020-01-01"),
-         "schedule set % --at 2020-01-01", 'schedules/%/set {"at": "2020-01-01"}',
+         "schedule set % --at 2020-01-01",
          'schedules/%/edit {"settings": {"at": "2020-01-01"}}', "no future due times", True),
     Case("pause a schedule", schedule, lambda app, it: app.schedules.pause(it), "schedule pause %",
-         "schedules/%/pause {}", "schedules/%/pause {}",
-         leaves=(lambda app, it: len(app.schedules.history(it)), 2)),
+         "schedules/%/pause {}", leaves=(lambda app, it: len(app.schedules.history(it)), 2)),
     Case("pause an unknown schedule", name, lambda app, it: app.schedules.pause(it),
-         "schedule pause %", "schedules/%/pause {}", "schedules/%/pause {}", "no schedule", True),
+         "schedule pause %", "schedules/%/pause {}", "no schedule", True),
     Case("run without a key", schedule, lambda app, it: app.schedules.run(it), "schedule run %",
-         "schedules/%/run {}", "schedules/%/run {}", leaves=(runs, 2)),
+         "schedules/%/run {}", leaves=(runs, 2)),
     Case("run with a key", schedule, lambda app, it: app.schedules.run(it, idempotency_key="k"),
-         "schedule run % --idempotency-key k", "schedules/%/run#k {}", "schedules/%/run#k {}",
+         "schedule run % --idempotency-key k", "schedules/%/run#k {}",
          leaves=(runs, 1)),
     Case("run with the key of a program", used_key,
          lambda app, it: app.schedules.run(it, idempotency_key="k"),
-         "schedule run % --idempotency-key k", "schedules/%/run#k {}", "schedules/%/run#k {}",
+         "schedule run % --idempotency-key k", "schedules/%/run#k {}",
          leaves=(runs, 1)),
     Case("use a key for another run", used_key,
          lambda app, it: app.schedules.run(it, overlap=True, idempotency_key="k"),
-         "schedule run % --overlap --idempotency-key k", 'schedules/%/run#k {"overlap": true}',
+         "schedule run % --overlap --idempotency-key k",
          'schedules/%/run#k {"overlap": true}', "was used", True, (runs, 1)),
     Case("run beside the last run", busy_schedule, lambda app, it: app.schedules.run(it),
-         "schedule run %", "schedules/%/run {}", "schedules/%/run {}",
+         "schedule run %", "schedules/%/run {}",
          "not ended", True, (runs, 1)),
     Case("backfill the future", schedule,
          lambda app, it: app.schedules.start_backfill(it, "2020-01-01", "2999-01-01"),
          "schedule backfill % --from 2020-01-01 --to 2999-01-01",
          'schedules/%/backfill {"first": "2020-01-01", "last": "2999-01-01"}',
-         'schedules/%/backfill {"first": "2020-01-01", "last": "2999-01-01"}',
          "an end in the past", True),
     Case("approve a stage", pipeline, lambda app, it: app.pipelines.signal(it, "go"),
-         "pipeline signal % go", 'pipelines/%/signal {"signal": "go"}',
+         "pipeline signal % go",
          'pipelines/%/signals {"name": "go"}'),
     Case("misspell an approval", pipeline, lambda app, it: app.pipelines.signal(it, "og"),
-         "pipeline signal % og", 'pipelines/%/signal {"signal": "og"}',
+         "pipeline signal % og",
          'pipelines/%/signals {"name": "og"}', "no gate waits for the signal 'og'", True),
     Case("signal with a key", durable,
          lambda app, it: app.jobs.signal(it, "paid", idempotency_key="k"),
          "job signal % paid --idempotency-key k",
-         'jobs/%/signal {"signal": "paid", "idempotency_key": "k"}',
          'jobs/%/signals#k {"name": "paid"}', leaves=(signals, 1)),
     Case("signal an ended job", ended, lambda app, it: app.jobs.signal(it, "paid"),
-         "job signal % paid", 'jobs/%/signal {"signal": "paid"}', 'jobs/%/signals {"name": "paid"}',
+         "job signal % paid", 'jobs/%/signals {"name": "paid"}',
          "has ended", True),
     waiting("wait for a time", durable, "waits for 2109-05-15"),
     waiting("wait for a fix", suspended, "no name chrage"),
@@ -214,30 +209,22 @@ def ways(endpoints):
         result = CliRunner().invoke(main, words, env=env)
         return result.exit_code != 0, result.output
 
-    def http(prefix, request, subject):
-        target, _, body = request.replace("%", subject).partition(" ")
+    def http(case, subject):
+        target, _, body = case.http.replace("%", subject).partition(" ")
         path, _, key = target.partition("#")
         headers = browser.headers | {"content-type": "application/json"}
         headers |= {"idempotency-key": key} if key else {}
         method = "POST" if body else "GET"
-        reply = browser.http.request(method, prefix + path, content=body, headers=headers)
+        reply = browser.http.request(method, f"/api/v1/{path}", content=body, headers=headers)
         return reply.status_code != 200, reply.text
 
     app = App(endpoints, space=SPACE)
     app.job(name="push")(push.function)
     with app, browse(reaching(endpoints, SPACE), SPACE, shop) as browser:
-        yield (
-            app,
-            {
-                "python": python,
-                "command": command,
-                "released": lambda case, subject: http("/api/", case.released, subject),
-                "v1": lambda case, subject: http("/api/v1/", case.v1, subject),
-            },
-        )
+        yield app, {"python": python, "command": command, "http": http}
 
 
-@pytest.mark.parametrize("way", ["python", "command", "released", "v1"])
+@pytest.mark.parametrize("way", ["python", "command", "http"])
 @pytest.mark.parametrize("case", CASES, ids=lambda each: each.title)
 def test_each_way_has_the_outcome_of_the_table(ways, case, way):
     app, made = ways

@@ -151,34 +151,43 @@ def test_a_command_changes_only_what_it_names():
 def test_a_request_changes_only_what_it_names(api):
     def make(edit):
         body = {
-            "args": {"args": api.get("/api/schedules/s")["job"]["args"] | {"text": "new"}},
+            "args": {"args": api.get("/api/v1/schedules/s")["job"]["args"] | {"text": "new"}},
             "cron": {"rule": {"type": "cron", "line": edit.value}},
             "every": {"rule": {"type": "every", "interval_ms": edit.stored}},
         }
-        api.post("/api/schedules/s/set", **body.get(edit.setting, {edit.setting: edit.value}))
-        assert SECRET not in json.dumps(api.get("/api/schedules/s"))
+        api.post(
+            "/api/v1/schedules/s/edit", settings=body.get(edit.setting, {edit.setting: edit.value})
+        )
+        assert SECRET not in json.dumps(api.get("/api/v1/schedules/s"))
 
     _check(lambda work: api.call(lambda: work(api.jobs)), make, EDITS * 5)
 
 
 def test_a_request_drops_nothing_silently(api):
     hosts = [{"name": name, "password": name * 2} for name in "ab"]
-    api.post("/api/schedules/s/set", cron="@daily", job="f", args={"hosts": hosts})
+    api.post(
+        "/api/v1/schedules",
+        name="s",
+        settings={"cron": "@daily", "job": "f", "args": {"hosts": hosts}},
+    )
     for body in ({"zoen": "UTC"}, {"rule": {"type": "cron", "line": "@daily", "zoen": "UTC"}}):
-        assert "zoen" in api.post("/api/schedules/s/set", 400, **body)["error"]
-    shown = api.get("/api/schedules/s")["job"]["args"]["hosts"]
-    assert "enter it again" in api.post("/api/schedules/s/set", 400, args={"other": shown})["error"]
-    api.post("/api/schedules/s/set", args={"hosts": shown[1:]})
+        assert "zoen" in api.post("/api/v1/schedules/s/edit", 422, settings=body)["error"]
+    shown = api.get("/api/v1/schedules/s")["job"]["args"]["hosts"]
+    assert (
+        "enter it again"
+        in api.post("/api/v1/schedules/s/edit", 422, settings={"args": {"other": shown}})["error"]
+    )
+    api.post("/api/v1/schedules/s/edit", settings={"args": {"hosts": shown[1:]}})
     stored = api.call(lambda: ScheduleStore(api.jobs.client).find("s"))
     assert stored.schedule.job.args == {"hosts": hosts[1:]}
 
 
 @pytest.mark.parametrize("is_removed", [False, True])
 def test_a_schedule_and_its_history_are_of_one_moment(api, monkeypatch, is_removed):
-    api.post("/api/schedules/s/set", cron="@daily", job="f")
+    api.post("/api/v1/schedules", name="s", settings={"cron": "@daily", "job": "f"})
     if is_removed:
-        api.post("/api/schedules/s/remove")
-    before, read = api.get("/api/schedules/s"), ScheduleStore.history
+        api.post("/api/v1/schedules/s/remove")
+    before, read = api.get("/api/v1/schedules/s"), ScheduleStore.history
 
     async def after_an_edit(store, name):
         monkeypatch.undo()
@@ -186,7 +195,7 @@ def test_a_schedule_and_its_history_are_of_one_moment(api, monkeypatch, is_remov
         return await read(store, name)
 
     monkeypatch.setattr(ScheduleStore, "history", after_an_edit)
-    meanwhile, after = api.get("/api/schedules/s"), api.get("/api/schedules/s")
+    meanwhile, after = api.get("/api/v1/schedules/s"), api.get("/api/v1/schedules/s")
     assert len(after["history"]) == len(before["history"]) + 1
     for field in ("revision", "removed", "history", "undo_to"):
         assert meanwhile[field] == after[field]
@@ -194,32 +203,44 @@ def test_a_schedule_and_its_history_are_of_one_moment(api, monkeypatch, is_remov
 
 def test_a_preview_names_each_change_but_no_secret_and_stores_nothing(api):
     args = {"api_key": SECRET, "n": 1, "gone": 0, "same": 2**60 + 1}
-    revision = api.post("/api/schedules/s/set", cron="@daily", job="f", args=args)["revision"]
+    revision = api.post(
+        "/api/v1/schedules", name="s", settings={"cron": "@daily", "job": "f", "args": args}
+    )["revision"]
     edited = {"api_key": SECRET * 2, "n": True, "same": 2**60 + 1}
-    assert api.post("/api/schedules/s/preview", args=edited)["changes"] == [
+    assert api.post("/api/v1/schedules/s/preview", settings={"args": edited}, unset=["gone"])[
+        "changes"
+    ] == [
         {"setting": "args.api_key", "before": "(hidden)", "after": "(hidden)"},
         {"setting": "args.n", "before": 1, "after": True},
         {"setting": "args.gone", "before": 0},
     ]
-    assert api.get("/api/schedules/s")["revision"] == revision
-    api.post("/api/schedules/s/preview", 409, revision=0)
+    assert api.get("/api/v1/schedules/s")["revision"] == revision
+    api.post("/api/v1/schedules/s/preview", 409, revision=0)
 
 
 def test_the_calendars_have_all_schedules_in_the_days_of_a_zone(api):
     for number in range(60):
-        api.post(f"/api/schedules/s{number}/set", cron="@hourly", job="f")
-    api.post("/api/schedules/late/set", cron="0 23 31 1 *", job="f", first_day="2100-01-01")
-    assert len(api.get("/api/calendar")["schedules"]) == 60
-    days = api.get("/api/calendar/month?month=2104-02&zone=Asia/Tokyo")["days"]
+        api.post("/api/v1/schedules", name=f"s{number}", settings={"cron": "@hourly", "job": "f"})
+    api.post(
+        "/api/v1/schedules",
+        name="late",
+        settings={"cron": "0 23 31 1 *", "job": "f", "first_day": "2100-01-01"},
+    )
+    assert len(api.get("/api/v1/calendar")["schedules"]) == 60
+    days = api.get("/api/v1/calendar/month?month=2104-02&zone=Asia/Tokyo")["days"]
     assert [len(days[each]) for each in sorted(days)] == [61] + [60] * 28
     for query in ("month=2100-13", "zone=Mars", "month=2100-01&zone=Mars"):
-        api.get(f"/api/calendar/month?{query}", 400)
+        api.get(f"/api/v1/calendar/month?{query}", 422)
 
 
 def test_a_request_changes_parameters_singly(api):
-    api.post("/api/schedules/s/set", cron="@daily", job="f", params={"a": 1, "b": 2, "c": 3})
-    api.post("/api/schedules/s/set", params={"a": 0}, unset=["params.c"])
-    assert api.get("/api/schedules/s")["params"] == {"a": 0, "b": 2}
+    api.post(
+        "/api/v1/schedules",
+        name="s",
+        settings={"cron": "@daily", "job": "f", "params": {"a": 1, "b": 2, "c": 3}},
+    )
+    api.post("/api/v1/schedules/s/edit", settings={"params": {"a": 0}}, unset=["params.c"])
+    assert api.get("/api/v1/schedules/s")["params"] == {"a": 0, "b": 2}
 
 
 def test_requests_are_checked_and_completed_by_the_newest_declaration(api):
@@ -229,20 +250,29 @@ def test_requests_are_checked_and_completed_by_the_newest_declaration(api):
             await api.jobs.client.put(key, value)
 
     api.call(publish)
-    api.post("/api/schedules/s/set", 400, cron="@daily", job="push", args={"to": 1})
-    api.post("/api/schedules/s/set", cron="@daily", job="push", args={"to": "bob"})
-    shown = api.get("/api/schedules/s")
+    api.post(
+        "/api/v1/schedules",
+        422,
+        name="s",
+        settings={"cron": "@daily", "job": "push", "args": {"to": 1}},
+    )
+    api.post(
+        "/api/v1/schedules",
+        name="s",
+        settings={"cron": "@daily", "job": "push", "args": {"to": "bob"}},
+    )
+    shown = api.get("/api/v1/schedules/s")
     assert (shown["queue"], shown["job"]["limits"]) == ("push", ["to.bob"])
-    assert api.post("/api/jobs/start", name="push", args={"to": "bob"})["id"].startswith("push:")
-    assert api.get("/api/schedules/morning")["declared"]["conflicts"] == ["cron"]
+    assert api.post("/api/v1/jobs", name="push", args={"to": "bob"})["id"].startswith("push:")
+    assert api.get("/api/v1/schedules/morning")["declared"]["conflicts"] == ["cron"]
 
 
 def test_a_copy_takes_an_edit_from_1_to_true(api):
     app = api.http.app._application.state.application = App()
     app.job(name="f")(lambda value: None)
-    first = api.post("/api/jobs/start", name="f", args={"value": 1})["id"]
-    copy = api.post("/api/jobs/start", name="f", args={"value": True}, like=first)["id"]
-    assert api.get(f"/api/jobs/{copy}")["job"]["args"]["value"] is True
+    first = api.post("/api/v1/jobs", name="f", args={"value": 1})["id"]
+    copy = api.post("/api/v1/jobs", name="f", args={"value": True}, like=first)["id"]
+    assert api.get(f"/api/v1/jobs/{copy}/details")["job"]["args"]["value"] is True
 
 
 @pytest.mark.integration

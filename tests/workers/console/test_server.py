@@ -60,7 +60,7 @@ def test_a_local_cluster_can_start_a_console(tmp_path: Path) -> None:
     with started_cluster(tmp_path, nodes=1, options=("--console",)) as cluster:
         address = cluster.state["console"]
         assert f"console at {address}" in cluster.log()
-        with urlopen(f"{address}/api/overview") as reply:
+        with urlopen(f"{address}/api/v1/overview") as reply:
             assert [member["name"] for member in json.load(reply)["members"]] == ["n1"]
     with pytest.raises(URLError):
         urlopen(address)

@@ -42,19 +42,19 @@ async def fail_orders(jobs, timeouts=300, expired=40):
 
 def test_each_kind_of_error_has_its_true_number_and_is_retried_or_discarded(browser):
     browser.call(lambda: fail_orders(browser.jobs))
-    (need,) = (each for each in browser.get("/api/overview")["needs"] if each["kind"] == "queue")
+    (need,) = (each for each in browser.get("/api/v1/overview")["needs"] if each["kind"] == "queue")
     expected = r"300 x TimeoutError: order \d+ \(example\)\n40 x Expired: card \d+ \(example\)"
     assert re.fullmatch(expected, *need["details"])
-    timeouts, expired = browser.get("/api/errors")["groups"]
-    assert browser.get(f"/api/jobs/{expired['sample']}/cause") == {"cause": "Expired: card 39"}
-    assert len(browser.get(f"/api/jobs?error={expired['id']}&order=newest")["jobs"]) == 40
-    first = browser.post(f"/api/errors/{timeouts['id']}/retry")
-    last = browser.post(f"/api/errors/{timeouts['id']}/retry", after=first["after"])
+    timeouts, expired = browser.get("/api/v1/errors")["groups"]
+    assert browser.get(f"/api/v1/jobs/{expired['sample']}/cause") == {"cause": "Expired: card 39"}
+    assert len(browser.get(f"/api/v1/jobs?error={expired['id']}&order=newest")["jobs"]) == 40
+    first = browser.post(f"/api/v1/errors/{timeouts['id']}/retry")
+    last = browser.post(f"/api/v1/errors/{timeouts['id']}/retry", after=first["after"])
     assert (first["done"], last) == (256, {"done": 44, "refused": [], "warnings": [], "after": ""})
-    assert browser.post(f"/api/errors/{expired['id']}/discard")["done"] == 40
-    assert browser.get("/api/errors")["groups"] == []
-    assert browser.get("/api/queues/mail")["counts"]["ready"] == 300
-    records = browser.get("/api/activity")["records"]
+    assert browser.post(f"/api/v1/errors/{expired['id']}/discard")["done"] == 40
+    assert browser.get("/api/v1/errors")["groups"] == []
+    assert browser.get("/api/v1/queues/mail")["counts"]["ready"] == 300
+    records = browser.get("/api/v1/activity")["records"]
     assert [(each["action"], each["count"], each["source"]) for each in records] == [
         ("delete", 40, "console"), ("retry", 44, "console"), ("retry", 256, "console"),
     ]  # fmt: skip
@@ -62,27 +62,26 @@ def test_each_kind_of_error_has_its_true_number_and_is_retried_or_discarded(brow
 
 def test_only_the_newest_change_of_a_thing_can_be_undone(browser):
     for action in ("pause", "resume", "pause"):
-        browser.post(f"/api/queues/mail/{action}")
-    browser.post("/api/gates/g/set", condition={"type": "signal", "name": "ok"})
-    browser.post("/api/gates/g/signal", signal="ok", message="fine")
-    offers = [each["undo"] for each in browser.get("/api/activity")["records"]]
+        browser.post(f"/api/v1/queues/mail/{action}")
+    browser.post("/api/v1/gates/g/set", condition={"type": "signal", "name": "ok"})
+    browser.post("/api/v1/gates/g/signal", signal="ok", message="fine")
+    offers = [each["undo"] for each in browser.get("/api/v1/activity")["records"]]
     assert [bool(each) for each in offers] == [True, False, True, False, False]
     for offer in filter(None, offers):
         browser.post(offer["path"], **offer["body"])
-    assert browser.get("/api/queues/mail")["shut"] == {}
-    assert browser.get("/api/gates/g")["signals"] == ["ok"]
-    first = browser.get("/api/activity?text=PAUSE+mail&limit=1")
-    assert len(browser.get(f"/api/activity?text=pause&after={first['after']}")["records"]) == 1
+    assert browser.get("/api/v1/queues/mail")["shut"] == {}
+    assert browser.get("/api/v1/gates/g")["signals"] == ["ok"]
+    first = browser.get("/api/v1/activity?text=PAUSE+mail&limit=1")
+    assert len(browser.get(f"/api/v1/activity?text=pause&after={first['after']}")["records"]) == 1
 
 
 def test_an_edit_of_a_schedule_is_undone_but_not_its_creation(browser):
-    for interval_ms in (60_000, 5_000):
-        rule = {"type": "every", "interval_ms": interval_ms}
-        browser.post("/api/schedules/s/set", job="f", rule=rule)
-        undo = browser.get("/api/activity")["records"][0]["undo"]
-        assert bool(undo) == (interval_ms == 5_000)
+    browser.post("/api/v1/schedules", name="s", settings={"job": "f", "every": 60})
+    assert not browser.get("/api/v1/activity")["records"][0]["undo"]
+    browser.post("/api/v1/schedules/s/edit", settings={"every": 5})
+    undo = browser.get("/api/v1/activity")["records"][0]["undo"]
     browser.post(undo["path"], **undo["body"])
-    assert browser.get("/api/schedules/s")["rule"]["interval_ms"] == 60_000
+    assert browser.get("/api/v1/schedules/s")["rule"]["interval_ms"] == 60_000
 
 
 @pytest.mark.parametrize("text", ["C-4711", "größe", "GRÖSSE", '"who":"c-47', 'a\\"b', " c-4711 "])
@@ -100,12 +99,12 @@ def test_an_ended_job_is_found_by_its_argument(browser, text):
 
     job_id = browser.call(end)
     for wanted in (text, job_id):
-        found = browser.http.get("/api/jobs", params={"text": wanted, "order": "newest"}).json()
+        found = browser.http.get("/api/v1/jobs", params={"text": wanted, "order": "newest"}).json()
         assert [each["id"] for each in found["jobs"]] == [job_id]
 
 
 def test_an_unknown_state_is_explained(browser):
-    assert "has the state dead" in browser.get("/api/jobs?state=failed", 400)["error"]
+    assert "has the state dead" in browser.get("/api/v1/jobs?state=failed", 422)["error"]
 
 
 def test_a_copy_is_checked_by_the_application_and_keeps_hidden_values(browser):
@@ -117,19 +116,18 @@ def test_a_copy_is_checked_by_the_application_and_keeps_hidden_values(browser):
     args = {"to": "ann", "times": 1, "password": "1234"}
     like = browser.call(lambda: browser.jobs.enqueue("mail", Job("send", args, ("vip",)), 7))
     body = {"name": "send", "like": like}
-    shown = browser.get(f"/api/jobs/{like}")["job"]["args"]
-    assert "no live worker" in browser.post("/api/jobs/start", 409, **body, args=shown)["error"]
+    shown = browser.get(f"/api/v1/jobs/{like}/details")["job"]["args"]
+    assert "no live worker" in browser.post("/api/v1/jobs", 409, **body, args=shown)["error"]
     browser.http.app._application.state.application = app
     assert (
-        "times"
-        in browser.post("/api/jobs/start", 400, **body, args=shown | {"times": "x"})["error"]
+        "times" in browser.post("/api/v1/jobs", 422, **body, args=shown | {"times": "x"})["error"]
     )
     copy = browser.post(
-        "/api/jobs/start", **body, args=shown | {"to": "bob"}, options={"hard_limit": 2}
+        "/api/v1/jobs", **body, args=shown | {"to": "bob"}, options={"hard_limit": 2}
     )["id"]
     found = browser.call(lambda: browser.jobs.find(copy))
     assert found.job.hard_limit_ms == 2_000
-    assert browser.get("/api/jobs?state=running")["jobs"] == []
+    assert browser.get("/api/v1/jobs?state=running")["jobs"] == []
     assert (found.args, found.tags) == (args | {"to": "bob"}, ("vip",))
     assert (found.id.queue, found.id.priority, found.job.attempts_max) == ("mail", 7, 9)
 

@@ -64,13 +64,13 @@ def log_in(browser: Browser, user: str) -> None:
 
 
 def test_without_a_login_all_requests_are_refused(browser: Browser) -> None:
-    assert "login required" in browser.get("/api/overview", 401)["error"]
+    assert "login required" in browser.get("/api/v1/overview", 401)["error"]
     assert "login required" in browser.get("/api/v1/members", 401)["error"]
     assert "login required" in browser.get("/api/v1/problems", 401)["error"]
-    assert browser.get("/api/jobs/mail:5000000000000012a0000/log", 401)["error"]
-    assert browser.post("/api/queues/mail/pause", 401)["outcome"] == "not done"
+    assert browser.get("/api/v1/jobs/mail:5000000000000012a0000/log", 401)["error"]
+    assert browser.post("/api/v1/queues/mail/pause", 401)["outcome"] == "not done"
     for action in ("retry", "cancel", "delete", "wake"):
-        browser.post(f"/api/jobs/{action}", 401, ids=["mail:5000000000000012a0000"])
+        browser.post(f"/api/v1/bulk/jobs/{action}", 401, ids=["mail:5000000000000012a0000"])
     assert not browser.get("/api/session")["logged_in"]
 
 
@@ -84,10 +84,12 @@ def test_problems_are_refused_to_a_user_who_may_not_read_them(browser: Browser) 
 
 def test_edits_are_recorded_with_the_name_of_the_user(browser: Browser) -> None:
     log_in(browser, "operator")
-    browser.post("/api/schedules/daily/set", job="report", rule=EVERY_MINUTE)
+    browser.post(
+        "/api/v1/schedules", name="daily", settings={"job": "report", "rule": EVERY_MINUTE}
+    )
     browser.post("/api/log-in", user="root", password=ROOT_PASSWORD)
-    browser.post("/api/schedules/daily/pause")
-    history = browser.get("/api/schedules/daily")["history"]
+    browser.post("/api/v1/schedules/daily/pause")
+    history = browser.get("/api/v1/schedules/daily")["history"]
     assert [(edit["by"], edit["user"]) for edit in history] == [
         ("operator", "operator"),
         ("root", "root"),
@@ -99,43 +101,46 @@ def test_a_role_for_some_schedules_changes_only_those(
 ) -> None:
     monkeypatch.setattr(requested_runs, "ANSWER_S", 0)
     log_in(browser, "mia")
-    rights = browser.get("/api/rights")
+    rights = browser.get("/api/v1/rights")
     assert {action: each for action, each in rights.items() if each} == {
         "schedules": ["letter", "push-*"],
         "schedules/run": ["letter", "push-*"],
     }
-    for at in ("/api/schedules/push-monday", "/api/schedules/letter"):
-        browser.post(f"{at}/set", job="report", cron="@daily")
+    for at in ("/api/v1/schedules/push-monday", "/api/v1/schedules/letter"):
+        settings = {"job": "report", "cron": "@daily"}
+        browser.post("/api/v1/schedules", name=at.rpartition("/")[2], settings=settings)
         assert "no worker" in browser.post(f"{at}/run", 503)["error"]
         browser.post(f"{at}/backfill", first="2020-01-01", last="2020-01-02")
         for action in ("backfill/pause", "pause", "resume", "undo", "remove"):
             browser.post(f"{at}/{action}")
     for name in ("letters", "push", "billing"):
-        browser.post(f"/api/schedules/{name}/set", 403, job="report", cron="@daily")
+        browser.post(
+            "/api/v1/schedules", 403, name=name, settings={"job": "report", "cron": "@daily"}
+        )
     for about, status in (("schedule letter", 200), ("schedule letters", 403), ("queue a", 403)):
         seen = [{"about": about, "problem": "missed", "extent": [1, 0]}]
         for action in ("acknowledge", "withdraw"):
             browser.post(f"/api/v1/problems/{action}", status, problems=seen)
-    assert "letter" in str(browser.get("/api/activity?text=mia+remove"))
+    assert "letter" in str(browser.get("/api/v1/activity?text=mia+remove"))
 
 
 def test_a_role_for_some_schedules_is_offered_their_functions_but_can_use_any(browser):
     log_in(browser, "operator")
-    browser.post("/api/schedules/refunds/set", job="refund", cron="@daily")
-    browser.post("/api/schedules/news-a/set", job="push", cron="@daily")
+    browser.post("/api/v1/schedules", name="refunds", settings={"job": "refund", "cron": "@daily"})
+    browser.post("/api/v1/schedules", name="news-a", settings={"job": "push", "cron": "@daily"})
     log_in(browser, "ned")
-    assert browser.get("/api/signature")["offered"] == ["push"]
-    browser.post("/api/schedules/news-b/set", job="refund", cron="@daily")
-    assert browser.get("/api/signature")["offered"] == ["push", "refund"]
+    assert browser.get("/api/v1/signature")["offered"] == ["push"]
+    browser.post("/api/v1/schedules", name="news-b", settings={"job": "refund", "cron": "@daily"})
+    assert browser.get("/api/v1/signature")["offered"] == ["push", "refund"]
     log_in(browser, "operator")
     for name in ("refunds", "news-a", "news-b"):
-        browser.post(f"/api/schedules/{name}/remove")
+        browser.post(f"/api/v1/schedules/{name}/remove")
 
 
 def test_a_wrong_password_is_refused(browser: Browser) -> None:
     refused = browser.post("/api/log-in", 401, user="viewer", password="no")
     assert "authentication failed" in refused["error"]
-    assert browser.get("/api/overview", 401)
+    assert browser.get("/api/v1/overview", 401)
     assert browser.post("/api/log-in", 400, user="viewer", password="")
 
 
@@ -153,10 +158,10 @@ def test_the_session_cookie_is_protected(browser: Browser, scheme: str) -> None:
 def test_a_session_ends_with_the_logout(browser: Browser) -> None:
     log_in(browser, "viewer")
     cookies = dict(browser.http.cookies)
-    browser.get("/api/overview")
+    browser.get("/api/v1/overview")
     browser.post("/api/log-out")
     browser.http.cookies.update(cookies)  # a copy of the cookie is useless
-    browser.get("/api/overview", 401)
+    browser.get("/api/v1/overview", 401)
 
 
 def test_a_login_and_its_logout_reach_every_console(cluster, browser, monkeypatch):
@@ -171,7 +176,7 @@ def test_a_login_and_its_logout_reach_every_console(cluster, browser, monkeypatc
         other.headers = browser.headers
         other.post("/api/v1/queues/shared/pause")
         other.post("/api/log-out")
-    browser.get("/api/overview", 401)
+    browser.get("/api/v1/overview", 401)
     with (
         pytest.raises(CoordError, match="lease has ended"),
         coord.connect(cluster.endpoints, token=browser.token) as client,
@@ -219,18 +224,18 @@ def test_a_session_ends_by_itself(
 
     monkeypatch.setattr(sessions, bound, 0)
     log_in(browser, "viewer")
-    browser.get("/api/overview", 401)
+    browser.get("/api/v1/overview", 401)
 
 
 ACTS: dict[str, dict[str, Any]] = {
     "queues/mail/pause": {},
     "queues/mail/resume": {},
     "queues/other/pause": {},
-    "jobs/retry": {"match": {"queue": ["mail"], "state": ["dead"]}},
-    "jobs/cancel": {"match": {"queue": ["mail"], "state": ["ready"]}},
-    "jobs/delete": {"match": {"queue": ["mail"], "state": ["dead"]}},
+    "bulk/jobs/retry": {"match": {"queue": ["mail"], "state": ["dead"]}},
+    "bulk/jobs/cancel": {"match": {"queue": ["mail"], "state": ["ready"]}},
+    "bulk/jobs/delete": {"match": {"queue": ["mail"], "state": ["dead"]}},
     "limits/scarce/set": {"concurrency": 1},
-    "schedules/report/set": {"queue": "other"},
+    "schedules/report/edit": {"settings": {"queue": "other"}},
     "schedules/report/run": {"overlap": True},
     "gates/release/set": {"condition": {"type": "signal", "name": "tested"}},
     "gates/release/signal": {"signal": "tested"},
@@ -240,7 +245,7 @@ ACTS: dict[str, dict[str, Any]] = {
 
 def may(rights: dict[str, Any], path: str, queue: str) -> bool:
     """Interpret the rights as the pages do."""
-    group, _, act = path.partition("/")
+    group, _, act = path.removeprefix("bulk/").partition("/")
     allowed = rights.get(f"{group}/{act.rpartition('/')[2]}", rights.get(group))
     return queue in allowed if isinstance(allowed, list) else bool(allowed)
 
@@ -248,18 +253,24 @@ def may(rights: dict[str, Any], path: str, queue: str) -> bool:
 @pytest.mark.parametrize("user", ["viewer", "enqueuer", "mailer", "operator", "worker"])
 def test_pages_offer_what_the_cluster_allows_and_nothing_else(browser: Browser, user: str) -> None:
     browser.post("/api/log-in", user="root", password=ROOT_PASSWORD)
-    browser.post("/api/queues/mail/resume")  # another user may have paused it
-    browser.post("/api/schedules/report/set", job="report", rule=EVERY_MINUTE, queue="mail")
-    browser.post("/api/gates/release/set", condition={"type": "signal", "name": "tested"})
+    browser.post("/api/v1/queues/mail/resume")  # another user may have paused it
+    if browser.get("/api/v1/schedule-names?search=report")["names"]:
+        browser.post("/api/v1/schedules/report/remove")
+    browser.post(
+        "/api/v1/schedules",
+        name="report",
+        settings={"job": "report", "rule": EVERY_MINUTE, "queue": "mail"},
+    )
+    browser.post("/api/v1/gates/release/set", condition={"type": "signal", "name": "tested"})
     store = browser.sessions.of(browser.token).jobs
     browser.call(lambda: store.enqueue_many(NewJob(queue, Job("f")) for queue in QUEUES))
     browser.call(lambda: bury(store, "no reason"))
     browser.call(lambda: store.enqueue("mail", Job("f")))
 
     log_in(browser, user)
-    rights, done = browser.get("/api/rights"), {}
+    rights, done = browser.get("/api/v1/rights"), {}
     for path, body in ACTS.items():
-        reply = browser.http.post(f"/api/{path}", json=body, headers=browser.headers)
+        reply = browser.http.post(f"/api/v1/{path}", json=body, headers=browser.headers)
         denied = "permission denied" in reply.text
         assert reply.status_code == (403 if denied else 200), reply.text
         done[path] = not denied

@@ -29,7 +29,6 @@ _OPPOSITES = {
 
 @operation(
     "GET /activity",
-    released=True,
     answer={"records": [_RECORD | {"id": str, "undo": Offer | None}], "after": str},
 )
 async def list_activity(

@@ -105,7 +105,6 @@ async def list_due_times(
 
 @operation(
     "GET /calendar",
-    released=True,
     name="show_calendar",
     answer={
         "first_unix_ms": int,
@@ -128,9 +127,7 @@ async def show(request: Request) -> dict[str, Any]:
     return {"first_unix_ms": first_unix_ms, "count_max": COUNT_MAX, "schedules": rows}
 
 
-@operation(
-    "GET /calendar/month", released=True, answer={"month": str, "days": dict[str, list[JsonObject]]}
-)
+@operation("GET /calendar/month", answer={"month": str, "days": dict[str, list[JsonObject]]})
 async def show_month(request: Request, month: str = "", zone: str = "UTC") -> dict[str, Any]:
     """Return one month's upcoming runs of all active schedules, grouped by day."""
     store = console_of(request).schedules

@@ -18,7 +18,7 @@ from coord.workers.jobs.role_fallback import if_permitted
 GROUP = "coord.console"
 
 
-@operation("GET /celery", released=True, name="list_celery_queues")
+@operation("GET /celery", name="list_celery_queues")
 async def list_queues(request: Request) -> list[dict[str, Any]]:
     """Return all Celery queues with task counts; empty if the user lacks read permission."""
     client = console_of(request).jobs.client

@@ -38,7 +38,7 @@ _SESSION_MS_MAX = 60_000  # longer leases let records expire, and can have very 
 _KEYS_LISTED = 3
 
 
-@operation("GET /keys", released=True, name="list_keys")
+@operation("GET /keys", name="list_keys")
 async def keys(request: Request, prefix: str = "", after: After = "") -> dict[str, Any]:
     """Return a page of the keys and folders that begin with `prefix`."""
     return await list_folder(
@@ -46,7 +46,7 @@ async def keys(request: Request, prefix: str = "", after: After = "") -> dict[st
     )
 
 
-@operation("GET /keys/history", released=True, name="list_versions")
+@operation("GET /keys/history", name="list_versions")
 async def history(request: Request, key: str = "", after: Revision = 0) -> dict[str, Any]:
     """Return the versions of a `key`, newest first, starting at the revision `after`."""
     if parse_key(key) >= SYSTEM:
@@ -54,7 +54,7 @@ async def history(request: Request, key: str = "", after: Revision = 0) -> dict[
     return await read_versions(await _open_key_space(request), parse_key(key), after)
 
 
-@operation("GET /keys/changes", released=True, name="list_changes")
+@operation("GET /keys/changes", name="list_changes")
 async def changes(
     request: Request, key: str = "", prefix: str = "", since: Revision = 0
 ) -> dict[str, Any]:
@@ -66,7 +66,6 @@ async def changes(
 
 @operation(
     "GET /leases",
-    released=True,
     name="list_leases",
     answer={"leases": [_LEASE], "count": int, "after": str},
 )
@@ -91,7 +90,7 @@ async def leases(request: Request, after: After = "") -> dict[str, Any]:
     return {"leases": live_leases, "count": len(ids), "after": after}
 
 
-@operation("GET /leases/{id}", released=True, name="show_lease", answer=_LEASE | {"after": str})
+@operation("GET /leases/{id}", name="show_lease", answer=_LEASE | {"after": str})
 async def lease(request: Request, id: str, after: After = "") -> dict[str, Any]:
     """Return a lease with a page of its keys; `remaining_ms` is -1 once it has ended."""
     client = (await _open_key_space(request)).client
@@ -102,7 +101,7 @@ async def lease(request: Request, id: str, after: After = "") -> dict[str, Any]:
     return _lease_to_json(reply, page) | {"after": after}
 
 
-@operation("GET /locks", released=True, name="list_locks")
+@operation("GET /locks", name="list_locks")
 async def locks(request: Request, prefix: str = "", after: After = "") -> dict[str, Any]:
     """Return a page of the locks, semaphores, elections and elected builds under `prefix`."""
     return await list_locks(await _open_key_space(request), parse_key(prefix), parse_key(after))
@@ -110,7 +109,6 @@ async def locks(request: Request, prefix: str = "", after: After = "") -> dict[s
 
 @operation(
     "GET /services",
-    released=True,
     name="list_services",
     answer={"instances": [_INSTANCE], "is_partial": bool, "after": str},
 )

@@ -18,7 +18,6 @@ from coord.workers.console.job_options import Options
 from coord.workers.console.operation import (
     Body,
     JsonObject,
-    adapter,
     operation,
 )
 from coord.workers.console.responses import read_request_catalog
@@ -79,19 +78,17 @@ class EnqueuedJobs(msgspec.Struct):
 
 
 class StartBody(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """A job to enqueue.
+    """A job to enqueue, in the form whose hash is stored with an idempotency key.
 
     Attributes:
         name: the name of its function.
         args: its arguments by name.
-        queue: "" for the one that the application declares, or else "default".
         like: the ID of a job from which to copy the tags, limits, priority and hidden arguments.
         options: any options of a job; they replace those of `like` and of the application.
     """
 
     name: str
     args: dict[str, Any] = {}
-    queue: str = ""
     like: str = ""
     options: dict[str, Any] = {}
 
@@ -120,27 +117,12 @@ async def enqueue_batch(
     return await _enqueue(request, body.jobs, idempotency_key)
 
 
-@adapter("POST /jobs/start")
-async def start(request: Request, body: StartBody, idempotency_key: str = "") -> EnqueuedJob:
-    """Enqueue one job."""
-    (job_id,), warnings = await enqueue_jobs(request, [body], idempotency_key)
-    return EnqueuedJob(str(job_id), warnings)
-
-
-async def _enqueue(request: Request, jobs: Sequence[NewJob], idempotency_key: str) -> EnqueuedJobs:
-    """Enqueue the jobs of a request body, and return the API response."""
+async def _enqueue(request: Request, calls: Sequence[NewJob], idempotency_key: str) -> EnqueuedJobs:
+    """Check all jobs, and enqueue them with their declared options."""
     bodies = [
         StartBody(job.name, job.args, like=job.like, options=msgspec.to_builtins(job.options))
-        for job in jobs
+        for job in calls
     ]
-    ids, warnings = await enqueue_jobs(request, bodies, idempotency_key)
-    return EnqueuedJobs(list(map(str, ids)), warnings)
-
-
-async def enqueue_jobs(
-    request: Request, bodies: Sequence[StartBody], idempotency_key: str
-) -> tuple[list[JobId], list[str]]:
-    """Check all jobs, and enqueue them with their declared options; return ids and warnings."""
     jobs = console_of(request).jobs
     warnings = set[str]()
 
@@ -190,7 +172,7 @@ async def enqueue_jobs(
     if is_person(""):
         for job_id, body in zip(ids, bodies, strict=True):
             await jobs.activity.record("start", "job", job_id, body.name)
-    return ids, sorted(warnings)
+    return EnqueuedJobs(list(map(str, ids)), sorted(warnings))
 
 
 async def _read_visible_workers(job_space: JobSpace) -> Sequence[WorkerFunctions]:
@@ -209,12 +191,12 @@ async def _build_new_job(
 ) -> new_job.NewJob:
     """Validate a requested call, and build its job with declared and copied options."""
     args = body.args
-    changes = dict[str, Any]({"queue": body.queue} if body.queue else {})
+    changes: dict[str, Any] = {}
     like = None
     if body.like:
         original = await find_surely(job_space, JobId.parse(body.like))
         args = _restore_unedited_args(args, original)
-        changes = _copy_job_options(original) | changes
+        changes = _copy_job_options(original)
         like = original.job or original.ending
     options = options_from_data(body.options)
     catalog.require(body.name)

@@ -47,7 +47,6 @@ class GroupBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 @operation(
     "GET /errors",
-    released=True,
     answer={
         "groups": [get_type_hints(ErrorGroup) | {"counts": list[int], **_FIRST_FAILURE}],
         "more": int,
@@ -106,7 +105,7 @@ async def list_messages(request: Request, id: str, until_unix_ms: int = 0) -> di
     return await count_messages(console_of(request).jobs.job_space, id, max(until_unix_ms, 0))
 
 
-@operation("GET /jobs/{id}/cause", released=True, answer={"cause": str})
+@operation("GET /jobs/{id}/cause", answer={"cause": str})
 async def show_cause(request: Request, id: Id) -> dict[str, str]:
     """Return the last error of a job with its traceback; "" if the job is gone."""
     status = await find(console_of(request).jobs.job_space, JobId.parse(id))
@@ -132,7 +131,7 @@ def _define_group_operation(verb: str, action: Action) -> Operation:
         return changed | {"after": after}
 
     route = f"POST /errors/{{id}}/{verb}"
-    return operation(route, released=True, name=f"{verb}_group", answer=CHANGED)(change)
+    return operation(route, name=f"{verb}_group", answer=CHANGED)(change)
 
 
 retry_group = _define_group_operation("retry", "retry")

@@ -12,7 +12,7 @@ from coord.workers.codecs.sealing import make_sealer
 from coord.workers.console.api.job_results import Id
 from coord.workers.console.console import Console, console_of
 from coord.workers.console.idempotency import IdempotencyKey, receipts_of
-from coord.workers.console.operation import Body, Done, JsonObject, adapter, operation
+from coord.workers.console.operation import Body, Done, JsonObject, operation
 from coord.workers.console.responses import rounding_warnings
 from coord.workers.console.step_attempts import read_attempts
 from coord.workers.flows.foreseen_waits import foreseen_waits
@@ -25,15 +25,6 @@ from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.operations.signals import is_awaited, signal_warning
 from coord.workers.jobs.store import JobStore
-
-
-class SignalBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A signal: its name and value."""
-
-    signal: str
-    value: Any = None
-    idempotency_key: str | None = None
-    plaintext: bool = False
 
 
 class JobSignal(Body, frozen=True):
@@ -136,12 +127,11 @@ async def signal_job(
     """Send a signal to a durable function, even if it is not waiting for the signal yet."""
     jobs = console_of(request).jobs
     queue = JobId.parse(id).queue
-    signal = SignalBody(body.name, body.value, None, body.plaintext)
     stored_signal = StoredSignal(None, [])
 
     async def send(client: JobClient) -> None:
         nonlocal stored_signal
-        stored_signal = await _send_signal(request, id, signal, client)
+        stored_signal = await _send_signal(request, id, body, client)
 
     if idempotency_key:
         receipt_prefix = jobs.places.receipts + f"{queue}:/".encode()
@@ -153,14 +143,8 @@ async def signal_job(
     return stored_signal
 
 
-@adapter("POST /jobs/{id}/signal")
-async def signal(request: Request, id: Id, body: SignalBody) -> StoredSignal:
-    """Send a signal."""
-    return await _send_signal(request, id, body, console_of(request).jobs.client)
-
-
 async def _send_signal(
-    request: Request, job: str, body: SignalBody, client: JobClient
+    request: Request, job: str, body: JobSignal, client: JobClient
 ) -> StoredSignal:
     """Store a signal through `client`, and report whether the job was waiting for it."""
     console = console_of(request)
@@ -168,20 +152,20 @@ async def _send_signal(
     seal = make_sealer(await _choose_codecs(request, body))
     status = await find_if_allowed(job_space, JobId.parse(job))
     await JobStore(client, job_space.places, job_space.timer, seal=seal).signal(
-        job, body.signal, body.value, by=console.person, idempotency_key=body.idempotency_key
+        job, body.name, body.value, by=console.person
     )
-    warnings = (signal_warning(status, body.signal), *rounding_warnings(request))
-    return StoredSignal(is_awaited(status, body.signal), list(filter(None, warnings)))
+    warnings = (signal_warning(status, body.name), *rounding_warnings(request))
+    return StoredSignal(is_awaited(status, body.name), list(filter(None, warnings)))
 
 
-@operation("POST /jobs/{id}/wake", released=True, name="wake_job", answer={"state": str})
+@operation("POST /jobs/{id}/wake", name="wake_job", answer={"state": str})
 async def wake(request: Request, id: Id) -> JsonObject:
     """Run a delayed job now."""
     console = console_of(request)
     return {"state": (await console.jobs.wake(JobId.parse(id), by=console.user)).value}
 
 
-@operation("POST /jobs/{id}/redo", released=True, name="redo_step", answer={"forgotten": Any})
+@operation("POST /jobs/{id}/redo", name="redo_step", answer={"forgotten": Any})
 async def redo(request: Request, id: Id, body: StepBody) -> JsonObject:
     """Delete the journal records from a step onwards, so that those steps run again."""
     console = console_of(request)
@@ -191,7 +175,6 @@ async def redo(request: Request, id: Id, body: StepBody) -> JsonObject:
 
 @operation(
     "POST /jobs/{id}/answer",
-    released=True,
     name="answer_step",
     answer={"step": str, "warnings?": list[str]},
 )
@@ -205,7 +188,7 @@ async def answer(request: Request, id: Id, body: StepBody) -> JsonObject:
     return {"step": step} | ({"warnings": warnings} if warnings else {})
 
 
-@operation("POST /jobs/{id}/resolve", released=True, name="resolve_job")
+@operation("POST /jobs/{id}/resolve", name="resolve_job")
 async def resolve(request: Request, id: Id, body: ChoiceBody) -> Done:
     """Resolve a suspended job by choosing how it continues."""
     console = console_of(request)
@@ -214,7 +197,7 @@ async def resolve(request: Request, id: Id, body: ChoiceBody) -> Done:
     return Done()
 
 
-@operation("POST /jobs/{id}/resolve/all", released=True, answer={"done": int})
+@operation("POST /jobs/{id}/resolve/all", answer={"done": int})
 async def resolve_all(request: Request, id: Id, body: ChoiceBody) -> JsonObject:
     """Resolve all jobs that are suspended for the same cause as this one."""
     console = console_of(request)
@@ -222,7 +205,7 @@ async def resolve_all(request: Request, id: Id, body: ChoiceBody) -> JsonObject:
     return {"done": await _make_flow_store(console).resolve_all(id, body.choice, by=console.user)}
 
 
-async def _choose_codecs(request: Request, body: SignalBody | StepBody) -> Codecs | None:
+async def _choose_codecs(request: Request, body: JobSignal | StepBody) -> Codecs | None:
     """Return the codecs with which to encode a signal or step result for the requested job.
 
     Raises:

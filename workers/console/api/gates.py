@@ -69,7 +69,7 @@ class Nothing(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """An empty request body."""
 
 
-@operation("GET /gates", released=True, answer=[_GATE])
+@operation("GET /gates", answer=[_GATE])
 async def list_gates(request: Request) -> list[dict[str, Any]]:
     """Return all gates sorted by name. The first 100 include the status of their conditions."""
     gates = console_of(request).gates
@@ -85,7 +85,7 @@ async def list_gates(request: Request) -> list[dict[str, Any]]:
     return rows
 
 
-@operation("GET /gates/{name}", released=True, answer=_GATE | {"history": list[JsonObject]})
+@operation("GET /gates/{name}", answer=_GATE | {"history": list[JsonObject]})
 async def show_gate(request: Request, name: str) -> dict[str, Any]:
     """Return one gate with the status of its conditions and its history."""
     gates = console_of(request).gates
@@ -93,7 +93,7 @@ async def show_gate(request: Request, name: str) -> dict[str, Any]:
     return {**explanation, "history": as_json(await gates.history(name))}
 
 
-@operation("POST /gates/{name}/set", released=True, answer=_GATE)
+@operation("POST /gates/{name}/set", answer=_GATE)
 async def set_gate(request: Request, name: str, body: Declared) -> dict[str, Any]:
     """Create or replace a gate. Without `keep`, the gate closes and its signals are deleted."""
     console = console_of(request)
@@ -118,7 +118,7 @@ async def set_gate(request: Request, name: str, body: Declared) -> dict[str, Any
     return _explanation_to_json(await console.gates.explain(name))
 
 
-@operation("POST /gates/{name}/signal", released=True, name="signal_gate", answer=_GATE)
+@operation("POST /gates/{name}/signal", name="signal_gate", answer=_GATE)
 async def signal(request: Request, name: str, body: Signalled) -> dict[str, Any]:
     """Send a signal to a gate, or withdraw a signal."""
     console = console_of(request)
@@ -130,7 +130,7 @@ async def signal(request: Request, name: str, body: Signalled) -> dict[str, Any]
     return _explanation_to_json(await console.gates.explain(name))
 
 
-@operation("POST /gates/{name}/open", released=True, answer=_GATE)
+@operation("POST /gates/{name}/open", answer=_GATE)
 async def open_gate(request: Request, name: str, body: ShownGate) -> dict[str, Any]:
     """Open a gate manually."""
     console = console_of(request)
@@ -139,7 +139,7 @@ async def open_gate(request: Request, name: str, body: ShownGate) -> dict[str, A
     return _explanation_to_json(await console.gates.explain(name))
 
 
-@operation("POST /gates/{name}/shut", released=True, answer=_GATE)
+@operation("POST /gates/{name}/shut", answer=_GATE)
 async def shut_gate(request: Request, name: str, body: Nothing) -> dict[str, Any]:
     """Close a gate manually. It may reopen immediately if its conditions are met."""
     console = console_of(request)

@@ -144,12 +144,8 @@ class JobsToChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     dry_run: bool = False
 
 
-ActionBody = JobsToChange
-
-
 @operation(
     "GET /jobs",
-    released=True,
     query=Match,
     answer={"jobs": [JOB_ROW], "after": str, "left?": int, "searched?": int},
 )
@@ -177,7 +173,6 @@ async def list_jobs(
 
 @operation(
     "GET /bulk/jobs/count",
-    released="/jobs/count",
     query=Match,
     answer={"count": int, "after": str, "revision": int, "functions?": dict[str, int]},
 )
@@ -202,7 +197,7 @@ async def count_jobs(
     return {"count": len(page.jobs), "after": page.after, "revision": revision, **functions}
 
 
-@operation("GET /jobs/{id}/details", released="/jobs/{id}", answer=_DETAILS)
+@operation("GET /jobs/{id}/details", answer=_DETAILS)
 async def show_job(request: Request, id: Id, full: bool = False) -> dict[str, Any]:
     """Return all details of a job, and what it waits for.
 
@@ -271,7 +266,7 @@ def _last_error_line(status: JobStatus) -> str:
     return short_headline(failure.cause, ERROR_LINE_CHARS_MAX) if failure else ""
 
 
-@operation("GET /jobs/{id}/log", released=True, events={"log": LogPiece, "end": LogEnd})
+@operation("GET /jobs/{id}/log", events={"log": LogPiece, "end": LogEnd})
 async def follow_output(request: Request, id: Id) -> Response:
     """Send the log of a running job as it is written, as server-sent events."""
     console = console_of(request)
@@ -331,8 +326,7 @@ def _define_bulk_operation(action: Action) -> Operation:
         return changed | {"after": after}
 
     route = f"POST /bulk/jobs/{action}"
-    released_path = f"/jobs/{action}"
-    return operation(route, released=released_path, name=f"{action}_jobs", answer=CHANGED)(change)
+    return operation(route, name=f"{action}_jobs", answer=CHANGED)(change)
 
 
 retry_jobs, cancel_jobs, delete_jobs, wake_jobs = map(_define_bulk_operation, get_args(Action))

@@ -16,7 +16,7 @@ from coord.workers.jobs.logs import log_so_far
 from coord.workers.jobs.queries.lookup import find_surely
 
 
-@operation("GET /live", released=True, name="follow_news", events={"news": Notification})
+@operation("GET /live", name="follow_news", events={"news": Notification})
 async def follow(request: Request, topic: str = "all") -> Response:
     """Send an event immediately, and another after each change to a topic."""
     notifications = console_of(request).feed.listen(topic)
@@ -33,13 +33,13 @@ async def follow(request: Request, topic: str = "all") -> Response:
     return event_stream(events())
 
 
-@operation("GET /live/last", released=True)
+@operation("GET /live/last")
 async def last_news(request: Request, topic: str = "all") -> Notification:
     """Return the last event of `/live`, without waiting for another."""
     return await console_of(request).feed.last(topic)
 
 
-@operation("GET /jobs/{id}/log/last", released=True, answer={"text": str | None, "is_cut?": bool})
+@operation("GET /jobs/{id}/log/last", answer={"text": str | None, "is_cut?": bool})
 async def last_output(request: Request, id: Id) -> dict[str, object]:
     """Return the end of a running job's log; None if no worker sends it.
 

@@ -18,7 +18,6 @@ from coord.workers.overview.text import as_json, head
 
 @operation(
     "GET /overview",
-    released=True,
     name="show_overview",
     answer={
         "head": [{"text": str, "bad": bool}],

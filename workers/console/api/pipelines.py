@@ -18,7 +18,6 @@ from coord.workers.console.operation import (
     Body,
     JsonObject,
     Wait,
-    adapter,
     operation,
 )
 from coord.workers.console.responses import read_request_catalog
@@ -138,13 +137,6 @@ class Decision(Body, frozen=True):
     dry_run: bool = False
 
 
-class SignalBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A signal to send to the gates of a pipeline."""
-
-    signal: str
-    message: str = ""
-
-
 class ChangedPipeline(msgspec.Struct):
     """The ID of the pipeline that was changed."""
 
@@ -157,8 +149,6 @@ class RetriedPipeline(ChangedPipeline, omit_defaults=True):
     plan: tuple[str, ...] = ()
 
 
-CancelBody = CancelPipeline
-RetryBody = RetryPipeline
 PIPELINE_ROW = {
     **{"id": str, "name": str, "title": str, "state": str, "cause": str, "schedule": str},
     **{"user": str, "started_unix_ms": int, "ended_unix_ms": int, "info": JsonObject | None},
@@ -171,7 +161,7 @@ _STAGE = {
 }
 
 
-@operation("GET /pipelines", released=True, answer={"pipelines": [PIPELINE_ROW], "after": str})
+@operation("GET /pipelines", answer={"pipelines": [PIPELINE_ROW], "after": str})
 async def list_pipelines(
     request: Request,
     ended: bool = False,
@@ -213,7 +203,6 @@ async def list_approvals(request: Request, id: tuple[str, ...] = ()) -> dict[str
 
 @operation(
     "GET /pipelines/{id}/details",
-    released="/pipelines/{id}",
     answer=PIPELINE_ROW
     | {"retries": int, "outdated_by?": str, "replaced_by?": str, "stages": [_STAGE]},
 )
@@ -329,13 +318,6 @@ async def signal_pipeline(
     return ChangedPipeline(id)
 
 
-@adapter("POST /pipelines/{id}/signal")
-async def signal(request: Request, id: Id, body: SignalBody, idempotency_key: str = "") -> object:
-    """Send a signal to the gates of a pipeline."""
-    signal_body = PipelineSignal(body.signal, body.message)
-    return await signal_pipeline.handler(request, id, signal_body, idempotency_key)
-
-
 @operation("POST /pipelines/{id}/reject")
 async def reject_pipeline(
     request: Request, id: Id, body: RejectPipeline, idempotency_key: IdempotencyKey = ""
@@ -350,7 +332,7 @@ async def reject_pipeline(
     return ChangedPipeline(id)
 
 
-@operation("POST /pipelines/{id}/retry", released=True, name="retry_pipeline")
+@operation("POST /pipelines/{id}/retry", name="retry_pipeline")
 async def retry(
     request: Request, id: Id, body: RetryPipeline, idempotency_key: IdempotencyKey = ""
 ) -> RetriedPipeline:
@@ -413,7 +395,7 @@ async def give_up_job(request: Request, id: str, body: Decision) -> RetriedPipel
     return RetriedPipeline(str(id))
 
 
-@operation("POST /pipelines/{id}/cancel", released=True, name="cancel_pipeline")
+@operation("POST /pipelines/{id}/cancel", name="cancel_pipeline")
 async def cancel(request: Request, id: Id, body: CancelPipeline) -> ChangedPipeline:
     """Cancel a pipeline. It ends once its running jobs and its cleanup have finished."""
     console = console_of(request)

@@ -43,7 +43,7 @@ class LimitBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     cost: str = ""
 
 
-@operation("GET /queues", released=True, answer={"queues": [_QUEUE], "count": int})
+@operation("GET /queues", answer={"queues": [_QUEUE], "count": int})
 async def list_queues(request: Request, search: str = "") -> dict[str, Any]:
     """Return the 200 queues that most need attention, with their workers, and the total count.
 
@@ -59,7 +59,7 @@ async def list_queues(request: Request, search: str = "") -> dict[str, Any]:
     }
 
 
-@operation("GET /queues/{name}", released=True, answer=_QUEUE)
+@operation("GET /queues/{name}", answer=_QUEUE)
 async def show_queue(request: Request, name: str) -> dict[str, Any]:
     """Return one queue with its workers."""
     jobs = console_of(request).jobs
@@ -67,7 +67,7 @@ async def show_queue(request: Request, name: str) -> dict[str, Any]:
     return _queue_to_json(view, await read_live_workers(jobs.client, jobs.places))
 
 
-@operation("POST /queues/{name}/pause", released=True, name="pause_queue", answer=_CLOSED_REASONS)
+@operation("POST /queues/{name}/pause", name="pause_queue", answer=_CLOSED_REASONS)
 async def pause(request: Request, name: str, body: ReasonBody) -> dict[str, Any]:
     """Pause a queue; its running jobs continue."""
     console = console_of(request)
@@ -75,7 +75,7 @@ async def pause(request: Request, name: str, body: ReasonBody) -> dict[str, Any]
     return {"queue": name, "shut": (await console.jobs.view(name)).shut}
 
 
-@operation("POST /queues/{name}/resume", released=True, name="resume_queue", answer=_CLOSED_REASONS)
+@operation("POST /queues/{name}/resume", name="resume_queue", answer=_CLOSED_REASONS)
 async def resume(request: Request, name: str, body: ReasonBody) -> dict[str, Any]:
     """Resume a queue. If it is still closed, `shut` in the response lists the reasons."""
     console = console_of(request)
@@ -83,13 +83,13 @@ async def resume(request: Request, name: str, body: ReasonBody) -> dict[str, Any
     return {"queue": name, "shut": (await console.jobs.view(name)).shut}
 
 
-@operation("GET /limits", released=True, answer=[_LIMIT])
+@operation("GET /limits", answer=[_LIMIT])
 async def list_limits(request: Request) -> list[dict[str, Any]]:
     """Return all limits that have a rule or jobs."""
     return [_limit_to_json(view) for view in await console_of(request).limits.list()]
 
 
-@operation("POST /limits/{name}/set", released=True, answer=_LIMIT)
+@operation("POST /limits/{name}/set", answer=_LIMIT)
 async def set_limit(request: Request, name: str, body: LimitBody) -> dict[str, Any]:
     """Set the rule of a limit; it takes effect immediately."""
     limits = console_of(request).limits
@@ -100,7 +100,7 @@ async def set_limit(request: Request, name: str, body: LimitBody) -> dict[str, A
     return _limit_to_json(await limits.show(name))
 
 
-@operation("POST /limits/{name}/remove", released=True, answer={"name": str, "removed": bool})
+@operation("POST /limits/{name}/remove", answer={"name": str, "removed": bool})
 async def remove_limit(request: Request, name: str) -> dict[str, Any]:
     """Remove the rule of a limit."""
     check_rule_name(name)
@@ -135,7 +135,6 @@ def _limit_to_json(view: LimitView) -> dict[str, Any]:
 
 @operation(
     "GET /demand",
-    released=True,
     name="show_demand",
     answer={"jobs": int, "ready": int, "running": int},
 )

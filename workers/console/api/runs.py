@@ -14,7 +14,6 @@ from coord.workers.console.idempotency import IdempotencyKey, receipts_of
 from coord.workers.console.operation import (
     Body,
     JsonObject,
-    adapter,
     operation,
 )
 from coord.workers.console.responses import rounding_warnings
@@ -83,12 +82,6 @@ class NewBackfill(Period, frozen=True):
     revision: int | None = None
 
 
-class BackfillBody(NewBackfill, frozen=True):
-    """A backfill. `dry_run` returns the plan and starts nothing."""
-
-    dry_run: bool = False
-
-
 class BackfillPlan(msgspec.Struct):
     """Scheduled times, such as those that a backfill would run, as a list and as readable text.
 
@@ -155,16 +148,7 @@ async def list_runs(request: Request, name: Name, limit: RunsLimit = PAGE_RUNS) 
     return {"runs": runs, "backfill": backfill_json}
 
 
-@adapter("GET /schedules/{name}/runs")
-async def list_runs_with_offsets(
-    request: Request, name: Name, limit: RunsLimit = PAGE_RUNS
-) -> object:
-    """Return the runs of a schedule, with "+00:00" in place of "Z"."""
-    response = await list_runs.handler(request, name, limit)
-    return response | {"runs": [run | {"due": run["due"].isoformat()} for run in response["runs"]]}
-
-
-@operation("GET /schedules/{name}/grid", released=True)
+@operation("GET /schedules/{name}/grid")
 async def show_grid(
     request: Request,
     name: Name,
@@ -231,23 +215,6 @@ async def start_backfill(
     return StartedBackfill(int(receipt.value) if receipt else 0, warnings)
 
 
-@adapter("POST /schedules/{name}/backfill")
-async def start_or_plan(request: Request, name: Name, body: BackfillBody) -> JsonObject:
-    """Start or plan a backfill; return its scheduled times."""
-    warnings = rounding_warnings(request)
-    if body.dry_run:
-        plan = await plan_backfill.handler(request, name, body)
-        due_times = plan.dues
-        warnings = warnings + plan.warnings
-    else:
-        due_times = await _start(request, name, body, warnings)
-    times_json = {
-        "dues": [due.isoformat() for due in due_times],
-        "text": ", ".join(due_lines(due_times)),
-    }
-    return {"name": name, **times_json, "warnings": warnings}
-
-
 async def _start(
     request: Request,
     name: str,
@@ -284,14 +251,14 @@ async def backfill_outdated(request: Request, name: Name, body: OutdatedBackfill
     return BackfillChain(due_times, warnings)
 
 
-@operation("POST /schedules/{name}/backfill/pause", released=True, answer={"name": str})
+@operation("POST /schedules/{name}/backfill/pause", answer={"name": str})
 async def pause_backfill(request: Request, name: Name) -> JsonObject:
     """Pause a backfill, so that it starts no more runs."""
     await console_of(request).schedules.pause_backfill(name)
     return {"name": name}
 
 
-@operation("POST /schedules/{name}/backfill/resume", released=True, answer={"name": str})
+@operation("POST /schedules/{name}/backfill/resume", answer={"name": str})
 async def resume_backfill(request: Request, name: Name, body: ShownBackfill) -> JsonObject:
     """Resume a paused backfill."""
     await _check_backfill_unchanged(request, name, body.period)
@@ -299,9 +266,7 @@ async def resume_backfill(request: Request, name: Name, body: ShownBackfill) -> 
     return {"name": name}
 
 
-@operation(
-    "POST /schedules/{name}/backfill/cancel", released=True, answer={"name": str, "cancelled": int}
-)
+@operation("POST /schedules/{name}/backfill/cancel", answer={"name": str, "cancelled": int})
 async def cancel_backfill(request: Request, name: Name, body: ShownBackfill) -> JsonObject:
     """Cancel a backfill and its unfinished runs. Return the number of cancelled runs."""
     await _check_backfill_unchanged(request, name, body.period)

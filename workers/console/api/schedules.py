@@ -3,7 +3,6 @@
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from datetime import datetime
-from functools import partial
 from itertools import islice
 from typing import Annotated, Any
 
@@ -12,7 +11,6 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 from starlette.requests import Request
 
-from coord.aliases import from_data
 from coord.errors import ErrorCode, Misuse, Refused
 from coord.workers.console.console import Console, console_of, schedules_with_app
 from coord.workers.console.idempotency import IdempotencyKey, receipts_of
@@ -21,7 +19,6 @@ from coord.workers.console.operation import (
     After,
     Body,
     JsonObject,
-    adapter,
     operation,
 )
 from coord.workers.console.responses import (
@@ -70,7 +67,7 @@ from coord.workers.schedules.queries.listing import (
     read_last_run,
     read_missed_since,
 )
-from coord.workers.schedules.schedule import CatchUp, Edit, Overlap, Rule, Schedule
+from coord.workers.schedules.schedule import Edit, Rule, Schedule
 from coord.workers.schedules.settings import (
     MAPPINGS,
     checked_settings,
@@ -265,73 +262,6 @@ class TryBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     settings: Settings | UnsetType = UNSET
 
 
-class SetBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Changes to a schedule; missing fields keep their values. A request may have any setting.
-
-    Attributes:
-        job: name of the job function.
-        args: all its arguments; those shown as hidden keep their values.
-        revision: the revision of the schedule that was edited, 0 for a new one. If it has changed
-            since, the request is refused. None to overwrite any revision.
-        why: the reason, for the history.
-        others: as in a schedule and its job.
-    """
-
-    job: str | UnsetType = UNSET
-    args: dict[str, object] | UnsetType = UNSET
-    rule: Rule | UnsetType = UNSET
-    queue: str | UnsetType = UNSET
-    priority: int | UnsetType = UNSET
-    overlap: Overlap | UnsetType = UNSET
-    catch_up: CatchUp | UnsetType = UNSET
-    catch_up_ms: int | UnsetType = UNSET
-    jitter_ms: int | UnsetType = UNSET
-    expires_ms: int | UnsetType = UNSET
-    attempts_max: int | UnsetType = UNSET
-    soft_limit_ms: int | UnsetType = UNSET
-    hard_limit_ms: int | UnsetType = UNSET
-    result_ttl_ms: int | UnsetType = UNSET
-    tags: tuple[str, ...] | UnsetType = UNSET
-    revision: int | None = None
-    why: str = ""
-    total_limit_ms: int | UnsetType = UNSET
-    hard_cancel: bool | UnsetType = UNSET
-
-    def schedule(self, name: str, old: Schedule | None) -> Schedule:
-        """Return the changed schedule.
-
-        Raises:
-            Misuse: a new schedule has no job or no rule.
-        """
-        settings = {
-            field: value
-            for field in self.__struct_fields__
-            if (value := getattr(self, field)) is not UNSET
-        }
-        del settings["revision"], settings["why"]
-        return _apply_edit(name, old, Catalog(), ScheduleEdit(settings=settings), all_args=True)
-
-
-class ActionBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Options of the other requests.
-
-    Attributes:
-        why: the reason, for the history.
-        to: the version to restore with `undo`; None for the previous one.
-        overlap: `run` starts a job even if the previous one is still running.
-        due, params, again: for `run`; see `ScheduleStore.run`.
-        revision: the expected revision, as in `set`. A pause ignores it.
-    """
-
-    why: str = ""
-    to: int | None = None
-    overlap: bool = False
-    due: str | None = None
-    again: bool = False
-    params: dict[str, object] = {}
-    revision: int | None = None
-
-
 @operation("GET /schedules", answer={"schedules": [_ROW], "count": int, "after": str})
 async def search_schedules(
     request: Request,
@@ -367,7 +297,7 @@ async def list_schedule_names(
     }
 
 
-@operation("GET /schedules/{name}", released=True, answer=_DETAILS)
+@operation("GET /schedules/{name}", answer=_DETAILS)
 async def show_schedule(request: Request, name: Name) -> dict[str, Any]:
     """Return one schedule with its upcoming runs, recent jobs and history.
 
@@ -439,9 +369,7 @@ async def _read_with_history(
         listed = relisted
 
 
-@operation(
-    "POST /rules/preview", released="/schedules/try", answer={"rule": str, **_SIDE, **_MONTH}
-)
+@operation("POST /rules/preview", answer={"rule": str, **_SIDE, **_MONTH})
 async def try_rule(request: Request, body: TryBody, month: str = "") -> dict[str, Any]:
     """Preview the upcoming runs of a rule, and its runs in a `month`. Nothing is saved."""
     if body.rule is not UNSET and body.settings is UNSET:
@@ -504,7 +432,7 @@ async def preview_schedule(
     return await _build_preview(request, name, body, month, await _read_copy(request, body.like))
 
 
-@operation("POST /schedules/{name}/pause", released=True)
+@operation("POST /schedules/{name}/pause")
 async def pause_schedule(
     request: Request, name: Name, body: Pause, idempotency_key: IdempotencyKey = ""
 ) -> Stopped:
@@ -539,7 +467,7 @@ async def take_back_skips(
     )
 
 
-@operation("POST /schedules/{name}/resume", released=True)
+@operation("POST /schedules/{name}/resume")
 async def resume_schedule(
     request: Request, name: Name, body: Resume, idempotency_key: IdempotencyKey = ""
 ) -> Edited:
@@ -554,7 +482,7 @@ async def resume_schedule(
     return replace(edited, warnings=warnings)
 
 
-@operation("POST /schedules/{name}/remove", released=True)
+@operation("POST /schedules/{name}/remove")
 async def remove_schedule(
     request: Request, name: Name, body: Removal, idempotency_key: IdempotencyKey = ""
 ) -> Stopped:
@@ -565,7 +493,7 @@ async def remove_schedule(
     )
 
 
-@operation("POST /schedules/{name}/undo", released=True, name="undo_edit")
+@operation("POST /schedules/{name}/undo", name="undo_edit")
 async def undo(
     request: Request, name: Name, body: UndoEdit, idempotency_key: IdempotencyKey = ""
 ) -> Edited:
@@ -598,7 +526,7 @@ async def run_schedule(
     return StartedRun(name, str(run_id), warnings)
 
 
-@operation("GET /signature", released=True, answer=_SIGNATURE)
+@operation("GET /signature", answer=_SIGNATURE)
 async def show_signature(request: Request, job: str = "") -> dict[str, Any]:
     """Return the names of all known functions, and the JSON Schema and queue of `job`."""
     catalog = await read_request_catalog(request)
@@ -624,64 +552,6 @@ async def show_signature(request: Request, job: str = "") -> dict[str, Any]:
             if parameter.kind not in (parameter.VAR_KEYWORD, parameter.VAR_POSITIONAL)
         ],
     }
-
-
-@adapter("GET /schedules")
-async def list_schedules(request: Request) -> list[JsonObject]:
-    """Return all schedules with their upcoming runs."""
-    store = console_of(request).schedules
-    drift = await store.drift()
-    return [
-        _schedule_to_json(listed) | declared_json(drift.get(listed.schedule.name))
-        for listed in await store.list()
-    ]
-
-
-@adapter("POST /schedules/{name}/set")
-async def set_schedule(
-    request: Request, name: Name, body: JsonObject, idempotency_key: str = ""
-) -> Edited:
-    """Create or change a schedule."""
-    edit = _parse_unversioned_edit(body)
-    change = partial(_apply_edit, name, edit=edit, all_args=True)
-    return await _update_schedule(
-        request=request,
-        name=name,
-        body=edit,
-        idempotency_key=idempotency_key,
-        change=change,
-        revision=edit.revision,
-    )
-
-
-@adapter("POST /schedules/{name}/preview")
-async def preview_edit(request: Request, name: Name, body: JsonObject, month: str = "") -> object:
-    """Return what `set` would change for the same body."""
-    return await _build_preview(
-        request, name, _parse_unversioned_edit(body), month, None, all_args=True
-    )
-
-
-@adapter("POST /schedules/{name}/run")
-async def run(request: Request, name: Name, body: ActionBody, idempotency_key: str = "") -> object:
-    """Enqueue the job of a schedule now; return its id."""
-    new_run = NewRun(body.overlap, body.due, body.params, body.revision, body.again)
-    started = await run_schedule.handler(request, name, new_run, idempotency_key)
-    return {"name": name, "job": started.id, "warnings": started.warnings}
-
-
-def _parse_unversioned_edit(body: JsonObject) -> ScheduleEdit:
-    """Parse a body of the unversioned API, in which the settings are top-level fields."""
-    settings = dict(body)
-    try:
-        edit_fields = {
-            field: settings.pop(field)
-            for field in settings.keys() & {"revision", "why", "unset", "next_period"}
-        }
-        options = from_data(settings.pop("options", {}), dict[str, Any])
-        return replace(from_data(edit_fields, ScheduleEdit), settings=settings | options)
-    except msgspec.ValidationError as error:
-        raise Misuse(f"the body is invalid: {error}", ErrorCode.INVALID_OPTION) from None
 
 
 def _build_edit_options(
@@ -774,8 +644,6 @@ async def _build_preview(
     edit: ScheduleEdit,
     month: str,
     template: Schedule | None,
-    *,
-    all_args: bool = False,
 ) -> JsonObject:
     """Return the changes, upcoming runs and warnings of an edit, without saving it."""
     console = console_of(request)
@@ -785,7 +653,7 @@ async def _build_preview(
     if edit.revision not in (None, revision):
         raise ScheduleChanged(name, revision)
     catalog = await read_request_catalog(request) if edit.settings or edit.unset else Catalog()
-    edited = _apply_edit(name, stored or template, catalog, edit, all_args=all_args)
+    edited = _apply_edit(name, stored or template, catalog, edit)
     check_schedule(edited)
     preview = await console.schedules.preview(stored, edited, next_period=edit.next_period)
     edited = preview.schedule
@@ -883,13 +751,10 @@ def _flatten_settings(schedule: Schedule) -> dict[str, Any]:
     return settings
 
 
-def _apply_edit(
-    name: str, old: Schedule | None, catalog: Catalog, edit: ScheduleEdit, *, all_args: bool = False
-) -> Schedule:
+def _apply_edit(name: str, old: Schedule | None, catalog: Catalog, edit: ScheduleEdit) -> Schedule:
     """Return `old` with an edit applied, or a new schedule if `old` is None. Nothing is saved.
 
-    Values that the user saw redacted keep their stored values. With `all_args`, the edit's
-    arguments replace the stored arguments instead of being merged into them.
+    Values that the user saw redacted keep their stored values.
     """
     if edit.unset and old is None:
         raise Misuse("unset can only be used with an existing schedule", ErrorCode.INVALID_OPTION)
@@ -909,8 +774,7 @@ def _apply_edit(
         function = settings.get("job", stored_settings.get("job", ""))
         settings["args"] = catalog.from_json(function, settings["args"])
     if old is not None:
-        replaced_args = {"args": settings["args"]} if all_args and "args" in settings else {}
-        settings = with_entries(old, settings, edit.unset) | replaced_args
+        settings = with_entries(old, settings, edit.unset)
     return with_settings(name, old, settings, catalog)
 
 

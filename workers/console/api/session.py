@@ -55,7 +55,7 @@ def _set_cookie(request: Request, response: Response, name: str, value: str) -> 
     )
 
 
-@operation("GET /rights", released=True, answer=dict[str, bool | list[str]])
+@operation("GET /rights", answer=dict[str, bool | list[str]])
 async def show_rights(request: Request) -> dict[str, Any]:
     """Return the changes that the user may make, with any restriction to certain queues."""
     return dict(await find_rights(console_of(request)))

@@ -32,7 +32,6 @@ _SUMMARY = JOB_ROW | {"started_unix_ms": int, "spans": [{"from": int, "to": int,
 
 @operation(
     "GET /pipelines/{id}/stages/{stage}",
-    released=True,
     name="list_stage_jobs",
     answer={"jobs": [_SUMMARY], "after": str},
 )
@@ -63,7 +62,6 @@ async def list_jobs(request: Request, id: str, stage: str, after: After = "") ->
 
 @operation(
     "GET /pipelines/{id}/stages/{stage}/jobs/{job}",
-    released=True,
     name="show_stage_job",
     answer=_SUMMARY | {"arguments": Any, "result": Any, "attempts": [ATTEMPT]},
 )

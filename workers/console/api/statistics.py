@@ -32,7 +32,7 @@ _STATISTICS = {
 }
 
 
-@operation("GET /functions", released=True, answer=[_FIGURES | {"name": str}])
+@operation("GET /functions", answer=[_FIGURES | {"name": str}])
 async def list_functions(request: Request, queue: str = "") -> list[dict[str, Any]]:
     """Return the functions that have run, or that a live worker knows, with their totals."""
     console = console_of(request)
@@ -53,7 +53,7 @@ async def list_functions(request: Request, queue: str = "") -> list[dict[str, An
     ]
 
 
-@operation("GET /statistics", released=True, answer=_STATISTICS)
+@operation("GET /statistics", answer=_STATISTICS)
 async def show_statistics(request: Request, queue: str = "", name: str = "") -> dict[str, Any]:
     """Return statistics for a `queue`, a function `name` or all jobs, in total and by period."""
     console = console_of(request)

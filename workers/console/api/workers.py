@@ -31,7 +31,7 @@ class EmptyBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """An empty request body."""
 
 
-@operation("GET /workers", released=True, answer=[_WORKER])
+@operation("GET /workers", answer=[_WORKER])
 async def list_workers(request: Request) -> list[dict[str, Any]]:
     """Return the live workers by name, with their running jobs and known functions."""
     jobs = console_of(request).jobs
@@ -47,7 +47,6 @@ async def list_workers(request: Request) -> list[dict[str, Any]]:
 
 @operation(
     "GET /members",
-    released=True,
     answer={"leader": str, "members": list[JsonObject], "listed": list[JsonObject]},
 )
 async def list_members(request: Request) -> dict[str, Any]:
@@ -78,7 +77,7 @@ def _define_worker_operation(command: WorkerCommand) -> Operation:
 
     route = f"POST /workers/{{name}}/{command.value}"
     answer = {"worker": str, "told_to": str}
-    return operation(route, released=True, name=f"{command.value}_worker", answer=answer)(end)
+    return operation(route, name=f"{command.value}_worker", answer=answer)(end)
 
 
 drain_worker = _define_worker_operation(WorkerCommand.DRAIN)

@@ -52,7 +52,7 @@ const readRights = async () => ((await getSession()).logged_in ? get("/api/v1/ri
 /** Whether the user may send a change to a path. For jobs this can depend on the queue. */
 export function isAllowed(path, queue = null) {
   const [group, ...rest] = path
-    .replace(/^\/api\/(v1\/)?(bulk\/)?/, "")
+    .replace(/^\/api\/v1\/(bulk\/)?/, "")
     .replace(/signals$/, "signal")
     .split("/");
   const allowed = rights.allowed[`${group}/${rest.at(-1)}`] ?? rights.allowed[group] ?? true;

@@ -230,7 +230,7 @@ export const isSecondClick = (event) => event.detail > 1;
 export function subjectOf(path, { ids = null }) {
   if (ids) return ids.length === 1 ? `job ${ids[0]}` : plural(ids.length, "job");
   if (path.includes("/bulk/")) return `the matching ${path.split("/bulk/")[1].split("/")[0]}`;
-  const [group, name] = path.replace(/^\/api\/(v1\/)?/, "").split("/");
+  const [group, name] = path.replace(/^\/api\/v1\//, "").split("/");
   return `${group.slice(0, -1)} ${decodeURIComponent(name)}`;
 }
 

@@ -229,7 +229,7 @@ async function askForNews(current) {
   status.outage &&= topic ? status.outage : "";
   if (!topic) return false;
   try {
-    const { watch, number, lost, log_in: needsLogIn } = await get(`/api/live/last?topic=${topic}`, NEWS_MS);
+    const { watch, number, lost, log_in: needsLogIn } = await get(`/api/v1/live/last?topic=${topic}`, NEWS_MS);
     status.outage = lost && !needsLogIn ? `The cluster is not responding (${lost}).` : "";
     // Behind a load balancer, each console counts for itself.
     if (!current.news || current.news.size > WATCHES_MAX) current.news = new Map();

@@ -75,7 +75,7 @@ spec:
         ignoreNullValues: "false"
         threshold: {{ quote $worker.slots }}
     {{- else }}
-    {{- $page := printf "console.%s.svc:7480/api/demand" $.Release.Namespace }}
+    {{- $page := printf "console.%s.svc:7480/api/v1/demand" $.Release.Namespace }}
     {{- if eq (include "coord.demandSource" $) "steward" }}
     {{- if not $.Values.steward.enabled }}
     {{- fail "autoscaling needs steward.enabled, monitoring.prometheusUrl, or a console with plain HTTP" }}

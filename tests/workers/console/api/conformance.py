@@ -18,8 +18,8 @@ def main(program: str, *options: str) -> int:
         console(endpoints, Path(folder), "--decode") as served,
     ):
         bearer = f"Bearer {tokens['operator']}"
-        nightly = {"job": "total", "rule": {"type": "cron", "line": "0 3 1 * *"}}
-        url = f"{served.address}/api/schedules/nightly/set"
+        nightly = {"name": "nightly", "settings": {"job": "total", "cron": "0 3 1 * *"}}
+        url = f"{served.address}/api/v1/schedules"
         httpx.post(url, json=nightly, headers={"authorization": bearer}).raise_for_status()
         config = Path(__file__).with_name("schemathesis.toml")
         command = [Path(program).absolute(), "--config-file", config, "run", "--checks", "all"]

@@ -147,7 +147,8 @@ def test_a_temporary_token_expires_and_a_cookie_alone_does_not_count(api, monkey
     with browse(reaching(api.endpoints, SPACE), SPACE, app) as browser:
 
         def status(token):
-            return browser.http.get("/api/queues", headers=api.headers(token)).status_code
+            headers = browser.headers | api.headers(token)
+            return browser.http.get("/api/v1/queues", headers=headers).status_code
 
         assert status(api.root.token(ttl=600)) == 200
         short = api.root.token(ttl=0.3)
@@ -229,8 +230,7 @@ def test_a_whole_batch_can_be_dropped(api, queue):
     ("path", "body"),
     [
         ("/jobs", '{"name": "pay", "args": %s}'),
-        ("/../jobs/start", '{"name": "pay", "args": %s}'),
-        ("/../schedules/pay/set", '{"job": "pay", "cron": "@yearly", "paused": true, "args": %s}'),
+        ("/schedules/pay/preview", '{"settings": {"job": "pay", "cron": "@yearly", "args": %s}}'),
         (
             "/pipelines",
             '{"pipeline": {"name": "p", "stages": [{"name": "s", "jobs": '
@@ -288,11 +288,6 @@ def test_a_batch_that_stops_at_a_unique_key_says_how_far_it_came(api, queue):
     for _ in range(2):
         failure = api("/batches", twins, 409, key=queue)
         assert (failure["outcome"], failure["error"].count("1 of the 2")) == ("partly done", 1)
-
-
-def test_the_released_route_takes_a_token_and_a_key(api, queue):
-    api.repeated("/../jobs/start", {"name": "echo", "queue": queue}, user="enqueuer")
-    assert api.count(queue) == 1
 
 
 def test_an_invalid_batch_enqueues_nothing(api, queue):
@@ -358,7 +353,7 @@ def test_a_signal_arrives_once_and_a_stream_resumes(api):
     assert [data["result"] for _, data in events] == [["x", "y"]]
     api(f"{job}/signals", second, key="2")
     api(f"{job}/signals", second, 409)
-    assert api(f"/../activity?text={job.removeprefix('/jobs/')}")["records"] == []
+    assert api(f"/activity?text={job.removeprefix('/jobs/')}")["records"] == []
     assert (api(f"{job}/state/phase"), api(f"{job}/state/other")) == ({"value": "listening"}, {})
 
 
@@ -368,7 +363,7 @@ def test_a_pipeline_is_started_once_approved_and_read(api, size):
     stage = {"name": "say", "jobs": jobs, "gate": {"type": "signal", "name": "go"}}
     body = {"pipeline": {"name": "p", "stages": [stage]}, "due": "2026-01-02", "params": {"a": 1}}
     path = "/pipelines/" + api.repeated("/pipelines", body, user="enqueuer")["id"]
-    assert [f"/pipelines/{each['id']}" for each in api("/../pipelines")["pipelines"]] == [path]
+    assert [f"/pipelines/{each['id']}" for each in api("/pipelines")["pipelines"]] == [path]
     assert "there are: go" in api(f"{path}/signals", {"name": "og"}, 422)["error"]
     api.repeated(f"{path}/signals", {"name": "go"})
     assert api(f"{path}?wait=50")["state"] == "done"
@@ -382,7 +377,7 @@ def test_a_pipeline_is_started_once_approved_and_read(api, size):
 
 def test_a_backfill_is_not_repeated_after_its_end(api):
     path, days = "/schedules/nightly", {"first": "2026-01-01", "last": "2026-01-02"}
-    api(f"/..{path}/set", {"job": "total", "rule": {"type": "cron", "line": "0 3 1,2 1 *"}})
+    api("/schedules", {"name": "nightly", "settings": {"job": "total", "cron": "0 3 1,2 1 *"}})
     dues = api(f"{path}/backfill/plan", days)["dues"]
     assert api.repeated(f"{path}/backfill", days, user="planner", key="b")["total"] == 2
     until(lambda: not api(f"{path}/runs")["backfill"], "it has not ended")
@@ -399,14 +394,12 @@ def test_a_backfill_is_not_repeated_after_its_end(api):
             {"pipeline": {"name": "p", "stages": [{"name": "s", "jobs": [{"name": "echo"}]}]}},
         ),
         ("/schedules/{}/backfill", {"first": far_day(2025), "last": far_day(2025)}),
-        ("/../schedules/{}/backfill", {"first": far_day(2025), "last": far_day(2025)}),
-        ("/../schedules/{}/run", {}),
     ],
 )
 def test_a_rounded_parameter_is_warned_of(api, queue, path, body):
     yearly = {"type": "cron", "line": far_cron(3)}
     schedule = {"job": "total", "queue": queue, "rule": yearly, "params": {"rate": 0.5}}
-    api(f"/../schedules/{queue}/set", schedule)
+    api("/schedules", {"name": queue, "settings": schedule})
     text = json.dumps(body | {"params": {"rate": 1.5}}).replace("1.5", "1.50000000000000000001")
     headers = api.headers() | {"content-type": "application/json"}
     reply = api.http.post(api.urls[0] + path.format(queue), content=text, headers=headers)
@@ -417,7 +410,7 @@ def test_a_rounded_parameter_is_warned_of(api, queue, path, body):
 
 def test_a_backfill_is_paused_resumed_and_cancelled(api, queue):
     path, yearly = f"/schedules/{queue}", {"type": "cron", "line": far_cron(3)}
-    api(f"/..{path}/set", {"job": "total", "queue": queue, "rule": yearly})
+    api("/schedules", {"name": queue, "settings": {"job": "total", "queue": queue, "rule": yearly}})
     started = api(f"{path}/backfill", {"first": far_day(2023), "last": far_day(2025)})
     assert started == {"total": 3, "warnings": []}
     for action, paused in (("pause", True), ("resume", False)):

@@ -30,7 +30,7 @@ def waiting(browser):
     return browser.call(partial(browser.jobs.counts, "default"))[State.READY]
 
 
-@pytest.mark.parametrize("how", ["plain", "keyed", "old route"])
+@pytest.mark.parametrize("how", ["plain", "keyed"])
 def test_a_backfill_reports_the_runs_it_skips(browser, how):
     create(browser, "n", cron="0 9 * * *")
     assert browser.post(f"{AT}/n/run", due="2025-12-20", dry_run=True)["plan"] == [
@@ -38,7 +38,7 @@ def test_a_backfill_reports_the_runs_it_skips(browser, how):
     ]
     assert waiting(browser) == 0
     browser.post(f"{AT}/n/run", due="2025-12-20")
-    path = f"{'/api/schedules' if how == 'old route' else AT}/n/backfill"
+    path = f"{AT}/n/backfill"
     post = partial(keyed, browser, path, "k") if how == "keyed" else partial(browser.post, path)
     (warning,) = post(first="2025-12-20", last="2025-12-21")["warnings"]
     assert warning.startswith("1 due time is skipped")

@@ -118,7 +118,7 @@ def test_console_stays_available_until_enter_is_pressed(corpus: Path) -> None:
         told = (line.decode().split() for line in process.stderr)
         address = next(words[2] for words in told if words[:2] == ["console", "at"])
         next(words for words in told if "Enter" in words)
-        with urlopen(f"{address}/api/pipelines?ended") as reply:
+        with urlopen(f"{address}/api/v1/pipelines?ended=true") as reply:
             assert len(json.load(reply)["pipelines"]) == 2
         os.write(person, b"\n")
         process.stderr.read()
