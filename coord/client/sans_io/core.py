@@ -139,7 +139,6 @@ class ClientCore:
             self.routes.took(address, len(payload))
         if type(frame) is WriteReply:
             self.routes.believe(frame.leader)
-            self.watches.note_replies(frame.replies)
             if lane := self._claimer(frame.writer):
                 lane.received(frame, now_ms)
             else:
@@ -148,7 +147,6 @@ class ClientCore:
             if lane := self._claimer(frame.writer):
                 lane.received(frame, now_ms)
         elif type(frame) is ReadReply:
-            self.watches.note_replies(frame.replies)
             self.reads.replied(frame, now_ms)
         elif type(frame) is WatchEvents:
             self.watches.events(address, frame, len(payload), now_ms)
@@ -162,7 +160,6 @@ class ClientCore:
                 if is_own:
                     self.greeting = frame
                     self.leases.on_incarnation(frame.incarnation)
-                    self.watches.on_incarnation(frame.incarnation)
                 if is_own and self.authenticator.is_due(address, frame):
                     self.routes.lock(address)
                     self.authenticator.wanted(address, now_ms)
@@ -225,8 +222,6 @@ class ClientCore:
         self.watches.node_ready(now_ms)
 
     def _link_lost(self, address: str, now_ms: float) -> None:
-        if self.routes.is_cut_off:  # the members may return with older data
-            self.watches.forget_revisions()
         self.authenticator.link_lost(address)
         self.writes.link_lost(address, now_ms)
         self.reads.link_lost(address, now_ms)

@@ -30,7 +30,6 @@ from coord.protocol.frames import (
     WatchProgress,
 )
 from coord.protocol.model import Event
-from coord.protocol.requests import Reply
 
 # Received bytes are reported at least this often.
 CREDIT_STEP_BYTES = limits.WATCH_WINDOW_BYTES // 8
@@ -50,7 +49,7 @@ class Meter:
     open_receipts: int = 0
     """How many of its frames are in a backlog."""
     confirmed: int = 0
-    """Number of the last watch confirmed by the node, which creates them in order."""
+    """Number of the last watch confirmed by the node, which creates them roughly in order."""
     confirmed_at_tick: int = 0
     moved_ms: float = 0.0
     """When the last progress in creating watches was seen."""
@@ -118,7 +117,6 @@ class HeldWatch:
         backlog_bytes: size of the batches that were delivered and not consumed yet.
         is_paused: it stays cancelled on its node until the backlog is consumed.
         heard_ms: when a node that knew a leader last sent something for it.
-        seen_revision: the highest one that the client had seen when it asked for the watch.
     """
 
     wish: WatchCreate
@@ -136,7 +134,6 @@ class HeldWatch:
     backlog_bytes: int = 0
     is_paused: bool = False
     heard_ms: float = 0.0
-    seen_revision: int = 0
 
 
 class WatchTable:
@@ -158,8 +155,6 @@ class WatchTable:
         self._meters: dict[str, Meter] = {}
         self._number = 0
         self._cancelled: list[tuple[str, WatchCancel]] = []  # messages to send with the next tick
-        self._seen_revision = 0
-        self._incarnation = 0
 
     @property
     def is_waiting(self) -> bool:
@@ -179,24 +174,6 @@ class WatchTable:
         """Whether there are watches on the current connection to `address`."""
         return bool(self._held) and address in self._meters
 
-    def note_replies(self, replies: tuple[Reply, ...]) -> None:
-        """Note the revisions of answers. A later watch "from now on" starts after them."""
-        for reply in replies:
-            if (revision := getattr(reply, "revision", 0)) > self._seen_revision:
-                self._seen_revision = revision
-
-    def forget_revisions(self) -> None:
-        """Forget them, because the cluster may have gone back: a watch would skip new changes."""
-        self._seen_revision = 0
-        for held in self._all():
-            held.seen_revision = 0
-
-    def on_incarnation(self, incarnation: int) -> None:
-        """Notice from a greeting that the cluster was restored."""
-        if incarnation and self._incarnation not in (0, incarnation):
-            self.forget_revisions()
-        self._incarnation = incarnation or self._incarnation
-
     def _all(self) -> tuple[HeldWatch, ...]:
         return (*self._held.values(), *self._unplaced, *self._queued, *self._parked)
 
@@ -205,7 +182,6 @@ class WatchTable:
     def add(self, wish: WatchCreate, sink: WatchSink, now_ms: float) -> HeldWatch:
         """Create a watch; number and start revision in `wish` are replaced each time."""
         held = HeldWatch(wish, sink, wish.start_revision, heard_ms=now_ms)
-        held.seen_revision = self._seen_revision
         self._place(held, now_ms)
         return held
 
@@ -280,12 +256,11 @@ class WatchTable:
             held.attempts = held.timeouts = 0
             held.last_address = ""
             # Fix what "from now on" means, so that a reconnect skips nothing.
-            revision = frame.revision
             if held.next_revision == 0:
-                # A follower may not have applied what another member has already answered.
-                revision = max(revision, held.seen_revision)
-                held.next_revision = revision + 1
-            held.sink.stands(revision)
+                held.next_revision = frame.revision + 1
+                if held.wanted:  # the node reports no progress while a watch waits to start
+                    self.request_progress(held, held.wanted)
+            held.sink.stands(frame.revision)
 
     def events(
         self, address: str, frame: WatchEvents, size_bytes: int, now_ms: float = 0.0
@@ -294,8 +269,6 @@ class WatchTable:
         meter = self._meters.get(address) or Meter(address)
         arrival = Receipt(meter, size_bytes)
         is_led = self._routes.knows_leader(address)
-        if not frame.more and frame.revision > self._seen_revision:
-            self._seen_revision = frame.revision
         for number in frame.watches:
             held = self._at(address, number)
             # A full queue may have cost a watch its confirmation, which tells what "from now on"

@@ -184,7 +184,7 @@ class Intake:
         elif type(frame) is AnswerCredit:
             self._outbox.credit(route, frame.taken_bytes)
         elif type(frame) is WatchCreate:
-            self._streams.create(route, frame, store, now_ms)
+            self._take_watch(route, frame, store, now_ms)
         elif type(frame) is WatchCancel:
             self._streams.cancel(route, frame.watch)
         elif type(frame) is LogIn:
@@ -226,6 +226,16 @@ class Intake:
             self._outbox.refuse(route, node_frames.encode(rejected), rejected.code)
         else:
             self._reads.take(read)
+
+    def _take_watch(self, route: bytes, frame: WatchCreate, store: Store, now_ms: float) -> None:
+        self._streams.create(route, frame, store, now_ms)
+        if not self._streams.awaits_index(route, frame):
+            return
+        if self._reads.waiting_ops >= self._settings.reads_waiting_max:
+            self._streams.give_up(route, frame, ErrorCode.TOO_MANY_REQUESTS)
+        else:
+            deadline_ms = now_ms + self._settings.request_timeout_ms
+            self._reads.take(WaitingRead(route, 0, (), deadline_ms, watch=frame))
 
     def _take_malformed(self, route: bytes, payload: bytes, now_ms: float) -> None:
         salvaged = salvage(payload)

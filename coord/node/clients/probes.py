@@ -68,7 +68,7 @@ class Probes:
             self._consensus.step(Read(context))
         for ready in self._consensus.reads:
             self._reads.indexed(ready.context, ready.index, now_ms)
-        for read in self._reads.ready(self._applier.index):
+        for _, read in self._reads.ready(self._applier.index):
             self._waiting.pop(read.request).answer.put(True)
         for read in self._reads.expired(now_ms):
             self._waiting.pop(read.request).answer.put(False)

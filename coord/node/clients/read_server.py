@@ -118,10 +118,16 @@ class ReadServer:
             self._consensus.reads = []
             for ready in ready_reads:
                 self._reads.indexed(ready.context, ready.index, now_ms)
-        for read in self._reads.ready(self._applier.index):
-            self.answer(read)
+        for index, read in self._reads.ready(self._applier.index):
+            if read.watch is None:
+                self.answer(read)
+            else:
+                self._streams.start_after(read.route, read.watch, index, self._applier.store)
         for read in self._reads.expired(now_ms):
-            self._reject(read, ErrorCode.NO_LEADER)
+            if read.watch is None:
+                self._reject(read, ErrorCode.NO_LEADER)
+            else:
+                self._streams.give_up(read.route, read.watch, ErrorCode.NO_LEADER)
         for read, reply in self._members.settled(now_ms):
             self._send(read, self._replies(read, changed=reply))
         self._slow_ms = 0.0  # later reads belong to the next loop iteration

@@ -5,9 +5,12 @@ from history in parts, until it has caught up). Events are never dropped: if a c
 its watches become lagging. Only compaction ends a lagging watch, and the client is informed.
 Lagging watches of clients that cannot receive more cost nothing. The events of an entry are encoded
 once for all live watches with the same options.
+
+A watch from now first waits for a read index, like a linearizable read, and starts after that
+entry. This node's own revision would be too low while it is behind or has no leader.
 """
 
-from collections import Counter, OrderedDict
+from collections import Counter, OrderedDict, deque
 from itertools import chain
 
 import attrs
@@ -20,7 +23,7 @@ from coord.node.clients.watch_history import Position, next_part
 from coord.node.settings import NodeSettings
 from coord.protocol.codec import node_frames
 from coord.protocol.frames import WatchCanceled, WatchCreate, WatchCreated, WatchProgress
-from coord.protocol.ids import Revision
+from coord.protocol.ids import LogIndex, Revision
 from coord.protocol.requests import ErrorReply
 from coord.store.state_machine import Store
 from coord.store.watches import EventBatch, WatchIndex, WatchSpec
@@ -28,9 +31,8 @@ from coord.transport.base import ClientListener, SendResult
 from coord.transport.beat import next_beat_ms
 
 _SAFE_EVENTS = 16  # this many events always fit into one message
-
-
 _WATCH_STEPS = 4  # fixed cost of processing a watch, expressed in changes
+_RECENT_ENTRIES = 256  # more than are usually applied while a read index is on its way
 
 
 @attrs.define
@@ -44,6 +46,8 @@ class _Watch:
     progress: bool
     position: Position
     serial: int = 0
+    waiting_request: WatchCreate | None = None
+    """The request of a watch from now, until it has started; it is neither live nor lagging."""
 
 
 @attrs.define
@@ -79,6 +83,8 @@ class Streams:
         self._early: dict[tuple[bytes, int], int] = {}
         """Watches that start at a future revision."""
         self._next_early = 0  # the least of them
+        self._recent_entries: deque[tuple[int, int]] = deque(maxlen=_RECENT_ENTRIES)
+        """The index and first revision of the last entries that have changed keys."""
         self._notices: dict[tuple[bytes, int], WatchCanceled] = {}
         """Notifications of ended watches that did not fit into the queue."""
         self.progress_at_ms = 0.0
@@ -104,9 +110,12 @@ class Streams:
         """Whether pump() has work: a lagging watch whose client can receive more."""
         return bool(self._notices or self._movable or (self._early and self._has_early(store)))
 
-    def create(self, route: bytes, wish: WatchCreate, store: Store, now_ms: float) -> None:
-        """Start a watch, or refuse it with a WatchCanceled that has the reason."""
-        wish, denied = self._guard.authorize_watch(route, wish)
+    def create(self, route: bytes, request: WatchCreate, store: Store, now_ms: float) -> None:
+        """Accept a watch, or refuse it with a WatchCanceled that has the reason.
+
+        A watch from now then `awaits_index`. Any other starts immediately.
+        """
+        wish, denied = self._guard.authorize_watch(route, request)
         if self._guard.is_in_doubt:
             denied = ErrorReply(int(ErrorCode.NO_LEADER), "this member is still catching up")
         if denied is not None:
@@ -130,18 +139,55 @@ class Streams:
             return
         filters = (wish.no_put, wish.no_delete, wish.subfolder)
         spec = WatchSpec(wish.key, wish.range_end, wish.prev_kv, *filters)
-        start = wish.start_revision or store.revision + 1
-        stream.watches[wish.watch] = _Watch(spec, wish.progress, Position(start))
-        self._send(route, WatchCreated(wish.watch, store.revision))
-        if route not in self._streams:
+        held = _Watch(spec, wish.progress, Position(wish.start_revision))
+        stream.watches[wish.watch] = held
+        if wish.start_revision:
+            self._start(route, WatchCreated(wish.watch, store.revision), store)
+        else:
+            held.waiting_request = request
+
+    def awaits_index(self, route: bytes, request: WatchCreate) -> bool:
+        """Whether this request was accepted, and has not started, ended or been replaced."""
+        stream = self._streams.get(route)
+        held = stream.watches.get(request.watch) if stream is not None else None
+        return held is not None and held.waiting_request is request
+
+    def start_after(
+        self, route: bytes, request: WatchCreate, index: LogIndex, store: Store
+    ) -> None:
+        """Start a watch from now after its read index, which the store must have reached."""
+        if not self.awaits_index(route, request):
+            return
+        # Later entries may be applied already, such as a write that was sent behind the request.
+        start = store.revision + 1
+        for entry_index, first_revision in reversed(self._recent_entries):
+            if entry_index <= index or first_revision <= store.compact_revision:
+                break
+            start = first_revision
+        held = self._streams[route].watches[request.watch]
+        held.waiting_request = None
+        held.position = Position(start)
+        self._start(route, WatchCreated(request.watch, Revision(start - 1)), store)
+
+    def give_up(self, route: bytes, request: WatchCreate, code: ErrorCode) -> None:
+        """Refuse a watch from now that gets no read index; its client tries another node."""
+        if self.awaits_index(route, request):
+            self._end(route, request.watch)
+            self._refuse(route, request.watch, code, "")
+
+    def _start(self, route: bytes, created: WatchCreated, store: Store) -> None:
+        self._send(route, created)
+        stream = self._streams.get(route)
+        if stream is None:
             return  # the send found the connection gone
+        start = stream.watches[created.watch].position.revision
         if start == store.revision + 1:
-            self._go_live(route, wish.watch)
+            self._go_live(route, created.watch)
         elif start <= store.revision:
-            self._lag(route, stream, wish.watch)
+            self._lag(route, stream, created.watch)
         else:
             self._next_early = min(self._next_early, start) if self._early else start
-            self._early[route, wish.watch] = start
+            self._early[route, created.watch] = start
 
     def reauthorize(self) -> None:
         """End watches that are no longer permitted; call this after changes of permissions."""
@@ -208,7 +254,10 @@ class Streams:
 
     def publish(self, store: Store, first: int, last: int) -> None:
         """Send the events of the newly applied revisions `first` to `last` to the live watches."""
-        if first > last or not self._owners:
+        if first > last:
+            return
+        self._recent_entries.append((store.applied_index, first))
+        if not self._owners:
             return
         if first <= store.bulky_revision:
             self.all_fall_behind(Revision(first - 1))  # each watch then looks for its own events

@@ -5,6 +5,7 @@ All reads of a loop iteration share one leadership confirmation (Raft thesis, 6.
 
 import attrs
 
+from coord.protocol.frames import WatchCreate
 from coord.protocol.ids import LogIndex
 from coord.protocol.requests import ErrorReply, ReadOp
 
@@ -22,6 +23,13 @@ class WaitingRead:
     deadline_ms: float
     is_judged: bool = False
     """Whether `ops` was already checked for permissions."""
+    watch: WatchCreate | None = None
+    """Instead of `ops`: a watch from now, which starts after the read index."""
+
+    @property
+    def count(self) -> int:
+        """How many reads it counts as."""
+        return len(self.ops) if self.watch is None else 1
 
 
 class Reads:
@@ -46,7 +54,7 @@ class Reads:
     def take(self, read: WaitingRead) -> None:
         """Accept a linearizable read."""
         self._new.append(read)
-        self.waiting_ops += len(read.ops)
+        self.waiting_ops += read.count
 
     def next_context(self, now_ms: float) -> int | None:
         """Assign the reads of this iteration to a new context for a read index.
@@ -84,13 +92,13 @@ class Reads:
             self._failing_since_ms = None
             self._indexed.append((index, group))
 
-    def ready(self, applied: LogIndex) -> list[WaitingRead]:
-        """Remove and return the reads whose index has been applied."""
+    def ready(self, applied: LogIndex) -> list[tuple[LogIndex, WaitingRead]]:
+        """Remove and return the reads whose index has been applied, each with that index."""
         if not self._indexed:
             return []
-        ready = [read for index, group in self._indexed if index <= applied for read in group]
+        ready = [(index, group) for index, group in self._indexed if index <= applied]
         self._indexed = [(index, group) for index, group in self._indexed if index > applied]
-        return self._leave(ready)
+        return [(index, read) for index, group in ready for read in self._leave(group)]
 
     def expired(self, now_ms: float) -> list[WaitingRead]:
         """Remove and return the reads without an index at their deadline.
@@ -114,5 +122,5 @@ class Reads:
         return self._retry_at_ms
 
     def _leave(self, reads: list[WaitingRead]) -> list[WaitingRead]:
-        self.waiting_ops -= sum([len(read.ops) for read in reads])
+        self.waiting_ops -= sum([read.count for read in reads])
         return reads

@@ -152,7 +152,6 @@ class SimClient:
         # With many lanes, pause longer, so that one client does not dominate a run.
         self._think_ms = swarm.think_ms * max(1, self.lanes // 4)
         self._writer = 0
-        self._seen_revision = 0  # in answers, since it last had no connection
 
     def _credentials(self, network: MemoryNetwork) -> Credentials:
         """Return the credentials of some clients; the others have a certificate."""
@@ -170,6 +169,9 @@ class SimClient:
             self._think()
         for _ in range(self._watch_count):
             self._schedule.after(self._rng.uniform(0, 1_000) * self._swarm.time_scale, self._watch)
+        if self._watch_count:  # and one from now, while members may be behind or restarting
+            delay_ms = self._rng.uniform(0, self._swarm.fault_ms)
+            self._schedule.after(delay_ms, lambda: self._watch(start_revision=0))
         self._forge_later()
         if self._rng.random() < self._swarm.restarts:
             self._schedule.after(self._rng.uniform(500, self._swarm.fault_ms), self._restart)
@@ -186,7 +188,6 @@ class SimClient:
         for record in self.watches:
             record.cut_off = record.cut_off or record.compact_revision is None
         old.close()
-        self._seen_revision = 0
         for address in list(self._channels):
             self.close_channel(address)
         self._core.start(self._schedule.now_ms)
@@ -274,7 +275,6 @@ class SimClient:
                 self._workload.refused()
         else:
             self._workload.observe(request, outcome)
-            self._seen_revision = max(self._seen_revision, getattr(outcome, "revision", 0))
             if (
                 isinstance(outcome, LeaseGrantReply)
                 and self._rng.random() < self._swarm.kept_leases
@@ -325,7 +325,7 @@ class SimClient:
             no_put=rng.random() < 0.1,
             no_delete=rng.random() < 0.1,
         )
-        record = WatchRecord(watch_spec, seen_revision=self._seen_revision)
+        record = WatchRecord(watch_spec, seen_revision=self._history.answered_revision)
         self.watches.append(record)
         asked = WatchCreate(
             0,
@@ -342,14 +342,6 @@ class SimClient:
         )
         self._open_watches.append(self._core.watch(asked, sink, self._schedule.now_ms))
         self._wake()
-
-    def _excuse_watches(self) -> None:
-        """A client without any connection cannot know whether its revisions still hold."""
-        if self._core.routes.is_cut_off:
-            self._seen_revision = 0
-            for record in self.watches:
-                if record.newest_when_made is None:
-                    record.seen_revision = 0
 
     def _consume_later(self, receipt: BatchReceipt) -> None:
         delay_ms = self._rng.choice((0.0, 0.0, 5.0, 400.0)) * self._swarm.time_scale
@@ -439,7 +431,6 @@ class SimClient:
                     self._core.linked(address, now_ms)
                 else:
                     self._core.unlinked(address, now_ms)
-                    self._excuse_watches()
             for payload in channel.receive(1_000):
                 self._core.received(address, payload, now_ms)
         again_ms = self._core.flush(now_ms)
@@ -458,5 +449,4 @@ class SimClient:
 
     def _ticked(self) -> None:
         self._core.tick(self._schedule.now_ms)
-        self._excuse_watches()
         self._turn()

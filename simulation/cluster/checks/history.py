@@ -57,6 +57,8 @@ class History:
 
     def __init__(self) -> None:
         self.calls: list[Call] = []
+        self.answered_revision = 0
+        """The highest revision in any answer so far."""
         self._place = 0
 
     def call(
@@ -85,3 +87,4 @@ class History:
             call.error = outcome
         else:
             call.reply = outcome
+            self.answered_revision = max(self.answered_revision, getattr(outcome, "revision", 0))

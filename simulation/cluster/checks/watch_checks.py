@@ -2,7 +2,8 @@
 
 The guarantees are those of etcd: ordered, unique, atomic (a revision is never split), reliable (no
 event is missing), resumable (the first event is the first that matches), and correct filters,
-previous values and compaction errors.
+previous values and compaction errors. In addition, a watch from now starts after every revision
+that was in an answer to any client before the watch was requested.
 """
 
 from collections.abc import Mapping, Sequence
@@ -46,7 +47,7 @@ class WatchRecord:
     told_ms: list[float] = attrs.field(factory=list)
     """The time of each batch."""
     seen_revision: int = 0
-    """The highest revision in the answers that its client had when it made the watch."""
+    """The highest revision that any client had got in an answer when the watch was requested."""
 
     def observe(self, events: tuple[Event, ...], revision: int, now_ms: float = 0.0) -> None:
         """Note one batch."""
@@ -171,6 +172,11 @@ def _first_owed(
     if starts and starts[0] <= record.seen_revision:
         raise WatchViolation(f"from now on: told of {starts[0]}, had seen {record.seen_revision}")
     if record.newest_when_made is not None:
+        if record.newest_when_made < record.seen_revision:
+            raise WatchViolation(
+                f"from now on: began after {record.newest_when_made}, "
+                f"had seen {record.seen_revision}"
+            )
         starts.append(record.newest_when_made + 1)
     return min(starts) if starts else None
 

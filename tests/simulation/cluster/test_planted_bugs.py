@@ -193,3 +193,17 @@ def _failure_with_two_leaders(seed: int) -> str:
     except Violation as violation:
         return str(violation)
     return ""
+
+
+def test_a_watch_from_now_that_starts_without_a_read_index_is_noticed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    streams = coord.node.clients.streams.Streams
+    create = streams.create
+
+    def create_and_start(self: Any, route: bytes, request: Any, store: Any, now_ms: float) -> None:
+        create(self, route, request, store, now_ms)
+        self.start_after(route, request, store.applied_index, store)
+
+    monkeypatch.setattr(streams, "create", create_and_start)
+    _notices(_whole, 40, "from now on")

@@ -6,9 +6,7 @@ from coord.client.sans_io.watches import BACKLOGS_MAX, CREDIT_STEP_BYTES
 from coord.errors import CoordError, ErrorCode, HistoryCompacted, Misuse
 from coord.protocol.codec import node_frames
 from coord.protocol.frames import (
-    PROTOCOL_VERSION,
     Hello,
-    HelloReply,
     WatchCancel,
     WatchCanceled,
     WatchCreate,
@@ -16,11 +14,9 @@ from coord.protocol.frames import (
     WatchCredit,
     WatchEvents,
     WatchProgress,
-    WriteReply,
 )
 from coord.protocol.model import Cause, Event, EventKind, KeyValue
-from coord.protocol.requests import Put, PutReply
-from simulation.cluster.harness.client_script import CLUSTER, Bench, Sink
+from simulation.cluster.harness.client_script import Bench, Sink
 
 pytestmark = pytest.mark.quick
 
@@ -461,48 +457,11 @@ def test_a_watch_whose_confirmation_is_lost_has_all_events_after_the_start_it_re
     assert (sink.created, sink.events) == ([44], [event(45), event(46)])
 
 
-def _after_own_write(*addresses: str) -> Bench:
-    bench = Bench(*addresses)
-    bench.ready(*addresses)
-    bench.write(Put(b"k"))
-    bench.open_writer()
-    ((address, frame),) = bench.writes()
-    bench.acknowledge(address, frame, PutReply(12))
-    return bench
-
-
-def _first_revisions(bench: Bench, sink: Sink) -> list[int]:
-    """Let a member at revision 10 confirm the watch, and then apply 11 to 13."""
-    ((address, create),) = bench.watch_creates()
-    bench.receive(address, WatchCreated(create.watch, 10))
-    bench.receive(address, events(create.watch, 13, event(11), event(12), event(13)))
-    return [each.kv.mod_revision for each in sink.events]
-
-
-def test_watch_from_now_skips_what_the_client_has_seen_at_another_member() -> None:
-    bench = _after_own_write(A, B)
-    sink = bench.watch(WISH)
-    assert _first_revisions(bench, sink) == [13]
-    assert sink.created == [12]
-
-
-def test_watch_from_now_reports_a_write_that_is_answered_before_its_confirmation() -> None:
-    bench = _after_own_write(A, B)
-    sink = bench.watch(WISH)
-    bench.receive(B, WriteReply(5, 1, 0, (PutReply(13),)))
-    assert _first_revisions(bench, sink) == [13]
-
-
-def test_watch_from_now_misses_nothing_in_a_cluster_that_returns_with_older_data() -> None:
-    bench = _after_own_write(A)
-    bench.unlink(A)
+def test_progress_that_was_requested_before_a_watch_from_now_started_is_requested_again() -> None:
+    bench = Bench(A)
     bench.ready(A)
-    assert _first_revisions(bench, bench.watch(WISH)) == [11, 12, 13]
-
-
-def test_watch_from_now_misses_nothing_in_a_restored_cluster() -> None:
-    bench = _after_own_write(A)
-    for incarnation in (1, 2):
-        greeting = HelloReply(PROTOCOL_VERSION, CLUSTER, 1, 1, 1, 1, (), incarnation=incarnation)
-        bench.receive(A, greeting)
-    assert _first_revisions(bench, bench.watch(WISH)) == [11, 12, 13]
+    held = bench.core.watch(WISH, Sink(bench.core), bench.now_ms)
+    bench.core.watches.request_progress(held, 0)
+    bench.taken(WatchCredit)
+    bench.receive(A, WatchCreated(held.number, 10))
+    assert bench.taken(WatchCredit) == [(A, WatchCredit(0, (held.number,)))]

@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from coord.errors import ErrorCode
+from coord.node.log.reads import GIVE_UP_MS
 from coord.protocol.frames import ReadFrame, ReadReply, WatchCanceled, WatchCreate, WatchCreated
 from coord.protocol.requests import Put, Range, Status
 from coord.raft.messages import HardState, Heartbeat, Membership
@@ -56,7 +57,17 @@ def test_member_requires_login_after_catching_up() -> None:
 def test_without_users_a_member_answers_before_it_has_a_leader() -> None:
     node, _ = restarted(LoneNode)
     assert list(map(type, answers(node, ReadFrame(1, True, (Range(b"k"),))))) == [ReadReply]
-    assert WatchCreated in map(type, answers(node, WatchCreate(1, b"k")))
+    assert WatchCreated in map(type, answers(node, WatchCreate(1, b"k", start_revision=2)))
+
+
+def test_a_watch_from_now_is_refused_by_a_member_that_finds_no_leader() -> None:
+    node, _ = restarted(LoneNode)
+    assert answers(node, WatchCreate(1, b"k")) == []
+    for _ in range(3):
+        node.clock.advance(GIVE_UP_MS)
+        node.node.turn()
+    assert WatchCanceled(1, 0, ErrorCode.NO_LEADER) in node.clients.take(ROUTE)
+    assert node.node.parts.streams.count == 0
 
 
 def test_before_its_first_tick_a_member_does_not_report_the_uptime_of_its_machine(monkeypatch):

@@ -47,7 +47,9 @@ class _World:
         self._index = 0
 
     def watch(self, route: bytes, wish: WatchCreate, now_ms: float = 0.0) -> None:
+        """Create a watch on a node that is up to date."""
         self.streams.create(route, wish, self.store, now_ms)
+        self.streams.start_after(route, wish, self.store.applied_index, self.store)
 
     def write(self, *ops: WriteOp) -> None:
         """Apply one entry and publish it, as the node does."""
@@ -78,6 +80,49 @@ def test_watch_from_now_sees_only_later_changes() -> None:
     assert world.clients.take(_A) == [WatchCreated(1, 2)]
     world.write(Put(b"k", b"new"), Put(b"other"))
     assert world.events(_A) == [(1, 3, b"k")]
+
+
+def test_watch_from_now_starts_exactly_after_its_read_index() -> None:
+    world = _World()
+    request = WatchCreate(1, b"k")
+    world.streams.create(_A, request, world.store, 0.0)
+    world.write(Put(b"k", b"replayed"))
+    index = world.store.applied_index
+    world.write(DeleteRange(b"missing"))
+    world.write(Put(b"k", b"sent behind the request"))
+    world.streams.send_progress_of(_A, (1,), world.store)
+    assert world.clients.take(_A) == []
+    world.streams.start_after(_A, request, index, world.store)
+    assert world.clients.take(_A) == [WatchCreated(1, 2)]
+    world.pump()
+    assert world.events(_A) == [(1, 3, b"k")]
+
+
+def test_watch_from_now_does_not_start_in_compacted_history() -> None:
+    world = _World()
+    request = WatchCreate(1, b"k")
+    world.streams.create(_A, request, world.store, 0.0)
+    index = world.store.applied_index
+    for _ in range(3):
+        world.write(Put(b"k"))
+    world.write(Compact(3))
+    world.streams.start_after(_A, request, index, world.store)
+    world.pump()
+    assert world.events(_A) == [(1, 4, b"k")]
+
+
+@pytest.mark.parametrize("is_repeated", [False, True])
+def test_the_read_index_of_an_ended_request_starts_nothing(is_repeated: bool) -> None:
+    world = _World()
+    request = WatchCreate(1, b"k")
+    world.streams.create(_A, request, world.store, 0.0)
+    world.streams.cancel(_A, 1)
+    if is_repeated:
+        world.streams.create(_A, WatchCreate(1, b"k"), world.store, 0.0)
+    world.streams.start_after(_A, request, world.store.applied_index, world.store)
+    world.streams.give_up(_A, request, ErrorCode.NO_LEADER)
+    assert world.clients.take(_A) == []
+    assert world.streams.count == int(is_repeated)
 
 
 def test_identical_watches_of_a_client_share_one_frame() -> None:

@@ -111,7 +111,7 @@ def test_a_follower_tells_at_once_that_a_client_waits_for_changes() -> None:
         return [each.is_followed for each in sent if isinstance(each, Introduce)]
 
     assert told() == []
-    follower.send(WatchCreate(1, b"k"))
+    follower.send(WatchCreate(1, b"k", start_revision=2))
     assert told() == [True, True]  # to both other members
-    follower.send(WatchCreate(2, b"k"))
+    follower.send(WatchCreate(2, b"k", start_revision=2))
     assert told() == []

@@ -23,7 +23,7 @@ def test_all_reads_of_a_turn_share_one_context() -> None:
     assert context == 101
     assert reads.next_context(0.0) is None
     reads.indexed(101, LogIndex(7), 0.0)
-    assert [read.request for read in reads.ready(LogIndex(7))] == [1, 2]
+    assert [read.request for _, read in reads.ready(LogIndex(7))] == [1, 2]
 
 
 def test_a_read_is_not_answered_before_its_index_is_applied() -> None:
