@@ -32,10 +32,8 @@ from coord.client.ops import Text
 from coord.client.retrying import until_answered
 from coord.errors import ErrorCode, Misuse
 from coord.recipes.blobs import BlobStore
-from coord.recipes.builds.builder import Builder, Candidacy
+from coord.recipes.builds.builder import Builder, Candidacy, Result
 from coord.recipes.builds.builder import Compute as Compute
-from coord.recipes.builds.builder import Result as Result
-from coord.recipes.builds.builder import T as T  # released here
 from coord.recipes.builds.targets import checked_target
 from coord.recipes.builds.versions import Built as Built
 from coord.recipes.builds.versions import VersionLost, Versions

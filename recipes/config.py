@@ -30,7 +30,7 @@ from coord.recipes.parts.setting_cache import SettingCache
 from coord.recipes.parts.setting_history import SettingHistory
 from coord.recipes.parts.setting_rejections import report_rejections
 from coord.recipes.parts.setting_values import parse as parse
-from coord.recipes.parts.setting_values import to_bytes as to_bytes
+from coord.recipes.parts.setting_values import to_bytes
 from coord.recipes.view import View
 
 T = TypeVar("T")

@@ -17,7 +17,6 @@ from coord.aliases import Duration, to_ms
 from coord.client import ops
 from coord.client.concurrency.tasks import first_of
 from coord.client.ops import Text
-from coord.client.retrying import RETRY_S as RETRY_S
 from coord.errors import ErrorCode, MaybeDone, Misuse, Refused, Unavailable
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, Put, RangeReply, Txn, TxnOp

@@ -18,7 +18,6 @@ from coord.client import ops
 from coord.client.concurrency.callbacks import check_callback
 from coord.client.concurrency.tasks import first_of
 from coord.client.ops import Text
-from coord.client.retrying import RETRY_S as RETRY_S
 from coord.errors import ErrorCode, Misuse
 from coord.process import forks as process
 from coord.recipes.election import Election, Leadership

@@ -9,7 +9,6 @@ from collections.abc import Callable, Mapping
 
 from coord.client.concurrency.callbacks import check_callback
 from coord.client.ops import Text
-from coord.client.retrying import RETRY_S as RETRY_S
 from coord.protocol.model import Event, KeyValue
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.view import View

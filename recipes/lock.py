@@ -18,7 +18,6 @@ from coord.client import ops
 from coord.client.ops import Text
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply
-from coord.recipes.mirror import PAGE_KEYS as PAGE_KEYS  # released here
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.hold import Hold, Holds
 from coord.recipes.parts.interfaces import KeptLease, KeyStore

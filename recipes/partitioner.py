@@ -21,7 +21,6 @@ from attrs import frozen
 from coord.aliases import Duration, to_ms
 from coord.client import ops
 from coord.client.ops import Text
-from coord.client.retrying import RETRY_S as RETRY_S
 from coord.client.retrying import keep_running
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.model import Cause, Event, EventKind, KeyValue

@@ -18,7 +18,6 @@ import msgspec
 
 from coord.client import ops
 from coord.client.ops import Text
-from coord.client.retrying import RETRY_S as RETRY_S
 from coord.client.retrying import is_closed
 from coord.errors import CoordError
 from coord.protocol.limits import TXN_OPS_MAX

@@ -6,7 +6,6 @@ from collections.abc import Callable
 from itertools import islice
 
 from coord.client.client import Client
-from coord.client.retrying import RETRY_S as RETRY_S
 from coord.client.retrying import is_closed, until_answered
 from coord.client.session import Session
 from coord.errors import CoordError

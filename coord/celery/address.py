@@ -8,8 +8,6 @@ from attrs import evolve, field, frozen
 
 from coord.celery.keys import space_prefix
 from coord.client.config.credentials import Access
-from coord.client.config.url import DEFAULT_PORT as DEFAULT_PORT
-from coord.client.config.url import SCHEMES as SCHEMES
 from coord.client.config.url import is_url, parse_url
 
 _SSL_OPTIONS = {"ca_certs": "cacert", "certfile": "cert", "keyfile": "key"}

@@ -302,11 +302,6 @@ class EntryStore:
 
     # --- entries that Celery times ----------------------------------------------------------
 
-    async def set_next_time(self, entry: BeatEntry) -> None:
-        """Write the next scheduled time of an entry for which coord has no rule; see `plan`."""
-        if isinstance(rule := entry.schedule.rule, Once):
-            await self.plan(entry.schedule.name, rule.at_unix_ms)
-
     async def last_run(self, name: str) -> int:
         """Return the Unix milliseconds when an entry has last run, or else when it was new."""
         reply = await self._client.get(self.keys.last_runs + quoted(name))

@@ -13,13 +13,9 @@ from typing import Any, TypeVar, cast
 
 import coord
 from coord.celery.address import Address
-from coord.celery.outage_retries import RECORDING_S, PatientClient, patience_s, patiently, recording
+from coord.celery.outage_retries import PatientClient, patience_s, patiently
 from coord.client.client import Client
-from coord.client.retrying import RETRY_S as RETRY_S
 from coord.errors import CoordError, ErrorCode, Unavailable
-
-TRIES_AFTER_TASK = round(RECORDING_S / 10)
-"""RECORDING_S in timeouts of the client, for programs that import it."""
 
 R = TypeVar("R")
 log = logging.getLogger("coord.celery")
@@ -87,11 +83,6 @@ class ClusterConnection:
             work.close()
             raise
         return self._portal.run(patiently(work, wait_s) if wait_s else work)
-
-    def run_after_task(self, work: Callable[[], Coroutine[Any, Any, R]]) -> R:
-        """Create a coroutine that records what a task did, and `run` it within `recording`."""
-        with recording():
-            return self.run(work())
 
     def call_soon(self, callback: Callable[..., object], *args: object) -> None:
         """Call a function on the client's thread without waiting; ignored if it is not usable."""

@@ -30,7 +30,6 @@ from coord.celery.unsent import UnsentMessages
 from coord.client import ops
 from coord.client.client import Client
 from coord.client.concurrency.tasks import first_of
-from coord.client.retrying import RETRY_S as RETRY_S
 from coord.client.retrying import keep_running, until_answered
 from coord.client.session import Session
 from coord.errors import CoordError, ErrorCode
@@ -38,7 +37,6 @@ from coord.protocol.limits import CLAIM_KEYS_MAX
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import ClaimReply, RangeReply, TxnOp
 from coord.recipes.delay_queue import DelayQueue, Mover
-from coord.recipes.election import Election
 from coord.recipes.errors import SessionLost
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch
 
@@ -254,11 +252,6 @@ class Consumer:
 
     async def _watch_ended(self) -> None:
         await asyncio.wait((self._watching,))
-
-    async def is_mover(self) -> bool:
-        """Whether this connection moves delayed messages to their queues when they are due."""
-        leader = await Election(self._client, self._keys.mover).leader()
-        return leader is not None and leader.lease == self.lease
 
     async def close(self) -> None:
         """Stop consuming. Messages that were not acknowledged return to their queues."""

@@ -24,19 +24,11 @@ from coord.celery.outage_retries import waiting
 from coord.celery.result_watches import ResultWatches
 from coord.client.concurrency.greenlets import Signal
 from coord.process import forks as process
-from coord.transport.waker import Waker
 
 INTERVAL_S = 1.0
 """How often `on_interval` is called during a wait, as with Redis."""
 
 OnMessage = Callable[[dict[str, Any]], object]
-
-
-class WakeUpEvent(Waker):
-    """A waker under its earlier names, for programs that import it."""
-
-    set = Waker.ring
-    fd = Waker.descriptor
 
 
 @define(eq=False)

@@ -11,7 +11,6 @@ from contextlib import suppress
 from coord.celery.result_store import ResultStore
 from coord.client.client import Client
 from coord.client.concurrency.tasks import first_of
-from coord.client.retrying import RETRY_S as RETRY_S
 from coord.client.retrying import keep_running
 from coord.errors import CoordError
 from coord.protocol.model import KeyValue

@@ -14,10 +14,8 @@ from functools import cache
 from typing import Any
 
 from coord.celery.channel import Channel
-from coord.celery.delayed_commands import PRIORITY as PRIORITY
 from coord.celery.delayed_commands import extend_commands
 from coord.celery.delayed_events import DelayedEvents
-from coord.celery.delayed_tasks import LISTED_MAX as LISTED_MAX
 from coord.celery.patches import wrap_once
 
 DRIVER = "coord"

@@ -71,13 +71,6 @@ def new_dialer(tls: TlsFiles | None = None) -> LoopDialer:
         raise Misuse(str(error), ErrorCode.INVALID_OPTION) from error
 
 
-def libzmq_dialer(tls: TlsFiles | None = None) -> LoopDialer:
-    """Use libzmq whatever COORD_TRANSPORT says; kept for programs of the first releases."""
-    from coord.transport.zeromq_channel import ZmqDialer
-
-    return ZmqDialer(_link_settings(tls))
-
-
 def allow_many_connections() -> None:
     """Raise this process's limit of open files, for a program with thousands of clients."""
     from coord.transport.zmtp import raise_file_limit

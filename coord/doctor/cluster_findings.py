@@ -40,7 +40,6 @@ from coord.doctor.members import Member, leader_text, statuses_of
 from coord.doctor.network_findings import CONTACT, is_cut_off, misses_leader, network_findings
 from coord.doctor.renewal_findings import backup_findings, certificate_findings
 from coord.durations import span_text
-from coord.protocol.limits import SLOW_SYNC_MS as SLOW_SYNC_MS
 from coord.protocol.member_warnings import (
     EXPOSED_PAGE,
     MEMORY_ALARM,

@@ -56,7 +56,6 @@ class Callers:
         nobody: Client,
         member: Member,
         connect: Connect,
-        key: bytes = b"",
         certified: Mapping[str, Client] | None = None,
     ) -> None:
         """Create it without logged-in users.
@@ -65,7 +64,6 @@ class Callers:
             nobody: the client for requests without a log-in.
             member: the member named in answers.
             connect: creates clients for users.
-            key: ignored; see `new_key`.
             certified: the clients of users who log in by certificate, by name.
         """
         self._nobody = Caller(nobody, member, self.log_in)
@@ -218,11 +216,6 @@ class Callers:
         for log_in in list(self._by_token.values()):
             self._forget(log_in)
         await asyncio.gather(*self._closing)
-
-
-def new_key() -> bytes:
-    """Return a random key. Tokens do not need one any more; kept for programs that ask for it."""
-    return secrets.token_bytes(32)
 
 
 def invalid_token() -> Fault:

@@ -90,12 +90,6 @@ class Member:
         self._fresh_until_s = time.monotonic() + _FRESH_S
         return status
 
-    def is_known_to(self, client: Client) -> None:
-        """Use this client from now on, if no other one was answered yet."""
-        if not self.cluster:
-            self._client = client
-            self._refresh_soon()
-
     async def names_leader(self) -> bool:
         """Whether the member knows a leader, as it tells everybody who connects."""
         if self._connect is None:

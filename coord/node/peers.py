@@ -12,7 +12,6 @@ from coord.raft.messages import Member, Message
 
 # The feature level from which every member understands each feature.
 DIRECTORY_LEVEL = 1  # directories in member lists
-USERS_LEVEL = 2  # users and roles; no longer checked
 PACKED_LEVEL = 4  # snapshots with packed keys
 BUDGET_LEVEL = 5  # entries with a budget
 PARTS_LEVEL = 6  # incremental snapshots

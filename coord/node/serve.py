@@ -28,8 +28,6 @@ from coord.node.refusals import rejection
 from coord.node.server.affinity import Affinity
 from coord.node.server.exit_notice import send_exit_notice
 from coord.node.server.exposure import exposure, with_users, without_users
-from coord.node.server.links import CLIENT_LINK as CLIENT_LINK
-from coord.node.server.links import PEER_LINK as PEER_LINK
 from coord.node.server.links import Links, links_of
 from coord.node.server.logging import echo, make_log, report_to
 from coord.node.server.polling import Polling

@@ -100,7 +100,6 @@ DISK_RESERVE_BYTES = 64 * MIB  # kept free in addition to the next snapshot's si
 DISK_RESERVE_BYTES_MIN = 16 * MIB
 SLOW_SYNC_MS = 100.0  # a disk on which half of the log writes take longer is slow
 HASH_SLICE_BYTES = 8 * MIB  # data that members compare at a time, in a fraction of a second
-ALARM_SILENCE_MS = 60_000  # only for Maintenance.alarm_to_lift
 
 assert KEY_BYTES_MAX < VALUE_BYTES_MAX < REQUEST_BYTES_MAX < FRAME_BYTES_MAX
 assert REPLY_BYTES_MAX < ANSWER_WINDOW_BYTES  # a single answer always fits

@@ -15,7 +15,6 @@ from coord.wal.identity import Identity
 from coord.wal.image import LogImage
 from coord.wal.log import OpenSegment
 from coord.wal.reader import LogRead, read_log
-from coord.wal.reader import read_first_head as read_first_head
 from coord.wal.record import Link
 from coord.wal.segment import segment_name
 from coord.wal.watermark import WATERMARK_NAME

@@ -17,7 +17,6 @@ from contextlib import AsyncExitStack
 
 from coord.client import ops
 from coord.client.ops import Text
-from coord.client.retrying import RETRY_S as RETRY_S
 from coord.client.retrying import keep_running, until_answered
 from coord.errors import Misuse
 from coord.protocol.model import EventKind, KeyValue

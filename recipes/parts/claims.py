@@ -22,7 +22,6 @@ from typing import Protocol, runtime_checkable
 
 from coord.client import ops
 from coord.client.concurrency.shield import outlasting
-from coord.client.retrying import RETRY_S as RETRY_S
 from coord.client.retrying import until_answered
 from coord.errors import CoordError, ErrorCode, MaybeDone, Refused
 from coord.protocol.model import KeyValue

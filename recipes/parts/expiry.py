@@ -51,14 +51,13 @@ class ExpiryLeases:
         self._used: dict[int, _Used] = {}
         self._turn = asyncio.Lock()  # one task creates a lease, the others use it
 
-    async def lease_for(self, ttl_ms: int, keys: int = 1, *, endings: int = 0) -> int:
+    async def lease_for(self, ttl_ms: int, keys: int = 1) -> int:
         """Return a lease to put keys under.
 
         Args:
             ttl_ms: how long to keep them at least, in milliseconds. A value outside the range of
                 leases is replaced by the nearest one inside.
             keys: how many keys will be put.
-            endings: the older name of `keys`.
 
         Raises:
             CoordError: no lease could be created.
@@ -67,7 +66,7 @@ class ExpiryLeases:
         if (used := self._usable(kept_ms)) is None:
             async with self._turn:
                 used = self._usable(kept_ms) or await self._grant(kept_ms)
-        used.keys += endings or keys
+        used.keys += keys
         return used.lease
 
     def _usable(self, kept_ms: int) -> _Used | None:

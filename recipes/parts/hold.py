@@ -22,7 +22,6 @@ import attrs
 from coord.client import ops
 from coord.client.concurrency.shield import outlasting
 from coord.client.retrying import OUTAGE, until_answered
-from coord.client.retrying import RETRY_S as RETRY_S
 from coord.errors import CoordError, MaybeDone, NotDone, Refused, Unavailable
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.errors import NotHolder, SessionLost, StillHeld, session_lost

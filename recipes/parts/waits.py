@@ -8,7 +8,6 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, TypeVar
 
 from coord.client.concurrency.tasks import first_of as first_of
-from coord.client.retrying import pause_before_retry as pause_before_retry
 from coord.client.retrying import until_answered
 from coord.errors import ErrorCode, Misuse, Unavailable
 from coord.protocol.model import EventKind

@@ -38,7 +38,6 @@ from coord.workers.overview.values import Overview
 from coord.workers.pipelines.run import RUN_ENDED, Run, label_of
 
 SHOWN_MAX = 200  # findings, and as many approvals
-EXPLAINED_MAX = 20  # only for programs that import it; all gates and pipelines are examined
 ACKNOWLEDGED = "acknowledged"
 _SEVERITY_ORDER = ("error", "warning", "waits", ACKNOWLEDGED)
 _ADVICE = re.compile(f"{SEE}|{FIX}")

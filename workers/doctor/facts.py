@@ -118,7 +118,6 @@ class Facts:
         queues: the queues by name.
         limits: the limits by name.
         due_unix_ms: the scheduled time of the steward's earliest timer; None if there is none.
-        unmoved: always empty; only for programs that read it.
         read_ms: durations of linearizable reads, sorted.
         counts: number of keys by place.
         cluster: facts about the members.
@@ -148,7 +147,6 @@ class Facts:
     queues: tuple[QueueFacts, ...] = ()
     limits: tuple[LimitView, ...] = ()
     due_unix_ms: int | None = None
-    unmoved: frozenset[str] = frozenset()
     read_ms: tuple[float, ...] = ()
     counts: dict[str, int] = field(factory=dict)
     cluster: ClusterFacts = field(factory=ClusterFacts)

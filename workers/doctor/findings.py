@@ -11,9 +11,11 @@ from itertools import zip_longest
 
 from attrs import evolve
 
-from coord.doctor.cluster_findings import LAG_ENTRIES as LAG_ENTRIES
-from coord.doctor.cluster_findings import SLOW_TURN_MS as SLOW_TURN_MS
-from coord.doctor.cluster_findings import cluster_checks, off_text, version_findings
+from coord.doctor.cluster_findings import (
+    cluster_checks,
+    off_text,
+    version_findings,
+)
 from coord.doctor.finding import Finding, Severity, error, note, warning, with_scope
 from coord.durations import span_text
 from coord.workers.builds.reports import build_findings

@@ -16,7 +16,6 @@ import msgspec
 from coord.aliases import ALIAS, AliasedMeta, Duration, milliseconds, seconds
 from coord.durations import parse_ms
 from coord.errors import ErrorCode, error_from
-from coord.recipes.gates.condition_tree import DEPTH_MAX as DEPTH_MAX
 from coord.recipes.gates.condition_tree import Combination, shape_error
 from coord.recipes.gates.condition_tree import leaves as leaves
 from coord.recipes.parts.decoding import UNREADABLE

@@ -18,8 +18,11 @@ from msgspec.structs import replace
 from coord.client import ops
 from coord.protocol.requests import Compare
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, only
-from coord.workers.gates.condition_reads import observe, waited_state, waiting_since_unix_ms
-from coord.workers.gates.condition_reads import queue_place as queue_place
+from coord.workers.gates.condition_reads import (
+    observe,
+    waited_state,
+    waiting_since_unix_ms,
+)
 from coord.workers.gates.condition_watches import triggers
 from coord.workers.gates.conditions import (
     Arrived,

@@ -8,7 +8,6 @@ from collections.abc import Iterator
 import msgspec
 
 from coord.recipes.parts.interfaces import KeyStore
-from coord.workers.gates.condition_reads import queue_place as queue_place
 from coord.workers.gates.condition_warnings import condition_warnings
 from coord.workers.gates.conditions import Evaluation, Signal, leaves, time_text, timeout_ms
 from coord.workers.gates.evaluation import read_gate

@@ -14,7 +14,6 @@ Deciding which job may start:
   terms           the conditions under which a job is admitted (no I/O)
   ledger          tokens that producers have taken without the steward (no I/O)
   demand          estimates how many jobs a rate would admit with more workers
-  fifo            admission strictly by arrival, kept only for programs that import it
 
 Admitting jobs:
   chore, mirror      the steward's loop, and its copy of the keys

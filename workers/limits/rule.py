@@ -18,7 +18,6 @@ from coord.aliases import ALIAS, AliasedMeta, Duration
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.jobs.admission.limit_units import BURST_MS as BURST_MS
 from coord.workers.jobs.admission.limit_units import NUMBER_MAX as NUMBER_MAX
 from coord.workers.jobs.admission.limit_units import burst_of, units_of
 from coord.workers.jobs.calls.checks import check_whole

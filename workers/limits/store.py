@@ -29,7 +29,6 @@ from coord.workers.jobs.lifecycle.transitions import read_admission
 from coord.workers.jobs.operations.ids import resolved
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.limits.bucket import Bucket, decode_bucket, deduct_tokens
-from coord.workers.limits.fifo import Line, order
 from coord.workers.limits.kind import LimitKind
 from coord.workers.limits.ledger import bucket_in, units_after
 from coord.workers.limits.rule import (
@@ -99,11 +98,6 @@ class LimitView:
         """The rule, and the pattern that supplies it, as text for display."""
         text = f"{self.rule or 'no rule'}" + (f", from {self.pattern}" if self.pattern else "")
         return f"{text}, paused by a job" if self.is_paused else text
-
-    @property
-    def line(self) -> Line:
-        """The part of this view that `decide` needs."""
-        return Line(self.room, [job for job, _ in self.waiting])
 
 
 async def read_rules(
@@ -310,7 +304,7 @@ def _build_view(
         bucket=_IN_LEDGER if is_in_ledger else bucket_of(stored, *bucket_and_revision, now_unix_ms),
         admitted=admitted,
         waiting_count=waiting,
-        waiting=tuple(sorted(entries, key=lambda entry: order(entry[0]))),
+        waiting=tuple(sorted(entries, key=lambda entry: (entry[0].item, entry[0].queue))),
         set_user=stored.user,
         pattern="" if stored.name == name else stored.name,
         is_paused=pauses > 0,

@@ -33,7 +33,6 @@ from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.store import Listed, ScheduleStore
 from coord.workers.worker_registry import read_live_workers
 
-ASIDE_MAX = 16  # only for programs that import it
 _progress = msgspec.json.Decoder(Progress)
 
 

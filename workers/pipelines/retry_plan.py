@@ -398,12 +398,6 @@ def find_stages_left_stale(spec: Pipeline, run: Run, plan: Collection[StageRetry
     ]
 
 
-def taken_up(spec: Pipeline, run: Run, stage: str, now_unix_ms: int, *, again: bool = False) -> Run:
-    """Return a finished run as retried from `stage`, assuming that stage has a failed job."""
-    plan = plan_retry(spec, run, RetryRequest(stage, again), Leftovers(failures={stage: 1}))
-    return apply_retry_plan(spec, run, plan, now_unix_ms)
-
-
 def later_than(spec: Pipeline, stage: str) -> set[str]:
     """Return a stage and all stages that wait for it, directly or indirectly."""
     return spec.later_than(stage)

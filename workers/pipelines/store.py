@@ -59,8 +59,6 @@ from coord.workers.pipelines.retry_plan import (
     RetryRequest,
     StageRetry,
 )
-from coord.workers.pipelines.retry_plan import later_than as later_than
-from coord.workers.pipelines.retry_plan import taken_up as taken_up
 from coord.workers.pipelines.run import (
     RUN_ENDED,
     Run,

@@ -8,11 +8,9 @@ lost, the call raises MaybeDone. Repeating `set`, `pause`, `resume` and `remove`
 
 from coord.workers.schedules.store_methods.backfills import Backfills
 from coord.workers.schedules.store_methods.bulk import BulkActions
-from coord.workers.schedules.store_methods.edits import Preview as Preview
 from coord.workers.schedules.store_methods.edits import ScheduleEdits
 from coord.workers.schedules.store_methods.occurrences import OccurrenceActions
 from coord.workers.schedules.store_methods.reads import Listed as Listed
-from coord.workers.schedules.store_methods.reads import SchedulePage as SchedulePage
 from coord.workers.schedules.store_methods.reads import Summary as Summary
 from coord.workers.schedules.store_methods.runs import ScheduleRuns
 from coord.workers.timetable.intervals import Fired as Fired

@@ -7,9 +7,8 @@ from coord.errors import CoordError, ErrorCode
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply
 from coord.recipes.parts.interfaces import KeyStore
-from coord.recipes.parts.paging import READS_MAX, read_keys
+from coord.recipes.parts.paging import read_keys
 
-KEYS_MAX = READS_MAX  # released under this name
 NEIGHBOURS_MIN = 8
 SPAN_FACTOR = 2  # keys of the range for each wanted one, so that a few gaps need no second read
 

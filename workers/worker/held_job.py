@@ -475,12 +475,10 @@ class Leave:
 
     Attributes:
         wanted: what a worker needs to run it.
-        is_for_all: has no effect; programs of 0.2.0 may pass it.
         admission_lease: the lease under which it keeps its admission; set by the committer.
     """
 
     wanted: Wanted
-    is_for_all: bool = False
     admission_lease: int = 0
 
 

@@ -23,7 +23,6 @@ from coord.protocol.requests import Range, RangeReply
 CATCH_UP_MS = 500.0  # a member without a majority must still answer serializable reads
 
 _Put = etcdserverpb.PutResponse
-_Delete = etcdserverpb.DeleteRangeResponse
 _Compaction = etcdserverpb.CompactionResponse
 
 

@@ -85,12 +85,6 @@ async def enter(client: Client, name: bytes, lease: int, value: bytes = b"") -> 
     return Place(key, kv.create_revision, lease, kv.value, reply.revision, is_new=False)
 
 
-async def come_to_the_front(client: Client, name: bytes, place: Place) -> None:
-    """Wait for the turn of a place from `enter`. If cancelled, leave the line."""
-    async with _left_on_failure(client, name, place):
-        await wait_for_turn(client, name, place)
-
-
 async def wait_for_turn(client: Client, name: bytes, place: Place) -> None:
     """Wait until all earlier keys are gone."""
     while (ahead := await _next_ahead(client, name, place.created)) is not None:

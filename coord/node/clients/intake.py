@@ -17,7 +17,7 @@ from coord.node.log.reads import Reads, WaitingRead
 from coord.node.membership.directory import Directory
 from coord.node.membership.page_notices import PageNotices
 from coord.node.refusals import rejection, salvage, sanitize_write_frame
-from coord.node.report import Report as Report
+from coord.node.report import Report
 from coord.node.settings import NodeSettings
 from coord.protocol.codec import client_frames, node_frames
 from coord.protocol.frames import (

@@ -69,16 +69,13 @@ class WriteAuthorizer:
         """Whether what later frames depend on is applied."""
         return self._open_from <= applied
 
-    def screen(
-        self, drain: WriteBatch, store: Store, applied: int, outdated: str = ""
-    ) -> AuthorizedWrites:
+    def screen(self, drain: WriteBatch, store: Store, applied: int) -> AuthorizedWrites:
         """Check frames in order, as far as possible now; call proposed() next.
 
         Args:
             drain: the collected frames.
             store: the applied state.
             applied: its index.
-            outdated: has no effect; kept for backward compatibility.
         """
         if self._edition != self._guard.edition:
             self._edition = self._guard.edition

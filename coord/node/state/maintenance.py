@@ -3,13 +3,11 @@
 Each becomes an ordinary log entry, so all members apply it at the same position.
 """
 
-from collections.abc import Mapping
-
 from coord.node.memory_plan import AlarmLevel, MemoryPlan
 from coord.node.settings import NodeSettings
 from coord.protocol import limits
 from coord.protocol.frames import WriteFrame
-from coord.protocol.requests import Compact, LeaseKeepAlive, SetAlarm, WriteOp
+from coord.protocol.requests import Compact, LeaseKeepAlive, WriteOp
 from coord.store.dedup import INTERNAL_WRITER
 from coord.store.state_machine import Store
 from coord.transport.beat import next_beat_ms
@@ -21,7 +19,6 @@ _RESERVE_SHARE = 16  # of a full disk's reserve, at most: the history must fit i
 _EXPECTED_MS = 2000.0  # for a compaction to arrive
 _BULKY_KEPT_MS = 60_000  # time for watches to read a deletion that alone exceeds the history
 _SPACE_CHECK_MS = 1000.0
-_RESEND_MS = 1000.0  # when to repeat an alarm that was not applied yet
 
 NOTHING = LeaseKeepAlive(0)
 """A write without any effect."""
@@ -42,15 +39,11 @@ class Maintenance:
         self._bulky = (-1, 0)  # the revision before it, and until when it is kept in cluster time
         self._expected = (-1, 0.0)  # after which compaction another is expected, and until when
         self.space_check_at_ms = 0.0
-        self._alarm_sent_at_ms = -_RESEND_MS
-        self._silent_since_ms: dict[int, float] = {}
-        """Since when this leader has not heard from members with an active alarm."""
 
     def start_afresh(self) -> None:
         """Forget earlier proposals, which may never be committed."""
         self._compacting_to = 0
         self._ended_until_ms = -1
-        self._silent_since_ms.clear()
 
     def lease_end_due(self, store: Store, time_ms: int) -> bool:
         """Whether an entry with the timestamp `time_ms` is needed to end a lease.
@@ -147,43 +140,6 @@ class Maintenance:
                 return start
         # Always keep the newest revision, for watches that are about to read it.
         return min(target, store.revision - 1)
-
-    def alarm_due(self, store: Store, free_bytes: int, now_ms: float) -> SetAlarm | None:
-        """Return the change of this node's alarm that its disk requires, if any.
-
-        Kept for backward compatibility. No member calls it, because the leader decides.
-        """
-        reserve = self._settings.disk_reserve_bytes
-        node = int(self._settings.node)
-        raised = node in store.alarms
-        wanted = free_bytes < (2 * reserve if raised else reserve)
-        if wanted == raised or now_ms < self._alarm_sent_at_ms + _RESEND_MS:
-            return None
-        self._alarm_sent_at_ms = now_ms
-        return SetAlarm(node, wanted)
-
-    def alarm_to_lift(
-        self, store: Store, followers: Mapping[int, bool], now_ms: float
-    ) -> SetAlarm | None:
-        """Clear the alarm of a member that was removed or has been silent for a minute.
-
-        Kept for backward compatibility. No member calls it, because alarms are not logged.
-
-        Args:
-            store: the store with the alarms.
-            followers: the other members, and whether each was heard from recently.
-            now_ms: the node's clock.
-        """
-        for member in store.alarms:
-            if member == self._settings.node or followers.get(member):
-                self._silent_since_ms.pop(member, None)
-                continue
-            if member not in followers:
-                return SetAlarm(member, False)
-            silent_ms = now_ms - self._silent_since_ms.setdefault(member, now_ms)
-            if silent_ms >= limits.ALARM_SILENCE_MS:
-                return SetAlarm(member, False)
-        return None
 
     def space_check_due(self, now_ms: float) -> bool:
         """Whether to check the free disk space now; once in each second."""

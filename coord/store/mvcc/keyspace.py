@@ -23,7 +23,6 @@ from typing import Any, cast
 
 from coord.protocol.model import Cause, KeyValue
 from coord.store.budget import Account
-from coord.store.meter import no_pause as no_pause  # released here
 from coord.store.mvcc.archive import Archive, ArchiveCache
 from coord.store.mvcc.by_number import KeyOrders
 from coord.store.mvcc.history import (

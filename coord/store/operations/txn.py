@@ -31,7 +31,6 @@ from coord.store.mvcc.keyspace import Keyspace
 from coord.store.operations.claims import claim, give_back
 from coord.store.operations.columns import apply_columns
 from coord.store.operations.compares import fences_hold, holds
-from coord.store.operations.compares import wrong_value_type as wrong_value_type  # released here
 from coord.store.operations.edits import delete, put
 from coord.store.operations.ranges import read_range
 from coord.store.rejection import Rejection

@@ -20,7 +20,6 @@ from coord.workers.timetable.days import due_days, first_due_times, month_of
 
 HOUR_MS = 3_600_000
 HOURS = 24
-SCHEDULES_MAX = 50  # only for programs that import it; all schedules are listed
 COUNT_MAX = 10  # scheduled times counted in an hour; means "10 or more"
 
 

@@ -308,15 +308,6 @@ async def _has_failure(job_space: JobSpace, pipeline: str) -> bool:
     return False
 
 
-def count_to_fill(rule: Rule, after_unix_ms: int, until_unix_ms: int) -> int:
-    """Return the number of scheduled times in a period.
-
-    Raises:
-        Misuse: there are more than one backfill may have.
-    """
-    return len(_all_due_times(rule, after_unix_ms, until_unix_ms))
-
-
 def _all_due_times(rule: Rule, after_unix_ms: int, until_unix_ms: int) -> list[int]:
     """Return a rule's times in a period; raise Misuse if there are over `BACKFILL_MAX`."""
     times = list(islice(dues(rule, after_unix_ms, until_unix_ms), BACKFILL_MAX + 1))

@@ -30,7 +30,6 @@ import structlog
 from coord.client import ops
 from coord.client.concurrency.shield import outlasting
 from coord.client.concurrency.tasks import join
-from coord.client.retrying import RETRY_S as RETRY_S  # a released name
 from coord.client.retrying import pause_before_retry, until_answered
 from coord.errors import MaybeDone, Unavailable
 from coord.protocol.limits import REPLY_BYTES_MIN
@@ -66,7 +65,6 @@ from coord.workers.worker.held_job import Decision, HeldJob, Leave, dead_letter
 from coord.workers.worker.outage_log import warn
 from coord.workers.worker_registry import WorkerFunctions, read_worker_functions
 
-FRESH_S = 1.0  # a released name
 QUIET_S = 60.0  # after so long without a job of a kind, its announcement is deleted
 TAKEN_MAX = 64  # at once, unless they fill one call
 T = TypeVar("T")

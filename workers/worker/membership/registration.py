@@ -7,7 +7,6 @@ import structlog
 
 from coord.client import ops
 from coord.client.concurrency.beat import next_beat
-from coord.client.retrying import RETRY_S as RETRY_S  # a released name
 from coord.client.retrying import keep_running, until_answered
 from coord.errors import CoordError, ErrorCode, MaybeDone, Refused, Unavailable
 from coord.protocol.model import EventKind, KeyValue

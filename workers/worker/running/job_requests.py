@@ -6,7 +6,6 @@ from typing import Self
 
 import structlog
 
-from coord.client.retrying import RETRY_S as RETRY_S  # a released name
 from coord.client.retrying import until_answered
 from coord.errors import CoordError
 from coord.protocol.model import Event, EventKind, KeyValue

@@ -9,7 +9,6 @@ from attrs import frozen
 from coord.cli.arguments import SECONDS
 from coord.cli.jobs.parts.application import named_codecs
 from coord.cli.jobs.parts.job_flags import SPAN, job_flags
-from coord.cli.jobs.parts.job_flags import SpanType as SpanType
 from coord.cli.jobs.parts.job_options import option_changes, split_pairs, typed_args
 from coord.cli.jobs.parts.pipeline_source import find_pipeline
 from coord.errors import Misuse

@@ -15,7 +15,6 @@ import coord
 from coord.client.concurrency.beat import next_beat
 
 POLL_S = 1.0
-FILES_MAX = 10_000  # has no effect, but released names stay importable
 _INSTALLED = frozenset({"site-packages", "dist-packages"})
 _SKIPPED = _INSTALLED | {".git", ".venv", "node_modules", "__pycache__"}
 

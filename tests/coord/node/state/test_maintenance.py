@@ -5,12 +5,10 @@ from typing import Any
 import pytest
 
 from coord.node.settings import NodeSettings
-from coord.node.state.maintenance import Maintenance, internal_frame
-from coord.protocol import limits
+from coord.node.state.maintenance import Maintenance
 from coord.protocol.frames import Batch
 from coord.protocol.ids import ClusterId, NodeId
-from coord.protocol.requests import Compact, DeleteRange, Put, SetAlarm
-from coord.store.state_machine import Store
+from coord.protocol.requests import Compact, DeleteRange, Put
 from simulation.cluster.harness.feed import Feed
 
 _SECOND_MS = 1000.0
@@ -106,50 +104,6 @@ def test_a_follower_does_not_wait_for_ever_for_a_compaction_that_only_it_finds_d
     assert waits == [True, True, False, False]
     feed.do(Compact(3))
     assert maintenance.expects_compaction(feed.store, 9_000)
-
-
-def _alarmed(*members: int) -> Store:
-    store = Store()
-    frames = tuple(internal_frame(SetAlarm(member, True)) for member in members)
-    store.apply(1, Batch(0, frames))
-    return store
-
-
-def _lifted_after_ms(
-    maintenance: Maintenance, store: Store, followers: dict[int, bool]
-) -> float | None:
-    """Look every second for two minutes; return when an alarm was to be lifted first."""
-    for second in range(120):
-        lift = maintenance.alarm_to_lift(store, followers, second * _SECOND_MS)
-        if lift is not None:
-            assert lift == SetAlarm(2, False)
-            return second * _SECOND_MS
-    return None
-
-
-def test_the_alarm_of_a_member_unheard_of_is_lifted_after_a_minute() -> None:
-    assert (
-        _lifted_after_ms(_maintenance(), _alarmed(2), {2: False, 3: True})
-        == limits.ALARM_SILENCE_MS
-    )
-
-
-def test_the_alarm_of_a_member_that_was_removed_is_lifted_at_once() -> None:
-    assert _lifted_after_ms(_maintenance(), _alarmed(2), {3: True}) == 0.0
-
-
-def test_own_alarm_and_alarms_of_live_members_are_not_cleared() -> None:
-    assert _lifted_after_ms(_maintenance(), _alarmed(1, 2), {2: True, 3: True}) is None
-
-
-def test_member_activity_or_a_new_term_restarts_the_alarm_timeout() -> None:
-    maintenance, store = _maintenance(), _alarmed(2)
-    almost_ms = limits.ALARM_SILENCE_MS - _SECOND_MS
-    assert maintenance.alarm_to_lift(store, {2: False}, 0.0) is None
-    assert maintenance.alarm_to_lift(store, {2: True}, almost_ms) is None
-    assert maintenance.alarm_to_lift(store, {2: False}, limits.ALARM_SILENCE_MS) is None
-    maintenance.start_afresh()
-    assert maintenance.alarm_to_lift(store, {2: False}, 3 * limits.ALARM_SILENCE_MS) is None
 
 
 @pytest.mark.parametrize("is_one_revision", [True, False])
