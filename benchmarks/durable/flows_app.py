@@ -3,8 +3,9 @@
 import os
 import time
 from datetime import UTC, datetime
+from typing import Any
 
-from coord.workers import App, AsyncFlow, Backoff, Flow
+from coord.workers import App, AsyncFlow, Backoff, Done, Flow
 
 app = App()
 
@@ -67,10 +68,15 @@ def dying(flow: Flow, count: int) -> float:
 @app.job
 def rounds(flow: Flow, count: int) -> list[float]:
     """Return when each tenth of the rounds was over."""
-    done, times_s = flow.saved((0, [time.time()]))
-    while done < count:
+
+    def one_round(flow: Flow, state: tuple[int, list[float]]) -> Any:
+        done, times_s = state
+        if done == count:
+            return Done(times_s)
         done = flow.step(same, done + 1)
-        done, times_s = flow.save((done, times_s + [time.time()] * (done % (count // 10) == 0)))
+        return done, times_s + [time.time()] * (done % (count // 10) == 0)
+
+    times_s: list[float] = flow.repeat(one_round, (0, [time.time()]))
     return times_s
 
 

@@ -1,7 +1,7 @@
 """What a program should do. The model knows which statement is which, so it never has to guess.
 
 It states the rule by itself: while a call of an earlier run has not been met again, nothing begins
-and nothing ends, unless it is marked.
+and nothing ends.
 """
 
 from collections import Counter
@@ -31,8 +31,8 @@ class Model:
     """Interprets programs, and makes each call once. `results` are those of the last run.
 
     A run "meets" a call when it reaches a statement with the same `Meaning`. The calls that earlier
-    runs began and this run has not reached yet are "unmet". A statement is "marked" if the code
-    declares it as added or removed. A "round" is one iteration of `flow.loop`.
+    runs began and this run has not reached yet are "unmet". A "round" is one iteration of
+    `flow.loop`.
     """
 
     def __init__(self, case: Case) -> None:
@@ -55,7 +55,6 @@ class Model:
         self._setting = release.setting
         self.results = {}
         self._unmet = set(self._begun)
-        self._unmet_rounds = set(self._finished_rounds)
         self._undos: dict[Meaning, Statement] = {}
         self._waits: Counter[Meaning] = Counter()
         self._round: Key = (0, "")
@@ -91,8 +90,6 @@ class Model:
         if call.kind in WORK:
             name = call.key or (call.site if call.kind == "inner" else call.name)
             return self._round, call.site, name, call.number, items
-        if call.mark == "added":
-            return self._round, call.site, items
         # A wait is known by what it waits for, and by its order. Its time does not count.
         name = call.kind if call.kind in ("sleep", "first") else call.name
         self._waits[self._round, name] += 1
@@ -107,17 +104,16 @@ class Model:
             self._undos[meaning] = call
             self._ended[meaning] = None
         elif meaning not in self._ended:
-            self._begin(is_marked=call.mark == "added", is_child=call.kind == "child")
+            self._begin()
             self._begun[meaning] = None
             self._ended[meaning] = self._call(call, meaning, items)
         self.results[call.site, items if call.kind in WORK else rounds] = self._ended[meaning]
 
-    def _begin(self, *, is_marked: bool, is_child: bool = False) -> None:
+    def _begin(self) -> None:
         """Before a new call, end the run if the job must be suspended or cancelled instead."""
-        if self._unmet and not is_marked:
+        if self._unmet:
             raise _Stop("suspended")
-        # An added call runs even then: a cancellation waits for the end of the journal.
-        if self._is_cancelled and not self._unmet:
+        if self._is_cancelled:
             raise _Stop("cancelled")
         self._begun |= dict.fromkeys(self._undos)
 
@@ -126,21 +122,12 @@ class Model:
         return self._cancel_hour is not None and self._cancel_hour <= self._hour
 
     def _wait(self) -> NoReturn:
-        """End the run at a wait.
-
-        A cancellation takes effect here only if all unmet calls are unfinished waits, and no
-        finished round is unmet.
-        """
-        waits = self._deadlines.keys() - self._ended.keys() - self._children.keys()
-        if self._is_cancelled and self._unmet <= waits and not self._unmet_rounds:
-            self._unmet.clear()
-            raise _Stop("cancelled")
+        """End the run at a wait; `_begin` has already handled a cancellation."""
         raise _Stop("waiting")
 
     def _loop(self, loop: Statement, items: str, rounds: str) -> None:
         for at, item in enumerate(loop.items):
             if (loop.site, item) in self._finished_rounds:
-                self._unmet_rounds.discard((loop.site, item))
                 continue
             if loop.kind == "loop":
                 self._round = loop.site, item

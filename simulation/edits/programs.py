@@ -6,7 +6,7 @@ from random import Random
 from attrs import Factory, define, evolve, frozen
 
 SPELLINGS = ("module", "keywords", "defaults", "wrapped", "locals")
-HARMLESS = ("none", *SPELLINGS, "longer wait", "marked add", "marked remove")
+HARMLESS = ("none", *SPELLINGS, "longer wait", "marked remove")
 UNCHANGED_CODE = ("setting", "data", "set order")
 MISTAKES = {
     "step typo": "misspelled", "step None": "None.id", "step key": "{}['id']",
@@ -29,7 +29,7 @@ class Statement:
     """One statement. `site` identifies it across edits, and the replay never sees it.
 
     `name` is a function or a signal, and `number` an argument or a time in hours. The body of an
-    "if" runs while the setting equals its number. `mark` is "added" or "removed", one of
+    "if" runs while the setting equals its number. `mark` is "removed", one of
     MISTAKES for a step that has it, or "signal class" for a wait that can read no signal.
     """
 
@@ -162,10 +162,6 @@ class _Generator:
         match edit:
             case "add":
                 block.insert(at, self.statement(0 if block is program else 2))
-            case "marked add":
-                added = self.statement(0 if block is program else 2)
-                if added.kind not in (*LOOPS, *DRAWS):
-                    block.insert(at, evolve(added, mark="added"))
             case "return":
                 program.insert(min(at, len(program)), Statement(-2, "return"))
             case "remove":

@@ -145,9 +145,6 @@ class _Writer:
                 yield from indented(self.lines(statement.body, loops))
             elif statement.kind in ("fail", "return"):
                 yield "return" if statement.kind == "return" else "raise NoRetry('declined')"
-            elif statement.mark == "added":
-                yield "with flow.added():"
-                yield from indented(self._call(statement, key, items, local))
             else:
                 yield from self._call(statement, key, items, local)
 

@@ -8,6 +8,7 @@ from coord.errors import Refused
 from coord.workers.app.app import App
 from coord.workers.child.job_functions import Functions
 from coord.workers.flows.async_flow import AsyncFlow
+from coord.workers.flows.repeat import Done
 from coord.workers.jobs.job import Backoff, Job, plain_result
 from coord.workers.jobs.states import State
 from coord.workers.testing.kit_functions import KitFunctions
@@ -58,6 +59,9 @@ def _functions(actor: Actor) -> Functions:  # noqa: C901 - it declares several f
         await actor.think(0.3)
         return body
 
+    async def add_result(flow: AsyncFlow, results: list[str]) -> list[str] | Done[list[str]]:
+        return [*results, await flow.step(act, "round")] if len(results) < 3 else Done(results)
+
     @app.job(name=FUNCTION)
     async def work(flow: AsyncFlow, body: str) -> list[str]:
         results = [await flow.step(act, body)]
@@ -79,9 +83,7 @@ def _functions(actor: Actor) -> Functions:  # noqa: C901 - it declares several f
                 ):
                     return ["the result of another child"]
         else:
-            results = await flow.saved(results)
-            while len(results) < 3:
-                results = await flow.save([*results, await flow.step(act, "round")])
+            results = await flow.repeat(add_result, results)
         await flow.sleep(ms=1)  # so that the last result is recorded, too
         return results
 

@@ -68,5 +68,5 @@ def test_help_shows_a_blocking_method_with_its_arguments_and_contract() -> None:
 
 @pytest.mark.parametrize("kind", [Flow, AsyncFlow])
 def test_the_older_methods_of_flows_exist_but_are_not_offered(kind: type) -> None:
-    for name in ("added", "removed", "loop", "saved", "save"):
+    for name in ("removed", "loop"):
         assert (hasattr(kind, name), name in dir(kind)) == (True, False)

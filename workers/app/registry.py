@@ -122,7 +122,6 @@ class Registry(Producer):
         undo_for: Iterable[type[BaseException]] | None = None,
         suspend_for: Iterable[type[BaseException]] = (),
         version: int | None = None,
-        lenient: bool = False,
         plain_result: bool = False,
         restartable: bool = True,
         exclusive: bool = False,
@@ -141,7 +140,6 @@ class Registry(Producer):
         undo_for: Iterable[type[BaseException]] | None = None,
         suspend_for: Iterable[type[BaseException]] = (),
         version: int | None = None,
-        lenient: bool = False,
         plain_result: bool = False,
         restartable: bool = True,
         exclusive: bool = False,
@@ -181,8 +179,6 @@ class Registry(Producer):
             suspend_for: exception types that indicate a bug in a durable function, as NameError
                 does. The job keeps its completed steps and waits until you deploy a fix.
             version: the version of a durable function, from 1; see `Flow.version`.
-            lenient: allow unmarked code changes in a durable function. Added calls run, removed
-                calls are skipped, and step results are converted according to their annotations.
             plain_result: store the result without codecs, so that a pipeline can pass it to the
                 next stage.
             restartable: if False, a job with one attempt and no checkpoint never starts twice. If
@@ -219,13 +215,8 @@ class Registry(Producer):
             run_location = place_of(job_name, function, run_in)
             is_async = inspect.iscoroutinefunction(function)
             flow_version = version_of(job_name, function, signature, version)
-            if (suspend_types or lenient or undo_types is not None) and not flow_version:
-                if suspend_types:
-                    option = "suspend_for"
-                elif lenient:
-                    option = "lenient"
-                else:
-                    option = "undo_for"
+            if (suspend_types or undo_types is not None) and not flow_version:
+                option = "suspend_for" if suspend_types else "undo_for"
                 detail = f"job {job_name}: only a durable function takes {option}"
                 raise Misuse(detail, ErrorCode.INVALID_OPTION)
             module = getattr(function, "__module__", "")
@@ -236,7 +227,6 @@ class Registry(Producer):
                 codecs=self.codecs,
                 suspend_for=suspend_types,
                 module=module,
-                is_lenient=lenient,
                 validated=signature.validated,
                 undo_for=undo_types,
                 function=function,

@@ -184,22 +184,6 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
             kind=kind,
         )
 
-    async def saved(self, start: R, kind: Any = None) -> R:
-        """Begin a loop: return its last saved position, or else `start`.
-
-        See `Flow.saved`. Call this in the function's own task, while no other task uses the flow.
-        """
-        position: R = await self._drive(self._saved(start, kind))
-        return position
-
-    async def save(self, position: R) -> R:
-        """Store a loop's position in place of all records since `saved`, and return it.
-
-        See `Flow.save`. Call this in the function's own task, while no other task uses the flow.
-        """
-        saved_position: R = await self._drive(self._replay.loops.save(self._task_calls(), position))
-        return saved_position
-
     # --- for the application ---
 
     async def conduct(self, declared: Declaration, body: Callable[[], Any]) -> object:

@@ -21,7 +21,7 @@ from coord.workers.flows.errors import misuse
 from coord.workers.flows.messages import Answer, Limit, Question, Request, encode
 from coord.workers.flows.records import Kind, short_name
 from coord.workers.flows.replay.arguments import with_first_arguments
-from coord.workers.flows.replay.calls import TaskCalls, is_added_here
+from coord.workers.flows.replay.calls import TaskCalls
 from coord.workers.flows.replay.effects import Effects, Execute, Invoke
 from coord.workers.flows.replay.failures import has_any
 from coord.workers.flows.replay.first import NO_DEFAULT, Choices, OnSignal
@@ -102,7 +102,7 @@ class _Unset(threading.Event):
 class FlowBase(DurableContext, Generic[Done, Won]):
     """The context of a durable function; see Flow."""
 
-    _plumbing = ("added", "removed", "loop", "saved", "save")  # older forms
+    _plumbing = ("removed", "loop")  # only for jobs whose journals were recorded with them
 
     _replay: Replay
 
@@ -359,7 +359,7 @@ class FlowBase(DurableContext, Generic[Done, Won]):
             name: identifies the change. Use a new name for each change to a function.
 
         Raises:
-            Misuse: the name is invalid, the caller is a step, or the function is `lenient`.
+            Misuse: the name is invalid, or the caller is a step.
         """
         return self._replay.patches.is_applied(self._task_calls(), name)
 
@@ -374,25 +374,10 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         """
         self._replay.patches.deprecate(self._task_calls(), name)
 
-    @contextmanager
-    def added(self) -> Iterator[None]:
-        """Mark the calls in a `with` block as new. This is an older form; use `patch` instead.
-
-        Jobs that are past this place make the calls retroactively, in a loop once for every past
-        iteration. It can be deleted once those jobs have made the calls, or have ended.
-        """
-        self._task_calls()
-        was_added = is_added_here.get()
-        is_added_here.set(True)
-        try:
-            yield
-        finally:
-            is_added_here.set(was_added)
-
     def removed(self, name: str) -> None:
         """Mark where a call was deleted, so that jobs which have recorded it can continue.
 
-        This is an older form; use `patch` instead. It can be deleted once those jobs have ended.
+        Use `patch` for new changes. This mark can be deleted once those jobs have ended.
 
         Args:
             name: that of the step's function or its key, of the undo, signal or child job; or
@@ -614,11 +599,6 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         call = self._replay.run.call(self._task_calls(), Kind.SLEEP, label, None if key else given)
         done: Done = self._call(self._replay.timers.sleep(call, due_unix_ms))
         return done
-
-    def _saved(self, start: object, kind: Any) -> Effects[Any]:
-        """Begin a loop for `flow.saved`, and return its last saved position or `start`."""
-        loops = self._replay.loops
-        return (yield from loops.begin(self._task_calls(), start, kind, "saved")).position
 
     def _bounded(self, calls: Iterable[object], concurrency: int) -> list[JobCall[Any]]:
         """Give calls a shared order key that lets at most `concurrency` of them be active."""

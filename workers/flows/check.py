@@ -58,14 +58,12 @@ class Forecast:
         cause: why it does not continue, in words that jobs with the same cause share.
         note: the details for this job, and what helps.
         suspension: the record that the job would get, if its next replay would be suspended.
-        retroactive: the calls that `flow.added` would make at places that the job has passed.
     """
 
     outcome: str
     cause: str = ""
     note: str = ""
     suspension: Record | None = None
-    retroactive: tuple[str, ...] = ()
 
     @property
     def choices(self) -> list[str]:
@@ -103,7 +101,6 @@ class DryRun:
         self.on_flow_message: Callable[[bytes], None] | None = None
         self.guessed = ""
         """The first call inserted by a release whose result the dry run needs but cannot know."""
-        self.retroactive: list[str] = []
         self.waits: list[SignalWait] = []
         """The name, the type and the line of each signal wait that the replay has reached."""
         self.declared: Declaration | None = None
@@ -154,7 +151,7 @@ class DryRun:
             cause = f"the outcome depends on the result of the added {self.guessed}"
             cause += f"; if that is None, {forecast.cause}" if forecast.cause else ""
             forecast = Forecast("depends", cause, forecast.note)
-        return evolve(forecast, retroactive=tuple(self.retroactive))
+        return forecast
 
     def _check_stored_signals(self) -> Record | None:
         """Return the suspension for a stored signal that no wait of its name can read, if any."""
@@ -164,7 +161,7 @@ class DryRun:
         future_waits = (
             foreseen_waits(declared.function, declared.module) if declared.function else []
         )
-        values = Values(declared.codecs, self.name, is_lenient=declared.is_lenient)
+        values = Values(declared.codecs, self.name)
         # The current waits get the first signal of their name.
         current_waits = {wait[0]: wait for wait in self.waits}
         for head in itertools.starmap(head_of, self._signals.items()):
@@ -345,7 +342,7 @@ def _replay_all(runs: list[DryRun], release: Release) -> list[Forecast]:
         if cancel_forecast.outcome != "suspended":
             return forecast
         cause = f"if it is cancelled, {cancel_forecast.cause}"
-        return Forecast("suspended", cause, cancel_forecast.note, retroactive=forecast.retroactive)
+        return Forecast("suspended", cause, cancel_forecast.note)
 
     return [check_cancellation(run, replay(run)) for run in runs]
 

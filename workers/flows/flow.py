@@ -167,7 +167,7 @@ class Flow(FlowBase[None, Winner]):
     ) -> Loop[Any]:
         """Return an iterable for a `for` loop that deletes the records of finished rounds.
 
-        This is an older form; use `repeat` instead. A replay starts at the current round, so keep
+        Use `repeat` in new code. A replay starts at the current round, so keep
         everything that later rounds need in the `state` attribute of the returned object. Loops can
         be nested.
 
@@ -188,27 +188,6 @@ class Flow(FlowBase[None, Winner]):
             state=state,
             kind=kind,
         )
-
-    def saved(self, start: R, kind: Any = None) -> R:
-        """Begin a loop: return the position that it has last saved, or else `start`.
-
-        Args:
-            start: the first position.
-            kind: the type of positions, such as `list[Page]`. By default, they keep their classes.
-        """
-        position: R = self._call(self._saved(start, kind))
-        return position
-
-    def save(self, position: R) -> R:
-        """Store a position in place of all records since `saved`, and return it as `saved` would.
-
-        A replay continues from `saved` with this position, so it must hold all that the loop needs.
-
-        Raises:
-            Misuse: the position cannot be stored, `saved` was not called, or an undo followed it.
-        """
-        saved_position: R = self._call(self._replay.loops.save(self._task_calls(), position))
-        return saved_position
 
     # --- for the application ---
 

@@ -15,13 +15,6 @@ def loops_around(code: CodeType, line: int) -> list[LoopNode]:
     return [loop for loop in _find_loops(code.co_filename, code) if line in lines_of(loop)]
 
 
-def has_loop_between(code: CodeType, first_line: int, last_line: int) -> bool:
-    """Tell whether a loop statement begins within some lines of a function."""
-    return any(
-        first_line <= loop.lineno <= last_line for loop in _find_loops(code.co_filename, code)
-    )
-
-
 @functools.lru_cache(maxsize=256)
 def sources_of_call(code: CodeType, line: int) -> list[ast.AST]:
     """Return the calls in a line, and what the function has assigned to the variables in them."""

@@ -1,6 +1,6 @@
 """A record: what is stored about one call in a durable function.
 
-A record is named ROUND/TASK/LABEL#COUNT. The round is "0" before the first `saved`, and then
+A record is named ROUND/TASK/LABEL#COUNT. The round is "0" before the first loop, and then
 LOOP.ROUND. The task is left out for the function's own. The label is the name of a step, or starts
 with "@" for other calls. The count tells calls with the same label apart; which call a
 record belongs to is decided by its fields, in `replay.matching`.
@@ -110,7 +110,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
         is_mistake: whether a step has failed permanently because of a mistake in the code. In a
             record of format level 1, only the note says so.
         attempts_max, retry_until_unix_ms: as of a job with `retry_for`, once a step has failed.
-        is_added: whether its call was within `flow.added`; None before version 0.8.0.
+        is_added: only versions 0.8.0 to 0.11.0 have written it.
         diverged_order: for a suspension, the order of the oldest record that the code has missed.
         idle_order: for a waiting call, the order of the latest call when all tasks last waited.
         note_code: what the note means, if that was stored; read `code` instead.
@@ -165,11 +165,6 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
     def with_note(self, note: str, code: str = note_codes.OTHER) -> "Record":
         """Return a copy with another note and its code; "" removes both."""
         return msgspec.structs.replace(self, note=note, note_code=code if note else "")
-
-    @property
-    def was_added(self) -> bool | None:
-        """Whether the call was within `flow.added`; None if an old record does not say."""
-        return True if self.is_added is None and is_inserted(self.position) else self.is_added
 
     @property
     def is_legacy(self) -> bool:

@@ -7,10 +7,8 @@ from typing import Any, Generic, TypeVar
 
 from attrs import frozen
 
-from coord.workers.flows.digests import digest_of
 from coord.workers.flows.errors import Unkeepable, misuse
 from coord.workers.flows.identity import READ
-from coord.workers.flows.note_codes import Topic
 from coord.workers.flows.plain_values import BadValue, pack_value
 from coord.workers.flows.replay.calls import TaskCalls
 from coord.workers.flows.replay.effects import Effects
@@ -104,7 +102,7 @@ class Rounds:
         self._may_be_none = start is None
         start = self._loops.copy(start, OWN_CLASSES, "flow.repeat")[0]
         self._loop = yield from self._loops.begin(self._task_calls, start, OWN_CLASSES, "repeat")
-        self._loops.check_items(self._loop, digest_of(self._name), topic=Topic.LOOP_FUNCTION)
+        self._loops.check_function(self._loop, self._name)
         return self._loop.position
 
     def save(self, state: object) -> Effects[Any]:

@@ -568,7 +568,7 @@ class FlowStore:
             name = suspension and decode_value(suspension.value)
             if suspension is None or not name:
                 hint = (
-                    ""
+                    f": {suspension.note}"
                     if suspension
                     else "; if `coord job check` found the problem, pass the same -A"
                 )

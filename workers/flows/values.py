@@ -61,8 +61,7 @@ class Values:
     see `classes.split`. To *seal* is to apply the codecs, such as compression and encryption.
     """
 
-    def __init__(self, codecs: Codecs | None, job: str, *, is_lenient: bool = False) -> None:
-        self._is_lenient = is_lenient
+    def __init__(self, codecs: Codecs | None, job: str) -> None:
         self._codecs = codecs
         self._job = job
         self.hides_errors = codecs is not None and codecs.covers_output
@@ -75,13 +74,8 @@ class Values:
             StorageUnavailable: see Codec.
         """
         is_small = type(value) in SCALARS and (type(value) is not int or abs(value) < 2**63)
-        if (is_small and (kind is Any or type(value) is kind)) or (
-            self._is_lenient and kind is Any
-        ):
+        if is_small and (kind is Any or type(value) is kind):
             return self._seal(pack_value(value)), b""
-        if self._is_lenient and not conforms(value, kind):
-            with suppress(BadValue):
-                value = decode_value(pack_value(value), checkable(kind))
         try:
             packed, shape = _pack_with_shape(value, kind)
         except BadValue as error:

@@ -628,7 +628,6 @@ class Declaration:
     codecs: Codecs | None = None
     suspend_for: tuple[type[BaseException], ...] = ()
     module: str = ""
-    is_lenient: bool = False
     validated: Callable[[], Sequence[str]] = tuple
     """Returns the parameters whose types run code when a value is made."""
     undo_for: tuple[type[BaseException], ...] | None = None

@@ -39,15 +39,6 @@ class Group(msgspec.Struct):
     choices: list[str] = []
 
 
-class RetroactiveCall(msgspec.Struct):
-    """A call that `flow.added` would make at places that jobs have already passed."""
-
-    function: str
-    call: str
-    times: int = 0
-    jobs: int = 0
-
-
 @click.command(name="check")
 @click.argument("queue", required=False)
 @click.option("--name", help="Only jobs of this function.")
@@ -67,15 +58,12 @@ async def check(
     The command reports whether each job would continue, be suspended, fail with an exception, or be
     stranded. Stranded means that no function in the new code accepts the job.
 
-    If the code needs the result of a newly added call, the check uses None. A job counts as
-    suspended if no wait can read one of its stored signals, or if cancelling it could not run its
-    undos. Dead jobs are checked as if you had retried them.
+    If the code needs the result of a call that you have resolved as new, the check uses None. A job
+    counts as suspended if no wait can read one of its stored signals, or if cancelling it could not
+    run its undos. Dead jobs are checked as if you had retried them.
 
     The exit code is 0 if all jobs would continue, and 1 otherwise. A dead job that would fail again
     does not affect the exit code.
-
-    The command also lists the calls that `flow.added` would make retroactively. They do not change
-    the exit code.
 
     \b
     Example:
@@ -91,7 +79,6 @@ async def check(
         return queue in (None, status.id.queue) and name in (None, status.name)
 
     groups: dict[tuple[str, str, str, bool], Group] = {}
-    retroactive: dict[tuple[str, str], RetroactiveCall] = {}
     counts = Counter(continues=0)
     out = sys.stdout
     with _progress() as show, silence_output():
@@ -100,12 +87,6 @@ async def check(
             outcome = "dead" if is_dead and forecast.outcome == "fails" else forecast.outcome
             counts[outcome] += 1
             show(_summary(counts))
-            for call, times in Counter(forecast.retroactive).items():
-                total = retroactive.setdefault(
-                    (status.name, call), RetroactiveCall(status.name, call)
-                )
-                total.times += times
-                total.jobs += 1
             if outcome not in ("continues", "dead"):
                 key = outcome, status.name, forecast.cause
                 group = groups.setdefault((*key, is_dead), Group(*key, forecast.note, is_dead))
@@ -116,7 +97,7 @@ async def check(
                     click.echo(str(status.id), out)
     if not ids:
         largest_first = sorted(groups.values(), key=lambda group: -group.count)
-        _print(largest_first, list(retroactive.values()), counts, form)
+        _print(largest_first, counts, form)
     if groups:
         raise click.exceptions.Exit(ExitCode.NOT_DONE)
 
@@ -127,16 +108,13 @@ def _summary(counts: Counter[str]) -> str:
     )
 
 
-def _print(
-    groups: list[Group], retroactive: list[RetroactiveCall], counts: Counter[str], form: Format
-) -> None:
+def _print(groups: list[Group], counts: Counter[str], form: Format) -> None:
     if form is Format.JSON:
         print_json(
             {
                 "checked": counts.total(),
                 "outcomes": counts,
                 "groups": msgspec.to_builtins(groups),
-                "retroactive": msgspec.to_builtins(retroactive),
             }
         )
         return
@@ -153,12 +131,7 @@ def _print(
         click.echo(
             "to resolve jobs that are not suspended yet, pass the same -A to `coord job resolve`"
         )
-    for total in retroactive:
-        click.echo(
-            f"flow.added in {total.function} would call {total.call} retroactively "
-            f"(calls: {total.times}, jobs: {total.jobs}); use flow.patch to change only the future"
-        )
-    click.echo(_summary(counts) + (", with retroactive calls" if retroactive else ""))
+    click.echo(_summary(counts))
 
 
 def _outcome(group: Group) -> str:

@@ -17,6 +17,7 @@ from pathlib import Path
 from coord.workers.app.app import App
 from coord.workers.flows.async_flow import AsyncFlow
 from coord.workers.flows.flow import Flow
+from coord.workers.flows.repeat import Done
 from coord.workers.functions.context import Context
 from coord.workers.jobs.job import Backoff
 from simulation.jobs.costs import meter
@@ -173,9 +174,11 @@ def durable(flow: Flow, number: int) -> tuple[int, list[str]]:
     handles = durable_app.enqueue_many(part.call(flow.id, index) for index in range(PARTS))
     parts = [outcome.result() for outcome in durable_app.results(handles)]
     signalled_number += parts != list(range(PARTS))
-    results = flow.saved(results)
-    while len(results) < STEPS:
-        results = flow.save([*results, flow.step(act, flow, number)])
+
+    def add_result(flow: Flow, results: list[str]) -> list[str] | Done[list[str]]:
+        return [*results, flow.step(act, flow, number)] if len(results) < STEPS else Done(results)
+
+    results = flow.repeat(add_result, results)
     flow.sleep(ms=200)
     flow.step(settle)
     return signalled_number, results

@@ -33,7 +33,7 @@ def seeds(edit: str, count: int) -> range:
 @pytest.mark.long
 @pytest.mark.parametrize("edit", EDITS)
 def test_each_case_is_right_or_suspended(edit: str) -> None:
-    decisions = {seed: play(draw_case(seed)) for seed in seeds(edit, 10)}
+    decisions = {seed: play(draw_case(seed)) for seed in seeds(edit, 14)}
     assert not {seed: each for seed, each in decisions.items() if each.outcome == "wrong"}
     assert (CaseResult("suspended") in decisions.values()) == (edit not in HARMLESS)
 
@@ -49,7 +49,6 @@ def test_each_case_is_right_or_suspended(edit: str) -> None:
         pytest.param("step key", failures, "BUGS_UNLESS_RAISED", (), id="steps undo"),
         pytest.param("signal class", Run, "decision", lambda *_: DROP, id="signals dropped"),
         pytest.param("module", matching, "is_same_function", str.__eq__, id="modules count"),
-        pytest.param("marked add", Rule, "may_run_early", lambda *_: False, id="marks unseen"),
         pytest.param("add", DryRun, "forecast", lambda *_: Forecast("continues"), id="blind check"),
     ],
 )
@@ -70,21 +69,6 @@ def test_a_timeout_ends_a_wait_unless_the_job_is_cancelled(
 ) -> None:
     case = Case("none", True, [TIMEOUT], [TIMEOUT], 1, signals, cancel_hour)
     assert play(case) == CaseResult("right")
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("is_async", [False, True])
-@pytest.mark.parametrize("kind", ["step", "child", "sleep", "wait"])
-def test_a_cancellation_that_meets_a_marked_call_is_not_suspended(
-    monkeypatch: pytest.MonkeyPatch, kind: str, is_async: bool
-) -> None:
-    undo, wait = Statement(4, "undo", "Cars.book", 2), Statement(5, "wait", "x", 5)
-    added = Statement(6, kind, {"step": "Mail.send", "child": "child"}.get(kind, "y"), 6)
-    new = [undo, evolve(added, mark="added"), wait]
-    case = Case("marked add", is_async, [undo, wait], new, 1, {}, 3)
-    assert play(case) == CaseResult("right")
-    monkeypatch.setattr(Run, "_is_added_early", lambda *_: False)
-    assert play(case).outcome == "wrong"
 
 
 def test_an_added_timeout_is_not_taken_for_the_next() -> None:
@@ -131,19 +115,6 @@ def test_a_timeout_that_has_fired_does_not_end_another_wait(is_swapped: bool) ->
     assert play(case) == CaseResult("suspended")
 
 
-def test_a_marked_wait_does_not_take_the_record_of_one_in_a_running_timeout() -> None:
-    added, last = Statement(8, "timeout", "x", 8, mark="added"), Statement(7, "wait", "x", 7)
-    case = Case("marked add", True, [TIMEOUT, last], [added, TIMEOUT, last], 1, {}, None)
-    assert play(case) == CaseResult("right")
-
-
-def test_a_marked_wait_keeps_its_signal_when_its_timeout_gets_longer() -> None:
-    marked, sleep = evolve(TIMEOUT, mark="added"), Statement(2, "sleep", "x", 9)
-    new = [evolve(marked, number=50), sleep]
-    case = Case("longer wait", True, [marked, sleep], new, 2, {3: "x"}, None)
-    assert play(case) == CaseResult("right")
-
-
 @pytest.mark.parametrize("signals", [{}, {10: "x"}])
 def test_a_limit_that_replaces_a_timeout_keeps_its_end(signals: dict[int, str]) -> None:
     later = evolve(TIMEOUT, site=2)
@@ -178,18 +149,3 @@ def test_patched_functions_do_what_the_model_does():
 def test_a_planted_bug_in_patches_is_found(monkeypatch, owner, name, planted):
     monkeypatch.setattr(owner, name, planted)
     assert any(play_patches(seed).outcome == "wrong" for seed in range(300))
-
-
-def test_a_marked_wait_before_a_finished_round_ends_before_the_cancellation() -> None:
-    old = [Statement(1, "loop", items="ab"), Statement(2, "wait", "x", 9)]
-    added = Statement(3, "sleep", "x", 10, mark="added")
-    assert play(Case("marked add", False, old, [added, *old], 1, {}, 16)) == CaseResult("right")
-
-
-@pytest.mark.parametrize("kind", ["sleep", "timeout"])
-def test_a_marked_wait_does_not_take_the_signal_of_one_in_a_finished_timeout(kind: str) -> None:
-    old = [TIMEOUT, Statement(2, kind, "x", 7)]
-    added = Statement(3, "timeout", "x", 9, mark="added")
-    assert play(Case("marked add", True, old, [added, *old], 2, {2: "x"}, None)) == CaseResult(
-        "right"
-    )

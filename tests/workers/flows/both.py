@@ -15,6 +15,21 @@ async def do(call: Any) -> Any:
     return await call if inspect.isawaitable(call) else call
 
 
+async def repeat(flow: Any, round_: Any, state: Any) -> Any:
+    """Call `repeat` of either kind of flow, with a round that awaits nothing but `do`."""
+    if isinstance(flow, AsyncFlow):
+        return await flow.repeat(round_, state)
+    return flow.repeat(lambda flow, state: _run(round_(flow, state)), state)
+
+
+def _run(coroutine: Coroutine[Any, Any, Any]) -> Any:
+    try:
+        coroutine.send(None)
+    except StopIteration as end:
+        return end.value
+    raise AssertionError("a plain function cannot await")
+
+
 class Shop:
     """An application whose durable functions are of one kind, and the effects of its steps."""
 
@@ -35,11 +50,7 @@ class Shop:
             return await body(flow)
 
         def plain(flow: Flow) -> Any:
-            try:
-                body(flow).send(None)
-            except StopIteration as end:
-                return end.value
-            raise AssertionError("a plain function cannot await")
+            return _run(body(flow))
 
         declare = self.app.job(name=name or body.__name__, **{"backoff": SECOND, **options})
         return declare(awaited) if self.is_async else declare(plain)

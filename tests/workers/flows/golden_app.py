@@ -16,6 +16,7 @@ from coord.workers import (
     AsyncFlow,
     BackfillInProgress,
     Backoff,
+    Done,
     Flow,
     JournalNotEditable,
     Kit,
@@ -118,13 +119,18 @@ def awaiting_any_child(flow: Flow) -> Any:
 
 @app.job
 def looping(flow: Flow) -> Any:
+    """The recorded journals are those of a `while` loop with `flow.saved` and `flow.save`."""
+
+    def one_month(flow: Flow, month: int, name: str) -> Any:
+        if month == 3:
+            return Done()
+        flow.step(do, f"{name} {month}")
+        flow.sleep(seconds=13)
+        return month + 1
+
     flow.step(do, "before")
     for name in ("first", "second"):
-        month = flow.saved(0)
-        while month < 3:
-            flow.step(do, f"{name} {month}")
-            flow.sleep(seconds=13)
-            month = flow.save(month + 1)
+        flow.repeat(one_month, 0, name)
     return flow.step(do, "after")
 
 

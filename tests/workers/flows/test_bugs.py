@@ -80,7 +80,7 @@ def test_a_planned_undo_is_never_forgotten(releases: Releases, mistake: str) -> 
     releases.handle.cancel()
     releases.kit.run()
     assert (bool(releases.suspension), releases.effects) == (True, [])
-    releases.deploy(trip.format("with flow.added(): flow.step(int)"))
+    releases.deploy(trip.format(""))
     assert (releases.state, releases.effects) == (State.CANCELLED, ["hotel", "flight"])
 
 
@@ -102,7 +102,8 @@ def test_a_job_is_undone_if_it_is_cancelled_after_a_call_was_added(
     )
     releases.deploy(order.format(""))
     releases.handle.cancel()
-    releases.deploy(order.format(f"with flow.added(): {wait}{added}"))
+    releases.deploy(order.format(f"{wait}{added}"))
+    releases.resolve("new")
     assert (releases.state, releases.effects) == (State.CANCELLED, [*effects, "refunded"])
 
 
@@ -110,16 +111,17 @@ def test_a_cancellation_waits_for_an_added_wait_before_recorded_work(releases: R
     order = "{}\nflow.undo(did, 'refunded'); flow.wait('go')"
     releases.deploy(order.format(""))
     releases.handle.cancel()
-    releases.deploy(order.format("with flow.added(): flow.sleep(hours=1)"))
+    releases.deploy(order.format("flow.sleep(hours=1)"))
+    releases.resolve("new")
     assert (releases.suspension, releases.effects) == ("", [])
     releases.kit.advance(hours=1)
     assert (releases.state, releases.effects) == (State.CANCELLED, ["refunded"])
 
 
 def test_an_undo_that_a_release_has_removed_is_confirmed_by_hand(releases: Releases) -> None:
-    releases.deploy("flow.undo(did, 'flight'); flow.undo(count); flow.wait('go')")
-    releases.deploy("flow.undo(did, 'flight'); flow.wait('go'); flow.step(refuse)", lenient=True)
-    releases.go()
+    body = "flow.undo(did, 'flight'); {}flow.step(refuse)"
+    releases.deploy(body.format("flow.undo(count); "), "def count(): raise OSError")
+    releases.deploy(body.format(""))
     assert f"coord job answer {releases.handle.id} '@undo.count#1' null" in releases.suspension
     releases.app.flows.answer(releases.handle.id, "@undo.count#1", None)
     assert (releases.handle.wait().state, releases.effects) == (State.DEAD, ["flight"])

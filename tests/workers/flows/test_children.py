@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from coord.workers import App, Cancelled, Encryption, Flow, Kit, NoRetry, State, StepFailed
-from tests.workers.flows.both import Shop, do
+from coord.workers import App, Cancelled, Done, Encryption, Flow, Kit, NoRetry, State, StepFailed
+from tests.workers.flows.both import Shop, do, repeat
 
 
 def decline() -> None:
@@ -23,12 +23,15 @@ def test_children_of_all_rounds_are_undone_first(shop: Shop, kit: Kit, end: Stat
             flow.sleep(minutes=1)
         flow.step(shop.note, "shipped")
 
+    async def ship_once(flow: Any, number: int) -> Any:
+        if number == 2:
+            return Done()
+        await shop.enqueue(ship)
+        return number + 1
+
     async def order(flow: Any) -> None:
         flow.undo(shop.note, "refunded")
-        number = await do(flow.saved(0))
-        while number < 2:
-            await shop.enqueue(ship)
-            number = await do(flow.save(number + 1))
+        await repeat(flow, ship_once, 0)
         await do(flow.wait("paid", hours=1))
 
     handle = shop.durable(order).enqueue()

@@ -130,7 +130,7 @@ def test_the_stored_format_of_loop_progress_is_stable() -> None:
     old, new = (Progress(2, b"i", [b"o"], b"f", is_saved_early=each) for each in (False, True))
     stored = [bytes.fromhex(golden[f"level {level}"]) for level in (1, 2)]
     assert [msgspec.msgpack.decode(each, type=Progress) for each in stored] == [old, new]
-    assert msgspec.msgpack.encode(new) == stored[1]
+    assert msgspec.msgpack.encode(Progress(2, b"i", is_repeat=True)).hex() == golden["level 8"]
 
 
 def test_a_suspension_keeps_the_arguments_that_differ_from_the_record(releases: Releases) -> None:

@@ -11,12 +11,6 @@ from tests.workers.flows.releases import Releases
 WAIT = "; flow.wait('go')"
 
 
-@pytest.fixture(params=["strict", "lenient"])
-def releases(releases: Releases, request: pytest.FixtureRequest) -> Releases:
-    releases.options = {"lenient": request.param == "lenient"}
-    return releases
-
-
 AGENCIES = """
 class Agency:
     def book(self, who): return did(type(self).__name__)
@@ -29,7 +23,8 @@ class Hotels(Agency): pass
 def test_functions_of_one_name_have_their_own_records(releases: Releases) -> None:
     flight, car, hotel = (f"flow.step({x}().book, 'ann')" for x in ("Flights", "Cars", "Hotels"))
     releases.deploy(f"{flight}, {hotel}{WAIT}", AGENCIES)
-    releases.deploy(f"all = {flight}, {car}, {hotel}{WAIT}; return all", AGENCIES, lenient=True)
+    releases.deploy(f"all = {flight}, {car}, {hotel}{WAIT}; return all", AGENCIES)
+    releases.resolve("new")
     releases.go()
     assert releases.handle.result() == ["Flights", "Cars", "Hotels"]
     assert releases.effects == ["Flights", "Hotels", "Cars"]
@@ -110,9 +105,7 @@ def test_a_wait_does_not_get_the_record_of_a_removed_one(releases: Releases, wai
     releases.deploy(f"flow.{wait}ms=200); {trial}")
     releases.kit.advance(seconds=1)
     releases.deploy(trial)
-    assert bool(releases.suspension) != releases.options["lenient"]
-    if releases.suspension:
-        releases.resolve("new")
+    releases.resolve("new")
     releases.kit.advance(days=29)
     assert releases.effects == ["welcome"]
     releases.kit.advance(days=1)
@@ -128,9 +121,8 @@ def test_a_sleep_whose_length_alone_has_changed_keeps_its_end(releases: Releases
 
 def test_a_sleep_with_a_key_can_be_put_before_another(releases: Releases) -> None:
     releases.deploy("flow.sleep(days=2)")
-    releases.deploy(
-        "flow.sleep(days=1, key='first'); flow.step(did, 1); flow.sleep(days=2)", lenient=True
-    )
+    releases.deploy("flow.sleep(days=1, key='first'); flow.step(did, 1); flow.sleep(days=2)")
+    releases.resolve("new")
     releases.kit.advance(days=2)
     assert (releases.state, releases.effects) == (State.DONE, [1])
 
@@ -144,7 +136,7 @@ def test_a_sleep_with_a_key_can_be_put_before_another(releases: Releases) -> Non
             "flow.sleep(ms=0); flow.step(count); flow.sleep(ms=0)",
             "flow.step(count); flow.sleep(ms=0)",
         ),
-        ("flow.step(count)", "flow.saved(0); flow.step(count)"),
+        ("flow.step(count)", "flow.repeat(lambda flow, _: Done(flow.step(count)), 0)"),
     ],
     ids=["one more", "one fewer", "the first of two", "into a loop"],
 )
@@ -154,8 +146,7 @@ def test_identical_calls_whose_number_or_place_has_changed_suspend(
     releases.deploy(old + WAIT)
     before = list(releases.effects)
     releases.deploy(new + WAIT)
-    is_told_by_order = releases.options["lenient"] and old.startswith("flow.sleep")
-    assert bool(releases.suspension) != is_told_by_order
+    assert releases.suspension
     releases.deploy(old + WAIT)
     releases.go()
     assert (releases.state, releases.effects) == (State.DONE, before)
@@ -194,7 +185,7 @@ def test_a_step_that_is_moved_and_given_other_arguments_suspends(
     releases.deploy(f"{new}; await flow.wait('go')", "async def pay(f): await f.step(did, 2)")
     releases.go()
     if "has skipped the recorded did" in releases.suspension:  # the wait comes first now
-        assert (releases.effects, releases.options["lenient"]) == ([1], False)
+        assert releases.effects == [1]
         return
     assert "the recorded did" in releases.suspension
     releases.resolve(choice)
@@ -282,7 +273,7 @@ def test_a_renamed_child_suspends(
     releases.deploy(body.format(called), declared)
     assert "may be a new name for @enqueue.reserve" in releases.suspension
     releases.resolve(choice)
-    if choice == "new" and not releases.options["lenient"]:  # so is the wait for the new child
+    if choice == "new":  # so is the wait for the new child
         releases.resolve(choice)
     releases.go()
     assert (releases.handle.result(), len(releases.effects)) == (releases.effects[-1], runs)
@@ -291,5 +282,6 @@ def test_a_renamed_child_suspends(
 def test_a_child_can_be_added_before_another(releases: Releases) -> None:
     body, declared = "reserve.enqueue(1); flow.wait('go')", child("reserve", "a") + child("mail")
     releases.deploy(body, declared)
-    releases.deploy(f"with flow.added(): mail.enqueue(1)\n{body}", declared)
+    releases.deploy(f"mail.enqueue(1)\n{body}", declared)
+    releases.resolve("new")
     assert (releases.suspension, releases.effects) == ("", ["reserve", "mail"])

@@ -7,28 +7,20 @@ from tests.workers.flows.releases import Releases
 
 POLL = """
 def poll(flow, month):
-    nth = flow.saved(0)
-    while nth < 2:
+    def each(flow, nth):
+        if nth == 2: return Done()
         flow.step(ask, flow, month, nth); flow.sleep(seconds=1)
-        nth = flow.save(nth + 1)
+        return nth + 1
+    flow.repeat(each, 0)
 def ask(flow, *what): did((what, flow.key))
 """
 NESTED = {
     "in a helper": """
-        month = flow.saved(0)
-        while month < 3:
+        def each(flow, month):
+            if month == 3: return Done()
             flow.step(ask, flow, month); poll(flow, month)
-            month = flow.save(month + 1)
-    """,
-    "in one function": """
-        month = flow.saved(0)
-        while month < 3:
-            flow.step(ask, flow, month)
-            nth = flow.saved(0)
-            while nth < 2:
-                flow.step(ask, flow, month, nth); flow.sleep(seconds=1)
-                nth = flow.save(nth + 1)
-            month = flow.save(month + 1)
+            return month + 1
+        flow.repeat(each, 0)
     """,
     "mixed": "for month in flow.loop(range(3)): flow.step(ask, flow, month); poll(flow, month)",
     "async with break": """
@@ -119,23 +111,6 @@ def test_a_loop_that_has_grown_does_not_repeat_what_came_after_it(releases: Rele
         releases.deploy(f"for x in flow.loop(range({rounds})): flow.step(did, x)\n{after}")
     assert "has skipped the recorded did: see did#2" in releases.suspension
     assert releases.effects == [0, 1, "closed"]
-
-
-def test_save_as_a_status_is_refused_before_it_repeats_a_step(releases: Releases) -> None:
-    body = "_ = flow.saved(0); flow.step(did, 'charged'); flow.save('paid'); flow.wait('go')"
-    releases.deploy(body, max_attempts=1)
-    releases.go()
-    assert "did#1 at shop.py:8 would run again" in releases.suspension
-    assert releases.effects == ["charged"]
-
-
-def test_a_position_can_choose_a_branch(releases: Releases) -> None:
-    releases.deploy("""
-        if flow.saved('new') == 'new': flow.step(did, 'charged'); flow.save('paid')
-        flow.wait('go')
-    """)
-    releases.go()
-    assert (releases.state, releases.effects) == (State.DONE, ["charged"])
 
 
 def test_the_state_keeps_the_behaviour_of_its_mappings(releases: Releases) -> None:

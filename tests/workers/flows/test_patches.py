@@ -117,15 +117,14 @@ def test_a_retry_need_not_pass_the_patch_in_an_error_handler_again(releases):
 
 
 @pytest.mark.parametrize(
-    ("call", "is_lenient", "error"),
+    ("call", "error"),
     [
-        ("flow.patch('a/b')", False, "a/b"),
-        ("flow.patch('fee')", True, "lenient=True"),
-        ("flow.step(flow.patch, 'fee')", False, "not in a step"),
+        ("flow.patch('a/b')", "a/b"),
+        ("flow.step(flow.patch, 'fee')", "not in a step"),
     ],
 )
-def test_a_misused_patch_is_rejected(releases, call, is_lenient, error):
-    releases.deploy(call, lenient=is_lenient, max_attempts=1)
+def test_a_misused_patch_is_rejected(releases, call, error):
+    releases.deploy(call, max_attempts=1)
     assert error in releases.handle.wait().cause
 
 

@@ -11,7 +11,7 @@ from coord.testing.local import in_loop, settle
 from coord.workers import App, AsyncFlow, AsyncKit, JobFailed, Kit, NoRetry, UnknownJob
 from coord.workers.flows.replay import publisher
 from coord.workers.jobs.queries import waits
-from tests.workers.flows.both import Shop, do
+from tests.workers.flows.both import Shop, do, repeat
 from tests.workers.flows.test_steps import keys
 
 
@@ -44,14 +44,15 @@ def test_state_can_be_awaited_and_is_kept_with_the_result(shop: Shop, kit: Kit) 
 
 
 def test_a_replay_does_not_set_an_old_state_again(shop: Shop, kit: Kit) -> None:
+    async def one_month(flow: Any, month: int) -> int:
+        if month == 1:
+            flow.set_state("plan", "paid")
+        await do(flow.sleep(hours=1))
+        return month + 1
+
     async def subscription(flow: Any) -> None:
         flow.set_state("plan", "trial")
-        month = await do(flow.saved(0))
-        while month < 5:
-            if month == 1:
-                flow.set_state("plan", "paid")
-            await do(flow.sleep(hours=1))
-            month = await do(flow.save(month + 1))
+        await repeat(flow, one_month, 0)
 
     handle = shop.durable(subscription).enqueue()
     kit.advance(hours=4)

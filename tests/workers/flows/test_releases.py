@@ -50,24 +50,10 @@ def release(shop: Shop) -> Any:
         yield Release(shop, kit)
 
 
-@pytest.mark.parametrize(
-    ("new", "results", "run_later"),
-    [
-        ("a new b", "a new b", "new"),
-        ("b", "b", ""),
-        ("b a", "b a", ""),
-        ("renamed b", "renamed b", "renamed"),
-        ("a:first a b", "a a b", "a"),
-    ],
-    ids=["added", "removed", "moved", "renamed", "put before"],
-)
-def test_a_lenient_function_finds_steps_by_name(
-    release: Release, new: str, results: str, run_later: str
-) -> None:
-    handle = release.across(release.calling("a", "b"), release.calling(*new.split()), lenient=True)
-    assert handle.result() == results.split()
-    assert release.shop.effects == ["a", "b", *run_later.split()]
-    assert ("other arguments" in release.shown(handle)) == (":" in new)
+def test_a_step_that_is_not_strict_keeps_its_record_and_says_so(release: Release) -> None:
+    handle = release.across(release.calling("a", "b"), release.calling("a:first", "b"))
+    assert handle.result() == release.shop.effects == ["a", "b"]
+    assert "other arguments" in release.shown(handle)
 
 
 def test_a_strict_step_stops_the_job_and_names_the_command(release: Release) -> None:

@@ -2,7 +2,6 @@
 
 import pytest
 
-from coord.workers import State
 from tests.workers.flows.releases import Releases
 
 pytestmark = pytest.mark.quick
@@ -110,33 +109,3 @@ def test_the_older_loop_may_change_what_nothing_needs_later(releases: Releases) 
     releases.deploy(body, CART)
     releases.kit.advance(seconds=3)
     assert releases.handle.result() == list("abc")
-
-
-@pytest.mark.parametrize("undo", ["pass", "flow.undo(did, 'undone')"])
-def test_a_call_after_save_is_refused_with_that_cause(releases: Releases, undo: str) -> None:
-    releases.deploy(f"""
-        {undo}
-        page = flow.saved(0)
-        while page < 2:
-            flow.step(did, page)
-            page = flow.save(page + 1)
-            flow.sleep(seconds=1)
-    """)
-    releases.kit.advance(seconds=2)
-    said = releases.handle.wait().cause if undo == "pass" else releases.suspension
-    assert ("follows flow.save within its loop" in said, releases.effects) == (True, [0])
-    releases.app.flows.redo(releases.handle.id, "@sleep#1")
-    releases.kit.run()
-    assert releases.effects == [0, 1]
-
-
-def test_save_as_a_status_shows_it_and_forgets_nothing(releases: Releases) -> None:
-    releases.deploy("""
-        flow.saved('new'); flow.step(did, 'charged')
-        flow.save('paid'); flow.wait('go')
-        flow.save('sent'); flow.wait('go')
-    """)
-    for status in ("paid", "sent"):
-        assert releases.app.flows.saved(releases.handle.id) == status
-        releases.go()
-    assert (releases.state, releases.effects) == (State.DONE, ["charged"])

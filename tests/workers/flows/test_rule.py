@@ -53,7 +53,6 @@ def test_code_that_diverges_from_the_journal_suspends_without_effects(
         ("flow.step(charge, cents=5)", []),
         ("flow.step(charge, 5, 'EUR')", []),
         ("price = 5\nflow.step(\n    charge,\n    price,\n)", []),
-        ("with flow.added(): flow.step(other, 1)\nflow.step(charge, 5)", ["other 1"]),
         ("flow.removed('charge')", []),
     ],
 )
@@ -77,11 +76,11 @@ def test_a_denied_refund_is_not_paid_when_the_limit_for_approvals_rises(releases
     assert (releases.state, releases.effects) == (State.DONE, [])
 
 
-def test_the_lenient_option_needs_no_marks(releases: Releases) -> None:
-    releases.deploy(f"flow.step(charge, 5){WAIT}", STEPS, lenient=True)
-    releases.deploy(f"flow.step(other, 1){WAIT}", STEPS, lenient=True)
-    releases.go()
-    assert (releases.state, releases.effects) == (State.DONE, ["charge 5", "other 1"])
+def test_a_step_does_not_run_again_because_removed_has_taken_its_record(releases):
+    releases.deploy("flow.step(did, 'bill'); misspelled")
+    releases.deploy("flow.removed('did'); flow.step(did, 'bill')")
+    assert "may have run already" in releases.suspension
+    assert releases.effects == ["bill"]
 
 
 def test_a_result_that_cannot_be_kept_neither_undoes_nor_repeats(releases: Releases) -> None:
@@ -120,22 +119,6 @@ def test_another_call_in_a_timeout_that_has_fired_is_suspended(releases, call, w
     assert not releases.suspension
     releases.go()
     assert (releases.state, releases.effects) == (State.DONE, ["late"])
-
-
-MARKED_TIMEOUT = """
-with flow.added():
-    async with asyncio.timeout({} * 3600):
-        await flow.wait('go')
-"""
-
-
-def test_a_marked_timeout_keeps_its_recorded_end_like_any_other(releases):
-    for hours in (1, 50):
-        body = MARKED_TIMEOUT.format(hours) + TIMES_OUT.format("flow.wait('paid')")
-        releases.deploy(body, max_attempts=1)
-    releases.kit.advance(hours=2)
-    assert "TimeoutError" in releases.handle.wait().cause
-    assert releases.effects == []
 
 
 @pytest.mark.parametrize(("choice", "effects"), [("same", []), ("new", ["charge 6"])])

@@ -8,10 +8,21 @@ from typing import Any
 import pytest
 
 from coord.errors import Misuse
-from coord.workers import App, AsyncFlow, Flow, JobFailed, Kit, Retry, Snooze, State, StepFailed
+from coord.workers import (
+    App,
+    AsyncFlow,
+    Done,
+    Flow,
+    JobFailed,
+    Kit,
+    Retry,
+    Snooze,
+    State,
+    StepFailed,
+)
 from coord.workers.flows import journal
 from coord.workers.jobs.job import RESULT_BYTES_MAX
-from tests.workers.flows.both import Shop, do
+from tests.workers.flows.both import Shop, do, repeat
 
 
 @dataclass
@@ -238,15 +249,21 @@ def test_a_position_replaces_the_records_of_its_loop(shop: Shop, kit: Kit) -> No
     def page(flow: Any) -> None:
         shop.note(flow.key)
 
+    async def load_page(flow: Any, at: int) -> Any:
+        if at == 60:
+            return Done(at)
+        await do(flow.step(page, flow))
+        if at % 20 == 10:
+            await do(flow.sleep(seconds=1))
+        return at + 1
+
+    async def stop(flow: Any, state: str) -> Any:
+        return Done(state)
+
     async def load(flow: Any) -> Any:
         await do(flow.step(page, flow))
-        at = await do(flow.saved(0))
-        while at < 60:
-            await do(flow.step(page, flow))
-            if at % 20 == 10:
-                await do(flow.sleep(seconds=1))
-            at = await do(flow.save(at + 1))
-        other = await do(flow.saved("another loop"))
+        at = await repeat(flow, load_page, 0)
+        other = await repeat(flow, stop, "another loop")
         return [at, other]
 
     handle = shop.durable(load).enqueue()
@@ -286,7 +303,6 @@ def test_a_full_journal_ends_the_job_with_advice(
         (lambda flow: flow.sleep(seconds="1"), "up to ten years"),
         (lambda flow: flow.sleep_until(datetime(2030, 1, 1)), "with a time zone"),  # noqa: DTZ001
         (lambda flow: flow.wait("a/b"), "signal 'a/b'"),
-        (lambda flow: flow.save(1), "call flow.saved before"),
     ],
 )
 def test_a_wrong_call_says_what_is_wrong(shop: Shop, kit: Kit, call: Any, said: str) -> None:

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from coord.workers import Kit, NotDeterministic
-from tests.workers.flows.both import Shop, do
+from coord.workers import Done, Kit, NotDeterministic
+from tests.workers.flows.both import Shop, do, repeat
 
 pytestmark = pytest.mark.parametrize("is_async", [False, True])
 
@@ -55,21 +55,24 @@ def test_use_of_the_clock_or_randomness_is_reported_with_its_line(
         ("arguments", r"note at test_kit_flows.py:\d+ has different arguments .* in `what`"),
         ("more", r"calls note#1 at test_kit_flows.py:\d+, which it did not before"),
         ("fewer", r"does not call note#1 at test_kit_flows.py:\d+"),
-        ("unsaved", "returns 0 instead of 3"),
+        ("unsaved", "returns 1 instead of 3"),
     ],
 )
 def test_a_replay_must_do_the_same(is_async: bool, fault: str, said: str) -> None:
     shop, runs = Shop(is_async=is_async), itertools.count()
 
     async def careless(flow: Any) -> int:
-        run, total = next(runs), 0
+        run, tally = next(runs), itertools.count()
         if fault == "arguments" or (fault, run) in (("more", 1), ("fewer", 0)):
             await do(flow.step(shop.note, run))
-        at = await do(flow.saved(0))
-        while fault == "unsaved" and at < 3:
-            total += 1
-            at = await do(flow.save(at + 1))
-        return total
+
+        async def count(flow: Any, at: int) -> Any:
+            next(tally)
+            return at + 1 if at < 2 else Done()
+
+        if fault == "unsaved":
+            await repeat(flow, count, 0)
+        return next(tally)
 
     with Kit(shop.app), pytest.raises(NotDeterministic, match=said):
         shop.durable(careless).enqueue().result()

@@ -79,8 +79,7 @@ def _record_first_reading(run: Run, kwargs: Mapping[str, object], noted: Noted) 
     if noted:
         run.mark_type_note_read()
         _, noted_kwargs = replace_arguments((), kwargs, noted)
-        # The record of a lenient function has no classes.
-        _keep(run, None if run.declared.is_lenient else _build_record(run, noted_kwargs, noted))
+        _keep(run, _build_record(run, noted_kwargs, noted))
 
 
 def _decode_record(run: Run, record: Record | None) -> dict[str, object]:

@@ -3,7 +3,6 @@
 import random
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
-from contextvars import ContextVar
 from types import CodeType
 
 from attrs import Factory, define
@@ -15,8 +14,6 @@ from coord.workers.jobs.job import JOURNAL_FORMAT
 Identity = tuple[str, str, bytes]  # label, function, digest
 ENQUEUE_LABEL = "@enqueue."  # followed by the name of the first job
 PATCH_LABEL = "@patch."  # followed by the name of the patch
-
-is_added_here: ContextVar[bool] = ContextVar("within flow.added", default=False)
 
 
 @define
@@ -65,7 +62,6 @@ class Call:
 
     Attributes:
         code, offset: the function that makes it, and the instruction.
-        is_added: whether it is made within `flow.added`.
         unkeyed_digest: its digest in records from before the application had codecs.
         arguments: the arguments of a step or a child, by name.
         defaults: returns what `differing_arguments` needs for a record with these names.
@@ -82,7 +78,6 @@ class Call:
     line: str
     code: CodeType
     offset: int
-    is_added: bool = False
     digest: bytes = b""
     unkeyed_digest: bytes = b""
     parts: Parts = Factory(dict)
@@ -115,5 +110,4 @@ class Call:
             self.kind, status, 0, now_unix_ms, 0, self.line, self.digest, function=self.function,
             occurrence=self.occurrence, position=self.position, hint=self.hint,
             keyed_function=self.keyed_function, format=JOURNAL_FORMAT, parts=self.parts,
-            is_added=self.is_added,
         )  # fmt: skip

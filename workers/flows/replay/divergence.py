@@ -1,8 +1,8 @@
 """The rule: until a replay has reached the end of its journal, it neither starts work nor ends.
 
-The exceptions are what the code has marked with `flow.added` or `flow.removed`, and what a person
-has decided. A decision is written into the records that it concerns, and is then forgotten, so it
-never applies to a later release.
+The exceptions are what the code has marked with `flow.removed`, and what a person has decided. A
+decision is written into the records that it concerns, and is then forgotten, so it never
+applies to a later release.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -25,7 +25,6 @@ from coord.workers.flows.records import (
     is_inserted,
 )
 from coord.workers.flows.replay import legacy
-from coord.workers.flows.replay.added_calls import AddedCalls, UncertainMatch
 from coord.workers.flows.replay.calls import ENQUEUE_LABEL, PATCH_LABEL, Call, TaskCalls
 from coord.workers.flows.replay.matching import (
     TIMED,
@@ -60,7 +59,7 @@ class Divergence:
         problem: what differs; the same for all jobs that meet this edit at this place.
         record: the name of the record that it concerns.
         fix: the one recommended remedy, which repeats no recorded step; "" for the first choice.
-        resolution: the name of the record with which a person can decide.
+        resolution: the name of the record with which a person can decide; None if nobody can.
         choices: the possible decisions.
         call: the call, if that may be the recorded one with other arguments.
     """
@@ -69,7 +68,7 @@ class Divergence:
     problem: str
     record: str
     fix: str
-    resolution: str
+    resolution: str | None
     choices: tuple[str, ...]
     call: Call | None = None
 
@@ -115,7 +114,6 @@ class Rule:
         self._journal = journal
         self._matcher = matcher
         self._fields_of = fields_of
-        self._is_lenient = matcher.is_lenient
         self.decisions: dict[str, Record] = {}
         self._unmatched_calls: list[Call] = []
         """The calls without a record that were made before the end of the journal."""
@@ -123,7 +121,6 @@ class Rule:
         self._used: set[str] = set()
         self._passed: list[Entry] = []
         self._last_legacy_name = ""
-        self._added = AddedCalls(matcher)
         self._removed_last: Entry | None = None
         """The last record of the journal, if `flow.removed` has skipped its completed work."""
 
@@ -146,14 +143,8 @@ class Rule:
         """Give a call the name of its record, or a new one."""
         matcher = self._matcher
         entry = matcher.find(task_calls, call)
-        if task_calls.is_in_timeout and not self._is_lenient:
+        if task_calls.is_in_timeout:
             entry = self._match_within_timeout(task_calls, call, entry)
-        if call.is_added and call.kind is not Kind.NOW:
-            entry = self._match_added(task_calls, call, entry)
-        else:
-            self._added.contest(task_calls, call)
-            if entry is not None:
-                self._added.confirm(task_calls, entry)
         task_calls.is_in_timeout = entry is not None and call.kind is Kind.TIMEOUT
         if entry is None and (matcher.due or self._passed):
             entry = self._match_by_decision(task_calls, call)
@@ -164,26 +155,6 @@ class Rule:
         may_repeat = self._passed or matcher.displaced or self._removed_last
         if (matcher.due or may_repeat) and call.kind not in _IDLE:
             self._unmatched_calls.append(call)
-
-    def _match_added(
-        self, task_calls: TaskCalls, call: Call, matched: Entry | None
-    ) -> Entry | None:
-        """Return the record of a call within `flow.added`; a person may decide an uncertain one."""
-        match = self._added.review(task_calls, call, matched)
-        if not isinstance(match, UncertainMatch):
-            if match is not None and match.record.is_added is False:  # it has no result yet
-                self._journal.amend(match.name, replace(match.record, is_added=True))
-            return match
-        entry = match.entry
-        if decision := self._use_decision(resolution_name(call.label, call.line, entry.label)):
-            if decision.note == "new":
-                return None
-            self._journal.amend(entry.name, self._rebind_record(task_calls, call, entry))
-            return entry
-        if call.strict is False and entry.record.was_added:
-            match = match._replace(is_taken=True)
-        self._added.uncertain.append(match)
-        return entry if match.is_taken else None
 
     def _match_within_timeout(
         self, task_calls: TaskCalls, call: Call, entry: Entry | None
@@ -203,7 +174,7 @@ class Rule:
             is_moved &= call.kind not in _IDLE or entry not in matcher.ahead(task_calls)
             if not is_moved or entry.record.is_legacy:
                 return entry
-        if following and not (call.is_added or call.kind in _IDLE or following.record.is_legacy):
+        if following and not (call.kind in _IDLE or following.record.is_legacy):
             is_lost = (
                 following.record.position > task_calls.position + 1
             )  # a lost record leaves a gap
@@ -241,7 +212,7 @@ class Rule:
 
     def _match_by_decision(self, task_calls: TaskCalls, call: Call) -> Entry | None:
         """Return the record that a changed call may use despite the difference; None if none."""
-        if call.is_added or call.kind in _IDLE:
+        if call.kind in _IDLE:
             return None
         following = next(
             (entry.name for entry in self._matcher.ahead(task_calls) if self._is_open(entry)), ""
@@ -300,7 +271,7 @@ class Rule:
         return replace(
             entry.record, digest=call.digest, parts=call.parts, function=call.function,
             keyed_function=call.keyed_function, hint=call.hint, format=JOURNAL_FORMAT,
-            types=entry.record.shape, is_added=call.is_added,
+            types=entry.record.shape,
             occurrence=task_calls.occurrences.get(call.identity, 0) + 1,
             alias="" if alias == entry.name else alias,
         )  # fmt: skip
@@ -366,7 +337,7 @@ class Rule:
     @property
     def has_questions(self) -> bool:
         """Whether there are unreached records or unmatched calls for `check` to examine."""
-        return bool(self._matcher.due or self._unmatched_calls or self._added.uncertain)
+        return bool(self._matcher.due or self._unmatched_calls)
 
     @property
     def has_only_waits_left(self) -> bool:
@@ -380,9 +351,7 @@ class Rule:
         """Tell whether a call may do its work before the end of the journal."""
         if call.kind is Kind.POSITION:  # saving a position deletes records
             return False
-        if self._added.blocking(call):
-            return False
-        if call.is_added or (is_inserted(call.position) and call.name in self._matcher.entries):
+        if is_inserted(call.position) and call.name in self._matcher.entries:
             return True
         call_prefix = resolution_name(call.label, call.line, "").rpartition(".")[0]
         new_decisions = [
@@ -401,15 +370,13 @@ class Rule:
         at `line`, for example "returns".
         """
         matcher = self._matcher
-        if divergence := self._check_uncertain_match(call) or self._check_missed_patch(
-            call, ending, line
-        ):
+        if divergence := self._check_missed_patch(call, ending, line):
             return divergence
         is_past_legacy_end = (
             bool(self._last_legacy_name) and self._last_legacy_name not in matcher.due
         )
         for unmatched in self._unmatched_calls:
-            if unmatched.is_added or self.may_run_early(unmatched):
+            if self.may_run_early(unmatched):
                 continue
             if divergence := self._check_unmatched_call(unmatched):
                 return divergence
@@ -419,7 +386,7 @@ class Rule:
                 matcher.detach(entry.name, PASSED)
                 entry.record = self._journal.records[entry.name]
                 self._passed.append(entry)
-        if not matcher.due or (self._is_lenient and not (call and self._must_not_pass(call))):
+        if not matcher.due:
             return None
         oldest = next(iter(matcher.due.values()))
         label, line = (call.label, call.line) if call else (ending, line)
@@ -429,15 +396,7 @@ class Rule:
             return None
         action = f"reaches {label}" if call else ending
         problem = f"the code {action} at {line}, but has skipped the recorded {oldest.label}"
-        fix = _RESTORE if self._is_lenient else _PATCH_REMOVED
-        return Divergence(line, problem, oldest.name, fix, resolution, ("new",))
-
-    def _check_uncertain_match(self, call: Call | None) -> Divergence | None:
-        """Return a divergence if an uncertain `flow.added` match blocks the call or the end."""
-        if (match := self._added.blocking(call)) is None:
-            return None
-        text = "is within flow.added, and may or may not be the recorded"
-        return self._build_divergence(match.call, match.entry, text, _USE_PATCH, ("same", "new"))
+        return Divergence(line, problem, oldest.name, _PATCH_REMOVED, resolution, ("new",))
 
     def _check_missed_patch(self, call: Call | None, ending: str, line: str) -> Divergence | None:
         """Return the divergence of code that lacks a patch whose new branch the job has taken."""
@@ -465,29 +424,6 @@ class Rule:
                 return Divergence(line, problem, oldest.name, fix, resolution, ("new",))
             self._excuse([oldest.name])
         return None
-
-    def _must_not_pass(self, call: Call) -> bool:
-        """Tell whether even a lenient function must first come to the records that are due."""
-        due_entries = [entry for entry in self._matcher.due.values() if entry.prefix == call.prefix]
-        if call.kind is Kind.POSITION:  # saving would delete records that are still due
-            return any(
-                entry.record.position > call.position or entry.record.kind is Kind.UNDO
-                for entry in due_entries
-            )
-        # One of several identical steps is gone, and the others may have got the wrong results.
-        passed = (
-            entry
-            for entry in due_entries
-            if entry.record.occurrence > 1 and entry.record.position < call.position
-        )
-        steps = (entry for entry in passed if entry.record.kind is Kind.STEP)
-        skipped_identities = {
-            (entry.label, entry.record.function, entry.record.digest) for entry in steps
-        }
-        owners = (
-            (entry.owner for entry in self._matcher.entries.values()) if skipped_identities else ()
-        )
-        return any(owner and owner.identity in skipped_identities for owner in owners)
 
     def _check_unmatched_call(self, call: Call) -> Divergence | None:
         """Return the divergence that a call without a record causes; None if it is allowed."""
@@ -522,8 +458,6 @@ class Rule:
         following = matcher.due.get(call.following) or entry
         if following is None or call.kind is Kind.UNDO:  # registering an undo is not work
             return None
-        if self._is_lenient and call.occurrence == 1:
-            return None
         is_other = entry is not None and entry is following
         text = "has no record, and comes before the recorded"
         return self._build_divergence(
@@ -546,15 +480,12 @@ class Rule:
             shown = ", ".join(f"`{path.removeprefix(READ)}`" for path in islice(paths, 5))
             problem += f", in {shown}" if shown else ""
         resolution = resolution_name(call.label, call.line, entry.label)
-        if self._is_lenient and fix in (_PATCH_ADDED, _PATCH_CHANGED, _USE_PATCH):
-            fix = _RESTORE
         changed_call = call if text == ARGUMENTS else None
         return Divergence(call.line, problem, entry.name, fix, resolution, choices, changed_call)
 
     def settle(self) -> None:
         """Detach the excused records, and delete used decisions at the end of the journal."""
         if not self._matcher.due:
-            self._added.uncertain.clear()
             self._removed_last = None
         if not (self._used or self._excused):
             return
@@ -563,7 +494,7 @@ class Rule:
                 self._matcher.detach(name, DETACHED)
         self._passed = [entry for entry in self._passed if self._is_open(entry)]
         self._excused = []
-        while self._used and (self._is_lenient or not self._matcher.due):
+        while self._used and not self._matcher.due:
             name = self._used.pop()
             self._journal.forget(name)
             del self.decisions[name]

@@ -88,7 +88,6 @@ class Replay:
         self.publisher = Publisher(run)
         self.compensation = Compensation(run, self.steps, self.children)
         self.loops = Loops(run, self.children, self.compensation)
-        run.check_calls_with(self.loops)
 
     def load(self) -> Effects[None]:
         """Read the journal. If a dead job was retried, reset the records that made it fail."""

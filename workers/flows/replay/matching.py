@@ -70,8 +70,7 @@ class Matcher:
         was_idle: whether an earlier run has executed all code that follows from the records.
     """
 
-    def __init__(self, journal: Journal, *, is_lenient: bool) -> None:
-        self.is_lenient = is_lenient
+    def __init__(self, journal: Journal) -> None:
         self._journal = journal
         self._histories: dict[str, _History] = {}
         self.entries: dict[str, Entry] = {}
@@ -123,7 +122,7 @@ class Matcher:
                 oldest if oldest.number < self._find_free_number(task_calls, call.label) else None
             )
         is_overtaken = 0 < oldest.record.position < task_calls.position and oldest.name in self.due
-        may_pass = self.is_lenient or call.is_added or oldest.record.is_legacy
+        may_pass = oldest.record.is_legacy
         if is_overtaken and call.kind in TIMED and not may_pass and is_same(oldest.record, call):
             return oldest  # identical waits keep their order if a release moves a step past them
         # The usual case: the call's record is the next one.
@@ -137,18 +136,11 @@ class Matcher:
         ):
             return next_entry
         retimed = next_entry if next_entry and _is_retimed(next_entry.record, call) else None
-        if call.is_added and call.kind in (*TIMED, Kind.NOW):  # a later wait may look the same
-            if next_entry is None or (retimed and next_entry.record.was_added):
-                return next_entry
-            is_own = is_same(next_entry.record, call) and not self._find_timeouts_before(
-                task_calls, next_entry
-            )
-            return next_entry if is_own else None
         free_number = self._find_free_number(task_calls, call.label)
         retimed = retimed if retimed and retimed.number < free_number else None
-        # A lenient function or an old journal may skip records, so there the next record may belong
-        # to a removed wait, and an exact match is preferred.
-        if retimed and not (self.is_lenient or retimed.record.is_legacy):
+        # An old journal may skip records, so there the next record may belong to a removed wait,
+        # and an exact match is preferred.
+        if retimed and not retimed.record.is_legacy:
             return retimed
         # The calls are in another order than their records, so search by identity.
         occurrence = task_calls.occurrences.get(call.identity, 0) + 1

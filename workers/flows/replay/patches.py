@@ -32,7 +32,6 @@ Rollbacks and deletions of a patch:
 
 import sys
 
-from coord.workers.flows.errors import misuse
 from coord.workers.flows.note_codes import Topic
 from coord.workers.flows.records import DETACHED, UNDOING, Kind, Record, Status
 from coord.workers.flows.replay.calls import PATCH_LABEL, Call, TaskCalls
@@ -67,13 +66,8 @@ class Patches:
             run.matcher.detach(call.name)
 
     def _identify_pass(self, task_calls: TaskCalls, name: str) -> Call:
-        """Name this pass of a patch, and mark its record as reached; refuse lenient functions."""
+        """Name this pass of a patch, and mark its record as reached."""
         run = self._run
-        if run.declared.is_lenient:
-            raise misuse(
-                "flow.patch cannot be used with lenient=True, because a lenient replay may skip "
-                "records and cannot tell where its journal ends; remove that option"
-            )
         call = run.identify(Kind.PATCH, PATCH_LABEL + check_name("patch", name), None)
         call.name = task_calls.name(call.label)
         run.trail.reach(call.name)

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 from enum import IntEnum, auto
 from functools import cached_property
 from types import CodeType, FrameType, NoneType
-from typing import Any, NoReturn, Protocol, cast
+from typing import Any, NoReturn, cast
 
 from attrs import frozen
 from msgspec.structs import replace
@@ -42,7 +42,7 @@ from coord.workers.flows.records import (
     is_inserted,
     short_name,
 )
-from coord.workers.flows.replay.calls import Call, TaskCalls, is_added_here
+from coord.workers.flows.replay.calls import Call, TaskCalls
 from coord.workers.flows.replay.divergence import (
     Divergence,
     OperatorQuestion,
@@ -130,18 +130,6 @@ class TaskQueries:
 SINGLE_TASK = TaskQueries(lambda: True, lambda body: Handlers(running_places(body)))
 
 
-class LoopChecks(Protocol):
-    """The checks that the loops of a run add to all calls."""
-
-    def check_call(self, call: Call) -> None:
-        """Raise Misuse if a call that was just matched must not be made."""
-        ...
-
-    def explain_divergence(self) -> None:
-        """Halt the run with a more precise cause than its divergence, if there is one."""
-        ...
-
-
 class Run:
     """The state of one run. Other modules read its attributes, and change them only by methods.
 
@@ -177,8 +165,8 @@ class Run:
         self.tasks = tasks
         self.is_dry = is_dry
         self.journal = Journal()
-        self.matcher = Matcher(self.journal, is_lenient=declared.is_lenient)
-        self.values = Values(declared.codecs, link.job.name, is_lenient=declared.is_lenient)
+        self.matcher = Matcher(self.journal)
+        self.values = Values(declared.codecs, link.job.name)
         self.rule = Rule(self.journal, self.matcher, self.values.changed_fields)
         self.hasher = Hasher()
         self.main = TaskCalls()
@@ -193,7 +181,6 @@ class Run:
         mark = mark_of(link.job, declared.version)
         self.mark = replace(mark, format=max(mark.format, JOURNAL_FORMAT))
         self.body: CodeType | None = None
-        self._loops: LoopChecks | None = None
         self._last_suspension: Record | None = None
 
     def enter(self, phase: Phase) -> None:
@@ -204,10 +191,6 @@ class Run:
     def set_body(self, body: CodeType | None) -> None:
         """Note the code of the function, before it is called."""
         self.body = body
-
-    def check_calls_with(self, loops: LoopChecks) -> None:
-        """Apply the checks of loops from now on."""
-        self._loops = loops
 
     def set_reads_type_notes(self, reads_type_notes: bool) -> None:
         """Decide whether the type notes of the job's arguments and children apply."""
@@ -249,7 +232,7 @@ class Run:
             or self.phase is not Phase.RUNNING
         ):
             return False
-        return self.declared.is_lenient or self.rule.has_only_waits_left
+        return self.rule.has_only_waits_left
 
     @property
     def gives_up(self) -> bool:
@@ -297,7 +280,7 @@ class Run:
         self.check()
         frame = frame or calling_frame()
         line = line_text(frame.f_code.co_filename, frame.f_lineno)
-        call = Call(kind, label, line, frame.f_code, frame.f_lasti, is_added_here.get())
+        call = Call(kind, label, line, frame.f_code, frame.f_lasti)
         if arguments is not None:
             call.unkeyed_digest = digest_of(arguments)
             call.digest = self.keyed(call.unkeyed_digest)
@@ -336,19 +319,9 @@ class Run:
         if handled is not None:
             self._suspend_unless_caught(handled, task_calls, call)
         self.rule.match(task_calls, call)
-        if self.is_dry and self._is_retroactive(call):
-            cast("Any", self.link).retroactive.append(f"{call.label} at {call.line}")
         if handled is not None:
             self.trail.note_cleanup(handled, call)
-        if self._loops is not None:
-            self._loops.check_call(call)
         return call
-
-    def _is_retroactive(self, call: Call) -> bool:
-        """Tell whether `flow.added` makes a call at a place that the job has already passed."""
-        is_work = call.kind not in (Kind.NOW, Kind.TIMEOUT, Kind.RESULT)
-        is_new = call.is_added and call.name not in self.journal.records
-        return is_work and is_new and self.is_early(call)
 
     def _suspend_unless_caught(
         self, handled: BaseException, task_calls: TaskCalls, call: Call
@@ -400,8 +373,6 @@ class Run:
 
     def diverge(self, divergence: Divergence, trace: str = "") -> NoReturn:
         """Suspend the function because it has left its journal."""
-        if self._loops is not None:
-            self._loops.explain_divergence()
         job = self.link.id
         name = short_name(divergence.record)
         recorded_line = self.journal.records[divergence.record].line
@@ -410,10 +381,10 @@ class Run:
             redo = f"coord job redo {job} --from '{name}'"
             self.journal.discard()
             self.stop(NoRetry(f"{problem}. Fix the code and retry, or discard the record: {redo}"))
-        choice = divergence.choices[0]
-        fix = divergence.fix or (
-            f"If that is intended, use `coord job resolve {job} {choice}` {_ADVICE[choice]}"
-        )
+        fix = divergence.fix
+        if not fix:
+            choice = divergence.choices[0]
+            fix = f"If that is intended, use `coord job resolve {job} {choice}` {_ADVICE[choice]}"
         missed_records = [
             self.journal.records[divergence.record],
             *(entry.record for entry in self.matcher.due.values()),
@@ -436,8 +407,7 @@ class Run:
 
     def is_early(self, call: Call) -> bool:
         """Tell whether a call does its work before the end of the journal."""
-        is_lenient = self.declared.is_lenient and bool(call.following)
-        return bool(self.matcher.due) and (is_lenient or self.rule.may_run_early(call))
+        return bool(self.matcher.due) and self.rule.may_run_early(call)
 
     def guess(self, call: Call) -> None:
         """Tell a dry run that what follows depends on a call that it cannot make."""
@@ -508,7 +478,7 @@ class Run:
             return (yield from work(record))
         except _MustCancel:
             self.cancellation.note_raised()
-            if self._is_added_early(call) and self.rule.has_only_waits_left:
+            if self.is_early(call) and self.rule.has_only_waits_left:
                 for name in list(self.matcher.due):  # the cancellation ends those too
                     self.matcher.detach(name)
             if self.journal.records.get(call.name, record).error_kind == LOST_KIND:
@@ -549,16 +519,11 @@ class Run:
             if not record.is_final and (record.position >= 0 or record.position == PASSED)
         ]
 
-    def _is_added_early(self, call: Call) -> bool:
-        """Tell whether a release has put a call before the end of the journal."""
-        is_recorded = is_inserted(call.position) and call.name in self.matcher.entries
-        return bool(self.matcher.due) and (call.is_added or is_recorded)
-
     def _must_not_begin(self, call: Call) -> bool:
         """Return whether a failure or a pending cancellation forbids starting a call."""
         if call.kind is Kind.UNDO or not (self.is_frozen or self.must_cancel):
             return False
-        if not self.is_frozen and self._is_added_early(call):
+        if not self.is_frozen and self.is_early(call):
             return False  # the code that handles the cancellation may come after this call
         if call.kind is Kind.TIMEOUT:
             return self.is_frozen

@@ -24,7 +24,7 @@ class Shop:
 
     def __init__(self) -> None:
         self.app, self.effects = App(), list[int]()
-        self.cents, self.sends_mail = 5, False
+        self.cents = 5
 
         def charge(order: int, cents: int) -> None:
             self.effects.append(cents)
@@ -32,9 +32,6 @@ class Shop:
         @self.app.job(name="order")
         def order(flow: Flow, number: int) -> None:
             flow.step(charge, number, self.cents if number else 5)
-            if self.sends_mail:
-                with flow.added():
-                    flow.options(key="mail").step(charge, number, 0)
             flow.wait("packed")
 
         self.order = order
@@ -98,12 +95,8 @@ def test_the_check_groups_what_would_be_suspended_and_changes_nothing(
     shop: Shop, kit: Kit, waiting: list[Any], coord_command: Any
 ) -> None:
     command, revision = ("job", "check", "-A", "checked_shop:app"), kit.client.get("x").revision
-    shop.sends_mail = True
     told = coord_command(*command)
-    listed, summary = told.stdout.splitlines()
-    assert listed.startswith("flow.added in order would call mail at test_job_check.py:")
-    assert "retroactively (calls: 4, jobs: 4)" in listed
-    assert (told.exit_code, summary) == (0, "4 checked: 4 continues, with retroactive calls")
+    assert (told.exit_code, told.stdout) == (0, "4 checked: 4 continues\n")
     shop.cents = 7
     told = coord_command(*command, "-w", "json")
     (group,) = json.loads(told.stdout)["groups"]
@@ -174,37 +167,35 @@ def test_more_suspended_jobs_than_one_read_finds_are_listed_and_woken(
 
 
 @pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize(("use", "outcome"), [("dropped", (0, False)), ("used", (1, True))])
 def test_only_a_result_that_is_used_leaves_the_outcome_open(
-    shop: Shop, kit: Kit, coord_command: Any, *, is_async: bool
-) -> None:
+    shop, kit, coord_command, is_async, use, outcome
+):
     added: list[str] = []
 
     def receipt() -> str:
         return "sent"
 
     def plain(flow: Flow) -> None:
-        with flow.added():
-            if "dropped" in added:
-                flow.step(receipt)
-            if "used" in added:
-                assert flow.step(receipt) != "refused"
+        if "dropped" in added:
+            flow.step(receipt)
+        if "used" in added:
+            assert flow.step(receipt) != "refused"
         flow.wait("packed")
 
     async def awaiting(flow: AsyncFlow) -> None:
-        with flow.added():
-            if "dropped" in added:
-                await flow.step(receipt)
-            if "used" in added:
-                assert await flow.step(receipt) != "refused"
+        if "dropped" in added:
+            await flow.step(receipt)
+        if "used" in added:
+            assert await flow.step(receipt) != "refused"
         await flow.wait("packed")
 
-    function: Any = awaiting if is_async else plain
-    shop.app.job(function).enqueue()
+    handle = shop.app.job(awaiting if is_async else plain).enqueue()
     kit.run()
-    for use, outcome in (("dropped", (0, False)), ("used", (1, True))):
-        added[:] = [use]
-        told = coord_command("job", "check", "-A", "checked_shop:app")
-        assert (told.exit_code, "1 depends" in told.stdout) == outcome
+    added.append(use)
+    assert coord_command("job", "resolve", handle.id, "new", *CHECK[2:]).exit_code == 0
+    told = coord_command(*CHECK)
+    assert (told.exit_code, "1 depends" in told.stdout) == outcome
 
 
 CHECK = ("job", "check", "-A", "checked_shop:app")
