@@ -112,7 +112,7 @@ class Build:
         """Create a view of the newest version, for `async with`."""
     def rebuild(self) -> None:
         """Ask the views that have `compute` for a new version, without waiting for it."""
-    def roll_back(self, *, version: int | None = ..., to: int | None = ...) -> int:
+    def roll_back(self, *, to: int) -> int:
         """Publish an earlier version again under the next number, and return its revision."""
     def revision(self) -> int:
         """Return the revision of the newest version without fetching it; 0 if there is none."""

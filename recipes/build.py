@@ -116,28 +116,23 @@ class Build:
         await self._versions.enlist()  # there may never have been a builder to do so
         await self._client.put(self._versions.wanted_key)
 
-    async def roll_back(self, *, version: int | None = None, to: int | None = None) -> int:
+    async def roll_back(self, *, to: int) -> int:
         """Publish an earlier version again under the next number, and return its revision.
 
-        This cancels earlier rebuild requests and the running computation. With either argument,
-        repeating the call changes nothing. Without arguments, a second call undoes the first.
+        This cancels earlier rebuild requests and the running computation. Repeating the call
+        changes nothing.
 
         Args:
-            version: the number of the newest version, which is withdrawn.
-            to: the number of the version to return to; all later ones are withdrawn. By default,
-                the latest one that is not withdrawn and has other content.
+            to: the number of the version to return to; all later ones are withdrawn.
 
         Raises:
             Refused: KEY_NOT_FOUND; no such version is kept. Nothing was changed.
             Undecodable, StorageUnavailable: its data cannot be read; nothing was changed.
-            Contended: another version was published meanwhile, or `version` is not the newest.
-            MaybeDone: repeat it only with `version` or `to`.
+            Contended: another version was published meanwhile.
+            MaybeDone: it is safe to repeat the call.
         """
-        if version is not None:
-            ops.natural(version=version)
-        if to is not None:
-            ops.natural(to=to)
-        return (await self._versions.roll_back(version, to)).revision
+        ops.natural(to=to)
+        return (await self._versions.roll_back(to)).revision
 
     async def revision(self) -> int:
         """Return the revision of the newest version without fetching it; 0 if there is none."""

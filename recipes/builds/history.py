@@ -5,7 +5,6 @@ Withdrawn versions and repeated content do not count towards that limit. If seve
 the same content, coord may keep only the latest of their numbers.
 """
 
-import logging
 from collections.abc import Container
 
 from attrs import frozen
@@ -17,8 +16,6 @@ from coord.recipes.errors import Contended
 
 EARLIER_MAX = 4
 """How many earlier versions are kept. As many more are kept while servers use them."""
-
-log = logging.getLogger("coord")
 
 
 @frozen
@@ -73,42 +70,25 @@ class History:
         used = [number for number in numbers[EARLIER_MAX:] if number in in_use]
         return numbers[:EARLIER_MAX] + used[:EARLIER_MAX]
 
-    def rollback_target(self, version: int | None, to: int | None) -> Publication | None:
+    def rollback_target(self, to: int, expected_newest: int | None = None) -> Publication | None:
         """Return the version to publish again, or None if this rollback has already happened.
 
-        `version` is the version to withdraw, and `to` the one to restore; see `Build.roll_back`.
+        Raises:
+            Refused: the version `to` cannot be restored.
+            Contended: `expected_newest` is given, and is not the number of the newest version.
         """
         newest = self.newest
         if newest is None or not self.earlier:
             raise Refused("this build has no previous version", ErrorCode.KEY_NOT_FOUND)
-        previous = self.earlier[0]
-        same_content_text = f"version {previous.version} has the same content as {newest.version}"
-        # Without arguments, return to the previous version, even if it was withdrawn.
-        if version is None and to is None:
-            if newest.content.is_like(previous.content):
-                log.warning("the rollback of a build changes nothing: %s", same_content_text)
-            return previous
         # Detect a repeated call: the newest version is already the result of this rollback.
-        if to is None:
-            if previous.is_withdrawn and version == newest.version - 1:
-                return None
-        elif self.rollback and (self.rollback.version, self.rollback.to) == (newest.version, to):
+        if self.rollback and (self.rollback.version, self.rollback.to) == (newest.version, to):
             return None
-        if version not in (None, newest.version):
-            detail = f"the newest version is {newest.version}, not {version}"
+        if expected_newest not in (None, newest.version):
+            detail = f"the newest version is {newest.version}, not {expected_newest}"
             raise Contended(f"{detail}; nothing was rolled back")
-        # Choose `to`, or by default the newest alternative.
         for alternative in self.alternatives:
-            if to in (None, alternative.version):
+            if alternative.version == to:
                 return alternative
-        # No version is suitable; explain why.
-        if to is None:
-            cause = (
-                f"version {previous.version} was withdrawn"
-                if previous.is_withdrawn
-                else same_content_text
-            )
-            raise Refused(f"{cause}, and no earlier one is kept", ErrorCode.KEY_NOT_FOUND)
         possible = ", ".join(str(kept.version) for kept in self.alternatives) or "none"
         detail = f"cannot roll back to version {to}: {self._why_not(to)}; possible versions: "
         raise Refused(detail + possible, ErrorCode.KEY_NOT_FOUND)

@@ -370,11 +370,11 @@ class Versions:
         return Stamp(self.timer.now_unix_ms(), took_ms, others[-WITHDRAWN_MAX:])
 
     async def roll_back(
-        self, version: int | None, to: int | None, *, verifies: bool = True
+        self, to: int, *, expected_newest: int | None = None, verifies: bool = True
     ) -> Publication:
         """See `Build.roll_back`. Without `verifies`, it needs no access to the blob store."""
         history = await self.history()
-        target = history.rollback_target(version, to)
+        target = history.rollback_target(to, expected_newest)
         publication = history.newest
         assert publication is not None
         if target is None:
@@ -395,7 +395,7 @@ class Versions:
             ops.put(self.prefix + ROLLBACK, msgspec.json.encode(record)),
             ops.delete(self.wanted_key),
         ]
-        # The replaced version stays, because a rollback without arguments can be undone.
+        # The replaced version stays, so that the build's history shows it as withdrawn.
         staying = history.kept_after(content, stamp.withdrawn, range(publication.version))
         numbers = list({publication.version, *staying})
         publish = partial(self._publish, publication, content, stamp, numbers, (), cancel_requests)

@@ -198,8 +198,8 @@ async def test_a_rollback_cancels_the_running_computation_and_its_request(tmp_pa
     async with machine.build.follow(compute) as view:
         await machine.build.rebuild()
         await until_async(lambda: leaderships)
-        await machine.build.roll_back(version=3)
-        revision = await machine.build.roll_back(version=4)
+        await machine.build.roll_back(to=2)
+        revision = await machine.build.roll_back(to=1)
         await machine.build._versions.report_lost(revision)
         await until_async(leaderships[0].has_ended)
         await settle(300)

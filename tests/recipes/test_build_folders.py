@@ -241,7 +241,7 @@ async def test_a_file_replaces_a_folder_only_if_that_is_a_kept_version(
     await site.publish(source / "a")
     await site.publish(source)
     await site.build.wait(into=site.into)
-    await site.build.roll_back()
+    await site.build.roll_back(to=1)
     await site.build.wait(into=site.into)
     assert site.into.read_bytes() == bytes(size)
     assert sorted(os.listdir(site.into.parent)) == [".index.withdrawn", "index"]

@@ -97,7 +97,7 @@ async def test_a_withdrawn_copy_is_not_put_back(tmp_path):
     machine = Machine(tmp_path)
     await machine.publish(b"bad", b"wrong")
     await machine.build.wait(into=machine.into)
-    await machine.build.roll_back(version=2)
+    await machine.build.roll_back(to=1)
     async with machine.build.follow(into=machine.into, load=load) as view:
         await view.until(lambda: "LookupError" in str(view.error))
         assert content(machine.into) == b"bad"
@@ -127,8 +127,8 @@ async def test_an_unchanged_result_does_not_displace_the_previous_version(tmp_pa
         await view.until(lambda: "LookupError" in str(view.error))
         built = await view.wait()
         assert (built.version, built.loaded) == (2, b"good")
-    revision = await machine.build.roll_back(version=5)
-    assert await machine.build.roll_back(version=5) == revision
+    revision = await machine.build.roll_back(to=2)
+    assert await machine.build.roll_back(to=2) == revision
     built = await machine.build.wait(into=tmp_path / "other", load=load)
     assert (built.version, built.loaded) == (6, b"good")
 
@@ -195,7 +195,7 @@ async def test_a_version_that_is_withdrawn_on_its_way_is_never_used(tmp_path, mo
         await machine.publish(b"wrong")
         try:
             await asyncio.to_thread(begun.wait, TIMEOUT_S)
-            revision = await machine.build.roll_back(version=2)
+            revision = await machine.build.roll_back(to=1)
             await view.until(lambda: view.revision >= revision)
             fetched.clear()
         finally:

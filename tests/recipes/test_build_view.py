@@ -144,22 +144,21 @@ async def test_a_follower_with_another_blob_store_asks_only_once(tmp_path, monke
 
 @pytest.mark.parametrize("padding", [b"", PADDING[1:], PADDING], ids=["small", "full", "large"])
 @in_loop
-async def test_a_second_rollback_restores_the_newer_version(tmp_path, padding) -> None:
+async def test_a_rollback_keeps_the_withdrawn_version_and_happens_once(tmp_path, padding) -> None:
     site = Site(tmp_path, padding)
     for _ in range(2):
         with pytest.raises(Refused, match="no previous version"):
-            await site.build.roll_back()
+            await site.build.roll_back(to=1)
         await site.publish()
     await site.publish()
     async with site.build.follow(site.compute) as view:
         site.client.lose_answers()
-        await site.build.roll_back()
+        revision = await site.build.roll_back(to=2)
         assert await reaches(view, 4) == b"2"
-        await site.build.roll_back()
-        assert await reaches(view, 5) == b"3"
+        assert await site.build.roll_back(to=2) == revision
     kept = {kv.key for kv in (await site.client.get("b/previous/", prefix=True)).kvs}
     names = [b"result", b"stamp", *[b"blob"] * (padding == PADDING)]
-    assert kept == {b"b/previous/%d/%s" % (slot, name) for slot in (1, 3, 4) for name in names}
+    assert kept == {b"b/previous/%d/%s" % (slot, name) for slot in (1, 2, 3) for name in names}
     for write in site.client.cluster.applied:
         ops.size_bytes(write)  # refuses what is too large for a request
 
@@ -182,13 +181,13 @@ async def test_going_back_to_lost_data_or_past_another_publication_changes_nothi
     with monkeypatch.context() as patch:
         patch.setattr(BlobStore, "chunks", lambda *_: (_ for _ in ()).throw(Undecodable()))
         with pytest.raises(Undecodable):
-            await site.build.roll_back()
+            await site.build.roll_back(to=1)
     assert await site.build.revision() == revision
     monkeypatch.setattr(site.client, "txn", overtaken)
     with pytest.raises(Contended):
-        await site.build.roll_back()
+        await site.build.roll_back(to=1)
     with pytest.raises(Refused, match="no previous version"):  # the other has kept none
-        await site.build.roll_back()
+        await site.build.roll_back(to=1)
 
 
 @pytest.mark.parametrize("file", ["build-previous-1.json", "build-withdrawn-1.json"])
@@ -198,7 +197,7 @@ async def test_the_stored_form_of_a_previous_version_stays(tmp_path, file) -> No
     await site.publish()
     await site.publish()
     if "withdrawn" in file:
-        await site.build.roll_back(version=2)
+        await site.build.roll_back(to=1)
     await site.build.rebuild()
     kvs = (await site.client.get("b/", prefix=True)).kvs
     found = {kv.key.decode(): kv.value.decode() for kv in kvs}
@@ -343,7 +342,7 @@ async def test_a_view_never_starts_with_a_withdrawn_version(tmp_path, monkeypatc
 
     await site.publish()
     await site.publish()
-    await site.build.roll_back()
+    await site.build.roll_back(to=1)
     async with site.build.follow(into=into, load=load) as view:
         await reaches(view, 3)
     assert set(seen) == {b"1"}
@@ -372,38 +371,36 @@ async def test_a_failing_computation_is_no_reason_to_start_with_the_old_copy(
 
 
 @in_loop
-async def test_a_named_version_is_withdrawn_once_and_no_other(tmp_path) -> None:
+async def test_a_rollback_refuses_versions_that_it_cannot_restore(tmp_path) -> None:
     site = Site(tmp_path)
     await site.publish()
     await site.publish()
-    revision = await site.build.roll_back(version=2)
-    assert await site.build.roll_back(version=2) == revision
-    with pytest.raises(Refused, match="version 2 was withdrawn"):
-        await site.build.roll_back(version=3)
+    revision = await site.build.roll_back(to=1)
+    assert await site.build.roll_back(to=1) == revision
+    with pytest.raises(Refused, match="version 2: it was withdrawn"):
+        await site.build.roll_back(to=2)
     assert await site.build.result() == Built(b"1", revision, 3)
     await site.publish()
     revision = await site.build.revision()
-    for version in (0, 2, 3, 5):
-        with pytest.raises(Contended, match="the newest version is 4"):
-            await site.build.roll_back(version=version)
-    with pytest.raises(Misuse, match=r"version must be .* got -1"):
-        await site.build.roll_back(version=-1)
+    for version in (0, 2, 4, 5):
+        with pytest.raises(Refused, match=f"cannot roll back to version {version}"):
+            await site.build.roll_back(to=version)
+    with pytest.raises(Misuse, match=r"to must be .* got -1"):
+        await site.build.roll_back(to=-1)
+    with pytest.raises(TypeError, match="'to'"):
+        await site.build.roll_back()
     assert await site.build.revision() == revision
 
 
 @pytest.mark.parametrize("padding", [b"", PADDING], ids=["small", "large"])
 @in_loop
-async def test_a_rollback_to_identical_content_is_rejected_or_warns(
-    tmp_path, padding, caplog
-) -> None:
+async def test_a_rollback_to_identical_content_is_rejected(tmp_path, padding) -> None:
     build = Site(tmp_path).build
     for _ in range(2):
         built = await build.take_part(None, lambda _: b"x" + padding, after=await build.revision())
-    with pytest.raises(Refused, match="same content"):
-        await build.roll_back(version=2)
+    with pytest.raises(Refused, match="its content is current"):
+        await build.roll_back(to=1)
     assert await build.revision() == built.revision
-    await build.roll_back()
-    assert "changes nothing: version 1 has the same content as 2" in caplog.text
 
 
 @in_loop

@@ -58,7 +58,7 @@ async def test_a_view_that_only_saw_the_rollback_bars_the_copy(tmp_path, kind, c
     await machine.publish(b"good", b"bad")
     await machine.build.wait(into=machine.into)
     async with Turn(machine.into), machine.build.follow(into=machine.into) as view:
-        revision = await machine.build.roll_back(version=2)
+        revision = await machine.build.roll_back(to=1)
         await view.until(lambda: view.revision >= revision)
     assert await machine.start_alone() is None
     assert "was withdrawn" in caplog.text
@@ -74,7 +74,7 @@ async def test_a_call_that_fails_some_versions_later_bars_it_too(tmp_path, monke
     machine = Machine(tmp_path, "large")
     await machine.publish(b"good", b"bad")
     await machine.build.wait(into=machine.into)
-    await machine.build.roll_back(version=2)
+    await machine.build.roll_back(to=1)
     await machine.publish(b"better", b"best")
     monkeypatch.setattr(BlobStore, "chunks", away)
     with pytest.raises(StorageUnavailable):
@@ -86,12 +86,14 @@ async def test_a_call_that_fails_some_versions_later_bars_it_too(tmp_path, monke
 async def test_content_that_is_published_again_is_no_longer_barred(tmp_path) -> None:
     machine = Machine(tmp_path)
     await machine.publish(b"1", b"2")
-    for withdrawn in (b"2", b"1"):
-        await machine.build.roll_back()
+    for good, withdrawn in ((1, b"2"), (4, b"1")):
+        await machine.build.roll_back(to=good)
         await machine.build.wait(into=machine.into)
         marks = [each.name for each in (tmp_path / ".index.withdrawn").iterdir()]
         assert marks == [hashlib.sha256(withdrawn).hexdigest()]  # their stored form
         assert await machine.start_alone() is not None
+        await machine.cluster.client().delete("b/result/published")
+        await machine.publish(withdrawn, b"1")
 
 
 @in_loop
@@ -99,7 +101,7 @@ async def test_a_mark_that_cannot_be_written_holds_up_no_version(tmp_path, caplo
     machine = Machine(tmp_path)
     (tmp_path / ".index.withdrawn").touch()
     await machine.publish(b"good", b"bad")
-    await machine.build.roll_back(version=2)
+    await machine.build.roll_back(to=1)
     await machine.build.wait(into=machine.into)
     assert (machine.into.read_bytes(), "cannot record" in caplog.text) == (b"good", True)
 
@@ -109,7 +111,7 @@ async def test_a_mark_that_cannot_be_written_holds_up_no_version(tmp_path, caplo
 async def test_a_withdrawn_result_is_refused_until_that_is_lifted(tmp_path, kind) -> None:
     machine = Machine(tmp_path, kind)
     await machine.publish(b"good", b"bad")
-    await machine.build.roll_back(version=2)
+    await machine.build.roll_back(to=1)
     await machine.publish(b"better")
     revision, blobs = await machine.build.revision(), set(tmp_path.glob("build-*"))
     with pytest.raises(Misuse, match="coord del b/result/published"):
@@ -124,7 +126,7 @@ async def test_a_withdrawn_result_is_refused_until_that_is_lifted(tmp_path, kind
 async def test_a_rebuild_fails_until_the_input_is_fixed(tmp_path) -> None:
     machine, source = Machine(tmp_path), [b"bad"]
     await machine.publish(b"good", b"bad")
-    await machine.build.roll_back(version=2)
+    await machine.build.roll_back(to=1)
     async with machine.build.follow(lambda _: source[-1]) as view:
         good = await view.change()
         await machine.build.rebuild()
@@ -146,4 +148,4 @@ async def test_a_rollback_that_a_reverted_input_overtakes_says_so(tmp_path, monk
     await machine.publish(b"good", b"bad")
     monkeypatch.setattr(machine.build._versions, "_publish", overtaken)
     with pytest.raises(Contended):
-        await machine.build.roll_back(version=2)
+        await machine.build.roll_back(to=1)

@@ -111,7 +111,7 @@ def test_an_old_program_receives_a_rolled_back_folder_and_builds_on(previous_rel
         for content in (b"1", b"2"):
             (folder / "file").write_bytes(content * 2_000_000)
             build.take_part(None, lambda _: folder, after=build.revision())
-        build.roll_back()
+        build.roll_back(to=1)
         with build.follow() as view:
             subprocess.run(
                 [sys.executable, "-c", PARTICIPANT, cluster.endpoints, blobs, into],
@@ -122,7 +122,7 @@ def test_an_old_program_receives_a_rolled_back_folder_and_builds_on(previous_rel
             until(lambda: view.wait().version == 4, lambda: str(view.error))
             assert view.wait().value == bytes(2_000_000)
         assert (into / "file").read_bytes() == b"1" * 2_000_000
-        build.roll_back()  # to the version that the old program has kept
+        build.roll_back(to=3)  # to the version that the old program has kept
         build.wait(into=tmp_path / "again")
         assert (tmp_path / "again/file").read_bytes() == b"1" * 2_000_000
 
@@ -160,7 +160,7 @@ def test_old_and_new_views_take_over_from_each_other(previous_release, tmp_path)
                 is_failing = False
                 build.rebuild()
                 old_one_has("3 new")
-                build.roll_back()
+                build.roll_back(to=2)
                 old_one_has("4 old")
             finally:
                 old.kill()

@@ -106,7 +106,7 @@ class BuildJob(JobType[[], int | None]):
         refuse_in_body("roll_back")
         ops.natural(to=to)
         versions = self._versions(await self._registry.store())
-        return (await versions.roll_back(None, to)).version
+        return (await versions.roll_back(to)).version
 
     def _versions(self, jobs: "JobStore") -> "JobVersions":
         """Return the build's version store; in the test kit, it uses a temporary folder."""

@@ -82,7 +82,8 @@ async def roll_back(
         Refused: the result cannot be read. Other errors are those of `Build.roll_back`.
     """
     try:
-        published = await _open_versions(jobs, build, blobs).roll_back(newest, to, verifies=verify)
+        versions = _open_versions(jobs, build, blobs)
+        published = await versions.roll_back(to, expected_newest=newest, verifies=verify)
     except Undecodable as error:
         raise Refused(
             f"version {to} is lost: {error}. Nothing was rolled back; choose another version"

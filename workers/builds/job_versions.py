@@ -82,10 +82,10 @@ class JobVersions(Versions):
         return builder if builder and await builder.is_running(self.jobs) else None
 
     async def roll_back(
-        self, version: int | None, to: int | None, *, verifies: bool = True
+        self, to: int, *, expected_newest: int | None = None, verifies: bool = True
     ) -> Publication:
         """Roll back, and cancel the attempt that is running, to free its worker."""
-        published = await super().roll_back(version, to, verifies=verifies)
+        published = await super().roll_back(to, expected_newest=expected_newest, verifies=verifies)
         try:
             builder = await self._find_running_builder()
             if builder and builder.claim_token < published.revision:
