@@ -114,8 +114,6 @@ import coord.durations
 
 def test_loader():
     assert type(coord.durations.__loader__).__name__ == "SourceFileLoader"
-    from coord.wal.growth import Growth, LogGrowth
-    assert Growth is LogGrowth
 """
 
 

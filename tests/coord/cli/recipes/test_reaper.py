@@ -15,9 +15,9 @@ pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="this machine ha
 
 HOLDER = """
 import asyncio, sys
-from coord.cli.recipes import running
-running.GRACE_S = 0.5
-stage = running.Stage(ttl_ms=600)
+from coord.cli.recipes import command_runner
+command_runner.GRACE_S = 0.5
+stage = command_runner.Stage(ttl_ms=600)
 
 async def ended():
     await asyncio.sleep(float(sys.argv[1]))
