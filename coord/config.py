@@ -107,12 +107,8 @@ class NodeConfig:
     """The memory that this member may take; 0: what the system allows."""
     unsafe_no_fsync: bool = False
     """For development: acknowledge writes before they are on the disk."""
-    open_join: bool = False
-    """Admit new members without certificate or approval, although log-ins are required."""
     feature_level: int = 0
     """Keep the cluster at the formats of this level, as for a downgrade; 0: the newest."""
-    unsafe_no_limits: bool = False
-    """Refuse neither growth nor costly requests, even if the member runs out of memory."""
 
     def __attrs_post_init__(self) -> None:
         """Adapt the scheme of addresses to the TLS options, and check all settings."""

@@ -50,7 +50,6 @@ class Configure(msgspec.Struct, frozen=True, array_like=True, tag=1):
         tell_rss: whether to report the memory use after each job.
         log_bytes: how much of the output of an attempt is kept.
         grace_ms: how long the work that an attempt has started may continue after it.
-        kill_leftovers: see `PoolSettings`.
         log_head_bytes: how much of the beginning of a longer output is sent in pages.
     """
 
@@ -60,7 +59,6 @@ class Configure(msgspec.Struct, frozen=True, array_like=True, tag=1):
     log_bytes: int = LOG_BYTES_MAX
     grace_ms: int = 5_000
     log_head_bytes: int = 0
-    kill_leftovers: bool = False
 
 
 class RunJob(msgspec.Struct, frozen=True, array_like=True, tag=2):

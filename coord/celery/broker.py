@@ -45,7 +45,6 @@ class Broker:
         lease_ms: how long after its last sign of life a connection keeps its messages.
         deliver: called with each message, on the client's thread.
         fail: called there with an error after which no more messages are delivered.
-        patient: only the cluster decides that the lease has ended; see `Client.session`.
     """
 
     def __init__(
@@ -55,15 +54,12 @@ class Broker:
         lease_ms: int,
         deliver: Callable[[Delivery], object],
         fail: Callable[[CoordError], object],
-        *,
-        patient: bool = True,
     ) -> None:
         self._client = client
         self._keys = keys
         self._lease_ms = lease_ms
         self._deliver = deliver
         self._fail = fail
-        self._patient = patient
         self._publisher = Publisher(client, keys)
         self._unsent = UnsentMessages(client, keys, self._publisher)
         self._large = LargeValues(client, keys.prefix)
@@ -80,7 +76,7 @@ class Broker:
         async with self._opening:
             if self.consumer is None:
                 session = await self._client.session(
-                    ttl_ms=self._lease_ms, on_lost=self._report_lost, patient=self._patient
+                    ttl_ms=self._lease_ms, on_lost=self._report_lost, patient=True
                 )
                 self.consumer = Consumer(
                     self._client, self._keys, session, self._deliver, self._fail

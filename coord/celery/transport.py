@@ -40,8 +40,6 @@ class Transport(virtual.Transport):  # type: ignore[misc]
 
     * `lease_seconds` (10): when a process has died, its messages return to their queues after this
       time.
-    * `stop_at_lease_end`: give the messages up when the cluster has not answered for that long. By
-      default, they are kept until the cluster says that the lease has ended.
     * `outage_seconds` (no limit): how long a worker's task waits for a cluster that is away.
     * `lowest_priority_first`: deliver priority 0 before 9, as Redis does. By default 9 comes first,
       as with AMQP, unless `priority_steps` is set, an option for Redis.
@@ -117,10 +115,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
 
     async def _new_broker(self, lease_ms: int) -> Broker:
         keys = Keys(self.address.prefix)
-        patient = not self.client.transport_options.get("stop_at_lease_end")
-        return Broker(
-            self.cluster.client, keys, lease_ms, self._receive, self._receive, patient=patient
-        )
+        return Broker(self.cluster.client, keys, lease_ms, self._receive, self._receive)
 
     def close_connection(self, connection: "Transport") -> None:
         """Close. Messages that were not acknowledged return to their queues at once."""

@@ -4,8 +4,10 @@ It is refused if messages would be lost, or reach somebody who should not get th
 still arrive, a warning is logged. Settings that only tune another broker need neither.
 """
 
+import difflib
 import logging
 from collections.abc import Mapping
+from fnmatch import fnmatchcase
 from functools import cache
 from typing import Any
 
@@ -20,6 +22,28 @@ _QUEUE_ARGUMENTS = {
     "x-max-length-bytes": _NO_LIMIT,
     "x-single-active-consumer": "all consumers of a queue get messages",
 }
+_OWN_OPTIONS = (
+    "lease_seconds", "outage_seconds", "lowest_priority_first", "purge_scheduled",
+    "deadletter_queue",
+)  # fmt: skip
+_FOREIGN_OPTIONS = (
+    # Kombu, for every transport
+    "body_encoding", "callback", "connect_retries_timeout", "errback", "interval_*", "max_retries",
+    "polling_interval", "retry_policy",
+    # RabbitMQ
+    "authentication", "channel_max", "client_properties", "confirm_*", "connect_timeout", "frame_*",
+    "heartbeat", "locale", "login_*", "on_*", "read_timeout", "ssl*", "write_timeout",
+    # Redis and Sentinel
+    "ack_emulation", "client_name", "credential_provider", "fanout_*", "global_keyprefix",
+    "health_check_interval", "master_name", "max_connections", "min_other_sentinels",
+    "priority_steps", "queue_order_strategy", "reauth_check_interval", "retry_on_*", "sentinel*",
+    "sep", "socket_*", "unacked_*", "visibility_timeout",
+    # SQS
+    "client-config", "fetch_message_attributes", "is_secure", "port", "predefined_*",
+    "queue_name_prefix", "queue_tags", "region*", "sqs-creation-attributes", "sts_*",
+    "supports_fanout", "wait_time_seconds",
+)  # fmt: skip
+"""Patterns of the transport options that an application may bring from its previous broker."""
 
 log = logging.getLogger("coord.celery")
 
@@ -53,7 +77,12 @@ def check_consumer(arguments: Mapping[str, Any]) -> None:
 
 
 def check_options(options: Mapping[str, Any], space: str) -> None:
-    """Raise `Misuse` if transport options are meant to keep applications apart, and would not."""
+    """Raise `Misuse` if a transport option is unknown, or would not keep applications apart."""
+    for name in options:
+        if not any(fnmatchcase(name, known) for known in (*_OWN_OPTIONS, *_FOREIGN_OPTIONS)):
+            similar = difflib.get_close_matches(name, _OWN_OPTIONS, n=1, cutoff=0.8)
+            advice = f"did you mean {similar[0]!r}?" if similar else "remove it"
+            raise _refusal(f"the transport option {name!r}", advice)
     if options.get("global_keyprefix") and not space:
         advice = "remove it, or give each application its own space: coord://HOST/SPACE"
         raise _refusal("the transport option global_keyprefix", advice)

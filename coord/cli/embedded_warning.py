@@ -13,9 +13,8 @@ from coord.client.config.settings import ENDPOINTS_VARIABLE, embedded_home, endp
 HELPER = "store-declarations"
 _READ_ONLY = frozenset(
     {
-        *("dead", "explain", "follow", "get", "health", "history", "inspect", "items"),
-        *("list", "logs", "next", "progress", "save", "show", "status", "top", "ttl", "wait"),
-        *("activity", "errors", "watch"),
+        *("activity", "dead", "errors", "explain", "follow", "get", "health", "history", "list"),
+        *("logs", "next", "progress", "save", "show", "status", "top", "ttl", "wait", "watch"),
     }
 )
 """Read-only commands, by the last word of their names.

@@ -1,6 +1,5 @@
-"""Help that leads with the options that most people need, and leaves out older forms."""
+"""Help that leads with the options that most people need."""
 
-import copy
 from collections.abc import Iterable
 from typing import Any
 
@@ -31,23 +30,3 @@ class CommonFirstCommand(click.Command):
     def _shown(self, option: click.Option) -> click.Option:
         """Return an option as the help describes it."""
         return option
-
-
-class OlderOption(click.Option):
-    """An option that only keeps an older behaviour, so the help leaves it out.
-
-    Unlike a hidden option it is public, and can be set by a variable or a settings file.
-    """
-
-    def get_help_record(self, ctx: click.Context) -> None:
-        """Return no row for the help."""
-
-
-class RenamedOption(click.Option):
-    """An option whose further names are older spellings, so the help shows only the first."""
-
-    def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
-        """Return the row for the help."""
-        shown = copy.copy(self)
-        shown.opts = self.opts[:1]
-        return click.Option.get_help_record(shown, ctx)

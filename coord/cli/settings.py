@@ -20,6 +20,8 @@ from coord.client.config.settings import ENDPOINTS_VARIABLE, names_cluster
 from coord.errors import ErrorCode, Misuse
 
 _SOURCES = f"{__name__}.sources"
+_SERVICE_LINK = re.compile(r"_SERVICE_(HOST|PORT\w*)=|_PORT_\d+_(TCP|UDP|SCTP)\w*=|_PORT=\w+://")
+"""Matches what Kubernetes sets in every pod for each service, such as one named coord-worker."""
 
 
 @attrs.frozen
@@ -159,7 +161,7 @@ class ConfigurableCommand(CommonFirstCommand):
             for parameter in self.params
             if isinstance(parameter, click.Option) and not parameter.hidden
         ]
-        self._warn_unknown_variables(options)
+        self._refuse_unknown_variables(options)
         variables = {}
         settings = {}
         for option in options:
@@ -197,16 +199,22 @@ class ConfigurableCommand(CommonFirstCommand):
         for name, value in file_settings.items():
             yield Setting(known[name], value, f"{name!r} in {file}")
 
-    def _warn_unknown_variables(self, options: Iterable[click.Option]) -> None:
-        """Warn about unknown variables; they are not refused, because platforms set their own."""
+    def _refuse_unknown_variables(self, options: Iterable[click.Option]) -> None:
+        """Raise `Misuse` for variables with this command's prefix that name none of its options."""
         known = {variable for option in options for variable in self.variables(option)}
         unknown = [
             _with_suggestion(name, known, self._prefix)
             for name in sorted(os.environ.keys() - known)
             if name.upper().replace("-", "_").startswith(self._prefix)
+            and (value := os.environ[name].strip())
+            and not _SERVICE_LINK.search(f"{name}={value}")
         ]
         if unknown:
-            click.echo(f"coord: unknown option for {self.table}: {', '.join(unknown)}", err=True)
+            raise Misuse(
+                f"unknown option for {self.table}: {', '.join(unknown)}; correct or unset the "
+                "environment variable",
+                ErrorCode.INVALID_OPTION,
+            )
 
 
 def _names(option: click.Option) -> list[str]:

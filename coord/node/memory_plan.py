@@ -35,8 +35,8 @@ class MemoryPlan:
     exhausted_bytes: int = maxsize
     """From so much data and history on, the reserve is used up."""
     history_bytes: int = limits.HISTORY_BYTES
-    budget: Budget | None = attrs.Factory(Budget)
-    """None: requests have no budget; see `coord.store.budget`."""
+    budget: Budget = attrs.Factory(Budget)
+    """What a request may cost; see `coord.store.budget`."""
 
     @classmethod
     def of(cls, limit_bytes: int) -> "MemoryPlan":

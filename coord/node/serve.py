@@ -107,7 +107,7 @@ def settings_from(config: NodeConfig) -> NodeSettings:
         peer_address=config.advertise_peer,
         told_addresses=tuple(config.initial_cluster.values()),
         token=config.cluster_token,
-        joins_need_approval=not (config.open_join or config.peer_tls.requires_certificates),
+        joins_need_approval=not config.peer_tls.requires_certificates,
         members={},
         tick_ms=config.tick_ms,
         heartbeat_ticks=config.heartbeat_ticks,
@@ -120,7 +120,6 @@ def settings_from(config: NodeConfig) -> NodeSettings:
         snapshot_replay_ms=config.snapshot_replay_ms,
         packing=PackingSettings(config.unpacked_keys),
         feature_level=config.feature_level,
-        memory=MemoryPlan(budget=None) if config.unsafe_no_limits else MemoryPlan(),
     )
 
 
@@ -283,7 +282,7 @@ class _Process:
         peers = transport.peers
         clients = transport.listener
         wake = transport.poller.wake
-        limit_bytes = 0 if config.unsafe_no_limits else memory_limit_bytes(config.memory_bytes)
+        limit_bytes = memory_limit_bytes(config.memory_bytes)
         # A start reads whole segments.
         log = LogSettings(segment_bytes=MemoryPlan.of(limit_bytes).share(15, limits.SEGMENT_BYTES))
         with _avoid_gc_scans():

@@ -79,6 +79,20 @@ def test_a_key_prefix_of_redis_needs_a_space(broker_url: str, space_url: str) ->
         connection.connect()
 
 
+@pytest.mark.parametrize(
+    ("name", "advice"), [("stop_at_lease_end", "remove it"), ("lease_second", "'lease_seconds'")]
+)
+def test_an_unknown_transport_option_is_refused(space_url: str, name: str, advice: str) -> None:
+    with pytest.raises(Misuse, match=f"'{name}'.*{advice}"):
+        Connection(space_url, transport_options={name: 1}).connect()
+
+
+def test_the_options_of_other_brokers_are_accepted() -> None:
+    redis = pytest.importorskip("kombu.transport.redis")
+    names = (*redis.SentinelChannel.from_transport_options, "confirm_publish", "max_retries")
+    unsupported.check_options(dict.fromkeys(names, "round_robin"), "space")
+
+
 def test_unroutable_messages_go_to_the_deadletter_queue(space_url: str) -> None:
     with Connection(space_url, transport_options={"deadletter_queue": "lost"}) as connection:
         orders, events = Exchange("orders"), Exchange("events", "topic")

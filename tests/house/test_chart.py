@@ -283,7 +283,6 @@ def test_workers_check_the_space_where_it_matters(space, checked):
 @pytest.mark.parametrize("values", [{}, {"users": USERS}])
 def test_only_members_reach_the_peer_port(values):
     objects = rendered(values)
-    assert "OPEN_JOIN" not in str(objects)
     members = only("StatefulSet", objects)["spec"]["selector"]
     policy = only("NetworkPolicy", objects)["spec"]
     sources = [rule["from"] for rule in policy["ingress"] if {"port": 7411} in rule["ports"]]

@@ -7,10 +7,9 @@ import click
 import pytest
 
 from coord import recipes
-from coord.cli.option_help import OlderOption, RenamedOption
 from coord.version import VERSION
 from coord.workers.jobs.states import TRANSITIONS
-from docs.site.commands import commands, commands_on, help_sections, help_text
+from docs.site.commands import commands, commands_on, help_sections
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = ROOT / "docs" / "commands"
@@ -138,21 +137,6 @@ def test_only_the_upgrade_pages_name_other_versions(project_files: list[str]) ->
         for found in version.findall((ROOT / path).read_text())
     ]
     assert named == []
-
-
-def test_forms_hidden_from_help_are_on_the_older_forms_page() -> None:
-    page = (ROOT / "docs" / "reference" / "older-forms.md").read_text()
-    older = {
-        (path, flag)
-        for path, command in COMMANDS.items()
-        for option in command.params
-        if isinstance(option, OlderOption | RenamedOption)
-        for flag in option.opts[isinstance(option, RenamedOption) :]
-    }
-    assert {("job submit", "--attempts"), ("serve", "--open-join")} <= older
-    for path, flag in older:
-        assert not re.search(rf"{flag}(?![\w-])", help_text(path, COMMANDS[path])), path
-        assert re.search(rf"`{flag}[` ]", page), flag
 
 
 def test_programs_on_pages_import_only_what_is_public(project_files: list[str]) -> None:

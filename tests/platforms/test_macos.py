@@ -1,5 +1,6 @@
 """What differs on macOS. On a Mac these tests use the system itself, on Linux the mask."""
 
+import os
 import signal
 
 import psutil
@@ -23,7 +24,7 @@ app = App(space=os.environ.get("SPACE", "shop/"))
 def double(number: int) -> int:
     return 2 * number
 
-@app.job
+@app.job(exclusive=True)
 def hang() -> None:
     program = subprocess.Popen(["sleep", "600"])
     with open("pids", "w") as pipe:
@@ -109,14 +110,18 @@ def test_a_killed_worker_takes_a_stuck_child_and_its_programs_along(mac, cluster
     assert [wait_for_exit(pid, TIMEOUT_S) for pid in pids] == [True, True]
 
 
-def test_a_worker_that_wakes_ends_the_job_that_others_have_by_now(mac, cluster):
+def test_a_worker_that_wakes_ends_the_exclusive_job_that_others_may_have(mac, cluster):
     if not mac.is_masked:
         pytest.skip("this machine does not sleep on demand")
     mac.environment |= {"COORD_ENDPOINTS": cluster.endpoints, "SPACE": "woken/"}
-    # Only the worker's clock jumps. Without the option, the cluster would confirm its claim.
-    worker, pids = hanging_job(mac, "--ttl", "600", "--stop-at-lease-end", MASK_SLEEP_S=HOUR)
-    worker.send_signal(signal.SIGPROF)
-    assert [wait_for_exit(pid, TIMEOUT_S) for pid in pids] == [True, True]
+    worker, pids = hanging_job(mac, "--ttl", "600", MASK_SLEEP_S=HOUR)
+    # Only the worker's clock jumps, so a running member would confirm the claim.
+    os.kill(cluster.pid("n1"), signal.SIGSTOP)
+    try:
+        worker.send_signal(signal.SIGPROF)
+        assert [wait_for_exit(pid, TIMEOUT_S) for pid in pids] == [True, True]
+    finally:
+        os.kill(cluster.pid("n1"), signal.SIGCONT)
 
 
 def test_the_holder_of_a_lock_that_wakes_ends_its_command_and_what_that_started(mac, cluster):

@@ -131,12 +131,7 @@ def main(arguments: list[str]) -> None:
             state.preserve_import_effects()
             capture_programs(logs)
             note_terminated_programs(logs)
-            host = Host(
-                channel.send,
-                config.grace_ms,
-                lambda: len(logs.running()) == 1,
-                config.kill_leftovers,
-            )
+            host = Host(channel.send, config.grace_ms, lambda: len(logs.running()) == 1)
             tracker = WorkTracker(app.partition(":")[0], host)
             tracker.install()
             loop.prepare = tracker.track_tasks

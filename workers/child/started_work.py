@@ -95,13 +95,11 @@ class Host:
         send: sends a message to the worker, from any thread.
         grace_ms: how long work may continue after its attempt.
         has_one_job: returns whether only one job is running.
-        kill_leftovers: see `PoolSettings`.
     """
 
     send: Callable[[FromChild], None]
     grace_ms: int
     has_one_job: Callable[[], bool]
-    kill_leftovers: bool = False
 
 
 class StartedWork:
@@ -297,7 +295,7 @@ class StartedWork:
 
     def _may_poll(self) -> bool:
         """Return whether the job may come back for its work after a retry request or snooze."""
-        return self._end_reason is not _EndReason.ERROR and not self._host.kill_leftovers
+        return self._end_reason is not _EndReason.ERROR
 
 
 def _end_reason_of(outcome: Outcome) -> _EndReason:

@@ -13,7 +13,6 @@ from coord.client.ops import prefix_end
 from coord.doctor.finding import Finding, error, note, warning
 from coord.recipes.builds.status import LISTED
 from coord.workers.builds.reports import Builds
-from coord.workers.jobs.admission.quota_usage import UNREADABLE_VARIABLE
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.roles.renewal import Renewal, RoleComparison, job_spaces, renewal
@@ -152,8 +151,7 @@ def _check_user(
     if not rights.may_read(places.quotas, prefix_end(places.quotas)):
         role = shlex.quote(user.roles[0]) if len(user.roles) == 1 else "ROLE"
         grant = f"coord role grant {role} read --prefix {shlex.quote(_decode_key(places.quotas))}"
-        text = f"so it cannot add or run jobs, or ignores quotas with {UNREADABLE_VARIABLE}=ignore"
-        yield error(about, f"may not read the quotas, {text}; run {grant}")
+        yield error(about, f"may not read the quotas, so it cannot add or run jobs; run {grant}")
     optional = (places.subscriptions, places.errors)
     if unreadable_prefixes := [
         _decode_key(prefix)

@@ -224,9 +224,6 @@ class WorkerSession:
 
     def _keep_work(self) -> None:
         """End the jobs that must not run without a claim, and keep all others that have begun."""
-        if self._context.settings.stop_at_lease_end:
-            for held in self._pool.abandon(CLAIM_LOST):
-                del self._held.by_claim[claim_of(held.kv)]
         self._pool.stopper.interrupt_matching(self._runner.outages.is_exclusive, IN_DOUBT)
         self._pool.stopper.kill_interrupted()
         if not self._list_started_jobs():

@@ -131,8 +131,6 @@ class PoolSettings(_PoolSettingsAliases):
         skips_hooks: do not enter `around_process` hooks, because the children will run no jobs.
         leftover_wait: how long a failed attempt waits for the work that it has started, while
             other jobs run in the shared child. After that, the work can overlap the retry.
-        kill_leftovers: kill such work with its child after `cancel_grace` instead. This also
-            applies to pool calls after `Snooze` or `Retry`, and detached programs after `Retry`.
         job_log_head_bytes: how much of the beginning of a longer output is also kept, up to 32 MiB;
             0 to keep only the end.
         no_trial_child: never start an extra child for jobs that keep failing, because two children
@@ -155,7 +153,6 @@ class PoolSettings(_PoolSettingsAliases):
     )
     overlap_hooks: bool = False
     leftover_wait_ms: int = field(default=600_000, validator=ge(0))
-    kill_leftovers: bool = False
     skips_hooks: bool = field(default=False, kw_only=True)
     no_trial_child: bool = field(default=False, kw_only=True)
     job_log_head_bytes: int = field(
@@ -250,8 +247,6 @@ class WorkerSettings(_WorkerSettingsAliases):
         cleanup: how long jobs may clean up after the grace time, and after them the hooks of
             their processes; then they are killed.
         only_steward: it needs no queue, and also wakes durable functions without knowing any.
-        stop_at_lease_end: kill running jobs when the lease has not been renewed for `ttl`, rather
-            than when the cluster says that it has ended.
         queue_slots: how many jobs of a queue it holds at most, by the name of the queue.
         format_level: the highest format level that it announces. A lower one keeps its space
             readable for the release of that level.
@@ -274,7 +269,6 @@ class WorkerSettings(_WorkerSettingsAliases):
     hand_back_s: float = field(default=2.0, validator=and_(ge(0), le(60)))
     cleanup_s: float = field(default=CLEANUP_S, validator=ge(0))
     only_steward: bool = False
-    stop_at_lease_end: bool = False
     queue_slots: Mapping[str, int] = field(
         factory=dict, validator=_validate_queue_slots, hash=False
     )

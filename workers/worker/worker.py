@@ -280,8 +280,7 @@ class Worker:
         settings = self._settings
         try:
             async with contextlib.AsyncExitStack() as stack:
-                patient = not settings.stop_at_lease_end
-                session_manager = liveness_session(self._client, settings.ttl_ms, patient=patient)
+                session_manager = liveness_session(self._client, settings.ttl_ms, patient=True)
                 session = await self._unless_stopped(stack.enter_async_context(session_manager))
                 if session is not None:
                     await self._run_session(session)

@@ -40,7 +40,6 @@ from coord.cli.backups.snapshot_folder import (
     what_is_taken,
 )
 from coord.cli.connection import with_client
-from coord.cli.option_help import OlderOption
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.client.auth import kept_password
 from coord.client.config.credentials import read_password
@@ -158,13 +157,6 @@ def status(file: Path, form: Format) -> None:
     help="The --cluster-token that you will pass to `coord serve`.",
 )
 @click.option(
-    "--bump-revision",
-    cls=OlderOption,
-    type=click.IntRange(1, 2**53),
-    help="Start exactly this far above the saved revision, instead of at a revision taken from "
-    "the clock. After an earlier restore, revisions can then go backwards.",
-)
-@click.option(
     "--majority-lost",
     is_flag=True,
     help="Confirm that a majority of members is permanently lost. Required if FILE is a member's "
@@ -201,7 +193,6 @@ def restore(
     data_dir: Path,
     initial_cluster: str,
     cluster_token: str,
-    bump_revision: int | None,
     majority_lost: bool,
     salvage: bool,
     hold: bool,
@@ -258,11 +249,6 @@ def restore(
     scratch = next(folder for folder in (data_dir, *data_dir.absolute().parents) if folder.is_dir())
     preview = RestorePreview(hold, dry_run, may_ask=len(members) == 1)
     if is_continuous(source):
-        if bump_revision:
-            raise click.UsageError(
-                "--bump-revision cannot be used with a continuous backup, because it could "
-                "repeat revisions"
-            )
         archive = open_archive(source, encryption_key_file)
         point = _checked_point(archive, until, revision, cluster, scratch, preview, when_checked)
         click.echo(f"restoring {point_text(point)}")
@@ -307,9 +293,9 @@ def restore(
     if new_root_password_file is not None:
         values[password_key(ROOT)] = kept_password(read_password(new_root_password_file))
     holds, sessions = _holds(pieces()) if preview.hold else ({}, ())
-    chunks = restarted(pieces(), bump_revision or REVISION_BUMP, values, [*added, *holds], sessions)
+    chunks = restarted(pieces(), REVISION_BUMP, values, [*added, *holds], sessions)
     now_ms = unix_ms()
-    lowest = 0 if bump_revision else start_revision(revision, now_ms)
+    lowest = start_revision(revision, now_ms)
     try:
         restore_member(config, chunks, max(index, 1), lineage, lowest)
     except Refused as error:
@@ -318,16 +304,14 @@ def restore(
         ) from None
     except OSError as error:
         raise coord.CoordError(f"{data_dir}: {error}") from error
-    start = revision + bump_revision if bump_revision else f"{lowest} or above"
-    click.echo(f"{name} starts at revision {start} in {data_dir}")
+    click.echo(f"{name} starts at revision {lowest} or above in {data_dir}")
     click.echo("".join(f"{text}\n" for text in holds.values()), nl=False)
     if lowest != clock_revision(now_ms):
-        why = "--bump-revision is given" if bump_revision else "the clock is behind the backup"
         risk = (
             "revisions can go backwards if the cluster has already been restored since this "
             "backup was saved"
         )
-        click.echo(f"warning: {why}, so {risk}", err=True)
+        click.echo(f"warning: the clock is behind the backup, so {risk}", err=True)
     if offline is None:
         but = ", except the passwords of the server's own users" if amend else ""
         note = (

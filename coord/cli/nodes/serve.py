@@ -12,7 +12,6 @@ import click
 from coord.cli.exits import ExitCode
 from coord.cli.nodes.gateway_process import gateway_beside
 from coord.cli.nodes.node_options import tls_options, tuning_options
-from coord.cli.option_help import OlderOption
 from coord.cli.settings import ConfigurableCommand, sources
 from coord.config import NodeConfig, parse_initial_cluster
 from coord.errors import CoordError, Corruption, ErrorCode, Misuse, Refused
@@ -74,19 +73,6 @@ _ASK_MS = 1_500.0  # time to find a client port at an address given to --join
     help="To join a running cluster: addresses of some members, separated by commas.",
 )
 @click.option("--learner", is_flag=True, help="With --join: stay a learner (a non-voting member).")
-@click.option(
-    "--open-join",
-    cls=OlderOption,
-    is_flag=True,
-    help="Accept any new member, even if login is required. Otherwise a new member needs a peer "
-    "certificate or `coord member add`.",
-)
-@click.option(
-    "--unsafe-no-limits",
-    cls=OlderOption,
-    is_flag=True,
-    help="Accept new data and expensive requests even if memory runs out. Set this on all members.",
-)
 @click.option(
     "--cluster-token",
     default="coord",

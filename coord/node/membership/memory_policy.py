@@ -56,7 +56,7 @@ class MemoryPolicy:
         if not self._directory.all_support(BUDGET_LEVEL):
             return None
         # Expired keys enter the history.
-        if self.plan.budget and self.alarm is AlarmLevel.EXHAUSTED:
+        if self.alarm is AlarmLevel.EXHAUSTED:
             return replace(self.plan.budget, expiry_keys=self.plan.budget.expiry_keys // 16 + 1)
         return self.plan.budget
 

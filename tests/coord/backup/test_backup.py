@@ -471,7 +471,6 @@ def test_a_restore_starts_above_the_whole_backup_if_the_clock_is_behind(
     monkeypatch.setattr("coord.cli.backups.snapshot.unix_ms", lambda: 0)
     restore = ["snapshot", "restore", archive.place, "--revision=3", "--data-dir", tmp_path / "n1"]
     restore += ("--name=n1", "--initial-cluster=n1=tcp://127.0.0.1:7411")
-    assert "could repeat" in cluster.command(*restore, "--bump-revision=1").stderr
     assert "starts at revision 1000000006 or above" in cluster.command(*restore).stdout
 
 

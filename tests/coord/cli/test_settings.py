@@ -12,7 +12,6 @@ import pytest
 
 from coord.cli.main import main
 from coord.cli.nodes.processes import plan_nodes, serve_command
-from coord.cli.option_help import OlderOption
 from coord.cli.settings import ConfigurableCommand
 from coord.cli.settings_file import TABLES
 from coord.config import NodeConfig
@@ -96,7 +95,7 @@ def test_every_option_is_taken_from_variable_and_file_as_if_typed(
     monkeypatch.setenv(variable, text)
     assert parsed(command, *needed) == expected
     shown = command.get_help(click.Context(command, terminal_width=1000, max_content_width=1000))
-    assert (f"[env var: {variable}" in shown) != isinstance(option, OlderOption)
+    assert f"[env var: {variable}" in shown
 
 
 def made(*options: Any) -> ConfigurableCommand:
@@ -287,19 +286,44 @@ def test_missing_option_error_names_its_environment_variable(coord_command: Any)
     assert "Missing option '--name' (or COORD_SERVE_NAME)" in result.stderr
 
 
-def test_a_mistyped_variable_is_reported_and_does_not_stop_the_command(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+@pytest.mark.parametrize(
+    ("command", "variable", "said"),
+    [
+        ("worker start", "COORD_WORKER_SLOT", " (did you mean 'COORD_WORKER_SLOTS'?)"),
+        ("worker start", "coord_worker_fair", " (did you mean 'COORD_WORKER_FAIR'?)"),
+        ("worker start", "COORD_WORKER_STOP_AT_LEASE_END", ""),
+        ("up", "COORD_UP_BAES_PORT", " (did you mean 'COORD_UP_BASE_PORT'?)"),
+    ],
+)
+def test_an_unknown_variable_stops_the_command(
+    coord_command: Any, monkeypatch: pytest.MonkeyPatch, command: str, variable: str, said: str
 ) -> None:
-    monkeypatch.setenv("COORD_WORKER_SLOT", "2")
-    monkeypatch.setenv("coord_worker_fair", "yes")
-    monkeypatch.setenv("COORD_WORKER_SERVICE_HOST", "as Kubernetes sets it")
+    monkeypatch.setenv(variable, "1")
+    result = coord_command(*command.split())
+    assert result.exit_code == 2
+    assert f"unknown option for {command.split()[0]}: {variable!r}{said}" in result.stderr
+
+
+@pytest.mark.parametrize("service", ["COORD", "COORD_WORKER", "COORD_WORKER_MAIL"])
+def test_variables_of_kubernetes_and_of_other_commands_are_ignored(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], service: str
+) -> None:
+    links = {
+        "SERVICE_HOST": "10.0.0.11",
+        "SERVICE_PORT": "7414",
+        "SERVICE_PORT_HTTP_METRICS": "7414",
+        "PORT": "tcp://10.0.0.11:7414",
+        "PORT_7414_TCP": "tcp://10.0.0.11:7414",
+        "PORT_7414_TCP_PROTO": "tcp",
+        "PORT_7414_TCP_PORT": "7414",
+        "PORT_7414_TCP_ADDR": "10.0.0.11",
+    }
+    for name, value in links.items():
+        monkeypatch.setenv(f"{service}_{name}", value)
     monkeypatch.setenv("COORD_SERVE_NAME", "meant for another command")
-    assert parsed(COMMANDS["worker"], "--app", "a:b")["fair"] is False
-    assert capsys.readouterr().err == (
-        "coord: unknown option for worker: 'COORD_WORKER_SERVICE_HOST',"
-        " 'COORD_WORKER_SLOT' (did you mean 'COORD_WORKER_SLOTS'?),"
-        " 'coord_worker_fair' (did you mean 'COORD_WORKER_FAIR'?)\n"
-    )
+    monkeypatch.setenv("COORD_WORKER_UNSET", "")
+    assert parsed(COMMANDS["worker"], "--app", "a:b")["app"] == "a:b"
+    assert capsys.readouterr().err == ""
 
 
 def test_help_is_shown_whatever_the_settings_are(

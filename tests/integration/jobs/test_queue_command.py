@@ -1,4 +1,4 @@
-"""`coord queue take` and `coord progress` as real processes: killed, cut short, on a pipe."""
+"""`coord items take` and `coord progress` as real processes: killed, cut short, on a pipe."""
 
 import os
 import signal
@@ -51,7 +51,7 @@ def test_the_item_of_a_killed_taker_goes_to_the_next(
 ) -> None:
     blocking.Queue(client, "queues/killed/").put("precious")
     script = "echo $COORD_ITEM_ATTEMPT; exec sleep 600"
-    words = ("queue", "take", "killed", "--ttl", str(TTL_S), "--exec", "sh", "-c")
+    words = ("items", "take", "killed", "--ttl", str(TTL_S), "--exec", "sh", "-c")
     doomed = start(cluster, *words, script)
     assert read_line(doomed) == "1"
     following = start(cluster, *words, "echo $COORD_ITEM_ATTEMPT; cat")
@@ -73,7 +73,7 @@ def test_terminated_consumer_requeues_its_item_and_reports_it(
     script = "trap 'exit 9' TERM; echo ready; read line; while true; do sleep 0.02; done"
     if number is signal.SIGINT:
         script = "trap '' INT; echo ready; exec sleep 0.3"  # it is told, and goes on
-    taker = start(cluster, "queue", "take", name, "--count", "0", "--exec", "sh", "-c", script)
+    taker = start(cluster, "items", "take", name, "--count", "0", "--exec", "sh", "-c", script)
     assert read_line(taker) == "ready"
     taker.send_signal(number)
     _, errors = taker.communicate(timeout=30)

@@ -21,11 +21,8 @@ from coord.workers import (
     Encryption,
     Job,
     JobId,
-    Pipeline,
     Quota,
     QuotaExceeded,
-    Stage,
-    listed,
 )
 from simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from tests.waiting import until
@@ -133,32 +130,14 @@ def test_programs_under_the_roles_of_0_4_work_and_are_protected(endpoints: str, 
     assert "grant ROLE read --prefix coord/quota/" in log.read_text()
 
 
-def test_role_without_quota_access_continues_if_set_to_ignore_quotas(
-    endpoints: str, tmp_path, monkeypatch, caplog
-) -> None:
+def test_role_without_quota_access_is_told_what_to_grant(endpoints: str) -> None:
     must("operator", "quota set space --max-jobs 1")
     assert "coord role grant blind read --prefix coord/quota/" in run("root", "doctor").stdout
-    with App(user="blind", password="blind") as app:
-        with pytest.raises(coord.Refused, match="set COORD_UNREADABLE_QUOTAS=ignore"):
-            app.jobs.enqueue("other", Job("f"))
-        monkeypatch.setenv("COORD_UNREADABLE_QUOTAS", "yes")
-        with pytest.raises(coord.Misuse, match="refuse or ignore"):
-            app.jobs.enqueue("other", Job("f"))
-        monkeypatch.setenv("COORD_UNREADABLE_QUOTAS", "ignore")
-        for _ in range(3):
-            app.jobs.enqueue("other", Job("f"))
-        app.pipelines.start(
-            Pipeline("p", (Stage("s", listed(app.job(name="f")(lambda: None).call())),))
-        )
-    assert caplog.text.count("quotas do not apply to this program") == 1
-    with App(user="enqueuer", password="enqueuer") as app, pytest.raises(QuotaExceeded):
-        app.jobs.enqueue("other", Job("f"))  # it may read them
-
-    job, log = must("blind", "job submit confirm -A released_shop").strip(), tmp_path / "log"
-    with working("blind", log):
-        must("blind", f"job signal {job} code secret -A released_shop")
-        assert "secret" in must("blind", f"job wait {job} -A released_shop")
-    assert "quotas do not apply to this program" in log.read_text()
+    with (
+        App(user="blind", password="blind") as app,
+        pytest.raises(coord.Refused, match="grant ROLE read --prefix coord/quota/"),
+    ):
+        app.jobs.enqueue("other", Job("f"))
 
 
 def test_data_that_required_encryption_would_reject_is_listed(endpoints: str) -> None:

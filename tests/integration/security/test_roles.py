@@ -129,7 +129,7 @@ def test_operator_can_edit_and_is_recorded_as_the_editor(run: Callable[..., Resu
         assert result.exit_code == 0, result.stderr
         return result
 
-    edit("schedule set nightly --every 3600 --job fail --attempts 1 --why monday")
+    edit("schedule set nightly --every 3600 --job fail --max-attempts 1 --why monday")
     edit("schedule pause nightly")
     history = json.loads(edit("schedule history nightly -w json").stdout)
     assert [(each["what"], each["user"]) for each in history] == [
@@ -147,7 +147,7 @@ def test_operator_can_edit_and_is_recorded_as_the_editor(run: Callable[..., Resu
     notes = json.loads(edit("gate show release --history -w json").stdout)["history"]
     assert {note["user"] for note in notes if note["what"] != "opened"} == {"operator"}
     (worker,) = json.loads(edit("worker list -w json").stdout)
-    edit(f"worker inspect {worker['name']}")
+    edit(f"worker show {worker['name']}")
     edit("schedule run nightly")
     until(lambda: " dead" in edit("job list --state dead -w table").stdout)
     edit("queue replay default --all --yes --force")  # the schedule is paused
@@ -245,7 +245,7 @@ def test_a_role_that_does_not_cover_the_index_of_errors_still_changes_failed_job
         client.auth.add_user("narrow", "narrow", roles=["narrow"])
     must("operator", "queue purge default --state dead --yes --space shop/")
     submit = "job submit fail --space shop/"
-    dead = [must("operator", f"{submit} --attempts 1").strip() for _ in range(2)]
+    dead = [must("operator", f"{submit} --max-attempts 1").strip() for _ in range(2)]
     until(lambda: groups() == [(2, 0)], lambda: str(groups()))
     must("operator", "queue pause default --space shop/")
     must("narrow", f"job retry {dead[0]} --space shop/")

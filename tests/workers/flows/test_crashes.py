@@ -35,7 +35,7 @@ Hook = Callable[[Callable[[], Any]], Any]
 
 @pytest.fixture(autouse=True)
 def _no_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
-    for pause in ("worker.child_pool.RESTART_S", "worker.worker.RETRY_S"):
+    for pause in ("worker.children.child_pool.RESTART_S", "worker.worker.RETRY_S"):
         monkeypatch.setattr(f"coord.workers.{pause}", 0.001)
 
 
@@ -86,8 +86,8 @@ class World(LocalClient):
     async def working(self, name: str = "w") -> AsyncIterator[None]:
         crew = PoolSettings("inline:app", slots=8)
         pool = InlineChildPool(crew, self.timer, KitFunctions(self.shop.app, self.timer), None)
-        # The end of its lease stands for its death, so it neither keeps nor regains any job.
-        settings = WorkerSettings(name, crew, stop_at_lease_end=True)
+        # The end of its lease stands for its death, so it regains no job.
+        settings = WorkerSettings(name, crew)
         worker = Worker(self, settings, self.timer, crew=pool, draw=lambda: 0.0)
         running = asyncio.create_task(worker.run())
         self.worker, self.running, self.pool = worker, running, pool

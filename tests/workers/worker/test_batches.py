@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from typing import Any, cast
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -192,10 +193,13 @@ async def test_a_stop_returns_running_and_waiting_jobs(store: JobStore, name: st
 
 
 @in_loop
-async def test_the_jobs_of_a_lost_worker_run_apart_in_their_last_attempt(store: JobStore) -> None:
+async def test_the_jobs_of_a_lost_worker_run_apart_in_their_last_attempt(
+    store: JobStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("coord.workers.worker.session.reclaim", AsyncMock(return_value={}))
     await LimitStore(store.client).set("api", Limit(rate=30, burst=3))
     ids = await put(store, "child", ["once"] * 3, limits=("api",), attempts_max=2)
-    async with working(store.client, APP, stop_at_lease_end=True):  # it regains no claim
+    async with working(store.client, APP):
         await shows(store, "running", times=3)
         held = await store.client.get(store.places.queue("default").held, prefix=True)
         await cast(Any, store.client).revoke(held.kvs[0].lease)

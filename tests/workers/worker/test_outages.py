@@ -19,19 +19,14 @@ from tests.workers.worker.test_neighbours import APP
 pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.usefixtures("app")]
 
 
-@pytest.mark.parametrize("stops", [False, True])
 @in_loop
-async def test_only_exclusive_jobs_are_interrupted_unless_all_are_to_stop(
-    tmp_path: Path, stops: bool
-) -> None:
+async def test_only_exclusive_jobs_are_interrupted(tmp_path: Path) -> None:
     names, end = ("free", "paced", "limited", "asking", "stubborn"), tmp_path / "end"
     logs = [tmp_path / name for name in names]
     with started_fleet(tmp_path, "n1") as nodes:
         async with (
             aio.connect(nodes.client("n1"), timeout=60) as client,
-            working(
-                client, APP, slots=5, crew={"preload": True}, ttl=6, stop_at_lease_end=stops
-            ) as worker,
+            working(client, APP, slots=5, crew={"preload": True}, ttl=6) as worker,
         ):
             store, jobs = JobStore(client), []
             await LimitStore(client).set("api", Limit(rate=100))
@@ -42,20 +37,18 @@ async def test_only_exclusive_jobs_are_interrupted_unless_all_are_to_stop(
                 job = Job(name, args, attempts_max=1, limits=(limit,) if limit else ())
                 jobs.append(await store.enqueue("default", job))
             await until_async(lambda: all(log.exists() and log.read_text() for log in logs))
-            free, _, *exclusive = (int(log.read_text()) for log in logs)
+            _, _, *exclusive = (int(log.read_text()) for log in logs)
             assert worker._session
             known = worker._session._runner.outages
-            await until_async(lambda: stops or "api" in known._is_exclusive_by_limit)
+            await until_async(lambda: "api" in known._is_exclusive_by_limit)
             nodes.kill("n1")
-            await until_async(lambda: not any(map(runs, [free] if stops else exclusive)))
+            await until_async(lambda: not any(map(runs, exclusive)))
             end.touch()
             await asyncio.to_thread(nodes.start_again, "n1")
             outcomes = [await store.wait(job) for job in jobs]
-    assert {(each.state, each.attempt) for each in outcomes} == {
-        (State.DEAD if stops else State.DONE, 1)
-    }
+    assert {(each.state, each.attempt) for each in outcomes} == {(State.DONE, 1)}
     starts = [len(log.read_text().split()) for log in logs]
-    assert starts == ([1] * 5 if stops else [1, 1, 2, 2, 2])
+    assert starts == [1, 1, 2, 2, 2]
 
 
 STEPPING = """

@@ -321,7 +321,7 @@ def test_workers_are_listed_inspected_and_drained(shop: Shop, tmp_path: Path) ->
     shop.wait("worker/w", b'"held":1')
     shop.wait("progress/", b"reading")
     listed = json.loads(shop.run("list", "-w", "json").stdout)
-    shown = shop.run("inspect", "w", "--stacks")
+    shown = shop.run("show", "w", "--stacks")
     assert [(entry["name"], entry["tags"], entry["held"]) for entry in listed] == [
         ("w", ["blue"], 1)
     ]

@@ -7,15 +7,12 @@
   is running, the report is not updated, so the producer sees only the growth of its own queues.
 """
 
-import functools
-import logging
-import os
 from collections.abc import Collection, Mapping
 
 import msgspec
 
 from coord.client import ops
-from coord.errors import ErrorCode, Misuse, Refused
+from coord.errors import ErrorCode, Refused
 from coord.protocol.requests import Range, RangeReply, Reply, SizeReply
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore, only
@@ -34,13 +31,9 @@ from coord.workers.jobs.quota import (
 )
 from coord.workers.jobs.role_fallback import if_permitted
 
-UNREADABLE_VARIABLE = "COORD_UNREADABLE_QUOTAS"
-
 
 async def read_quotas(client: KeyStore, places: Places) -> tuple[dict[str, Quota], int]:
     """Return the quotas by name, and the revision of the read.
-
-    With COORD_UNREADABLE_QUOTAS=ignore, a user who may not read them finds none, at revision 0.
 
     Raises:
         Refused: the user may not read them, and so cannot know that there are none.
@@ -49,8 +42,8 @@ async def read_quotas(client: KeyStore, places: Places) -> tuple[dict[str, Quota
     try:
         reply = await client.get(prefix, prefix=True)
     except Refused as error:
-        _ignore_or_raise(error, places.quotas)
-        return {}, 0
+        _add_grant_hint(error, places.quotas)
+        raise
     return {
         kv.key.removeprefix(prefix).decode(errors="replace"): quota
         for kv in reply.kvs
@@ -58,31 +51,11 @@ async def read_quotas(client: KeyStore, places: Places) -> tuple[dict[str, Quota
     }, reply.revision
 
 
-def _ignore_or_raise(error: Refused, needed_prefix: bytes) -> None:
-    """Raise `error`, or only warn if this program is set to ignore unreadable quotas."""
-    if error.code is not ErrorCode.PERMISSION_DENIED:
-        raise error
-    grant = f"coord role grant ROLE read --prefix {needed_prefix.decode(errors='replace')}"
-    match os.environ.get(UNREADABLE_VARIABLE, "").strip().lower():
-        case "ignore":
-            _warn_once(
-                f"quotas do not apply to this program, because {UNREADABLE_VARIABLE} is ignore "
-                f"({error}); to apply them: {grant}"
-            )
-        case "" | "refuse":
-            error.args = (
-                f"{error}; enqueuing requires read access to the quotas: {grant}. To run "
-                f"without them, set {UNREADABLE_VARIABLE}=ignore",
-            )
-            raise error
-        case other:
-            detail = f"{UNREADABLE_VARIABLE} {other!r}: must be refuse or ignore"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION) from error
-
-
-@functools.lru_cache(maxsize=128)
-def _warn_once(text: str) -> None:
-    logging.getLogger("coord.workers").warning(text)
+def _add_grant_hint(error: Refused, needed_prefix: bytes) -> None:
+    """If `error` is a denied permission, add the command that grants it to the message."""
+    if error.code is ErrorCode.PERMISSION_DENIED:
+        grant = f"coord role grant ROLE read --prefix {needed_prefix.decode(errors='replace')}"
+        error.args = (f"{error}; enqueuing requires read access to the quotas: {grant}",)
 
 
 async def read_views(
@@ -105,15 +78,15 @@ async def refuse_if_full(client: KeyStore, places: Places, queues: Collection[st
         name: quotas[name] for queue in sorted(queues) for name in quotas_over(queue, quotas)
     }
 
-    async def read_view(name: str) -> QuotaView | None:
+    async def read_view(name: str) -> QuotaView:
         try:
             return await _read_view(client, places, name, applicable_quotas[name])
         except Refused as error:
-            _ignore_or_raise(error, places.space)
-            return None
+            _add_grant_hint(error, places.space)
+            raise
 
     for quota_view in await with_each(list(applicable_quotas), read_view):
-        if quota_view and quota_view.is_full:
+        if quota_view.is_full:
             raise QuotaExceeded(quota_view.name, quota_view.quota)
 
 

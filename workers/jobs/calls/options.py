@@ -123,28 +123,28 @@ def _to_order(value: Order | str | None) -> Order | None:
 
 @frozen
 class Option:
-    """The documentation, validation and command-line flags of one job option.
+    """The documentation, validation and command-line flag of one job option.
 
     Attributes:
         help: what the option means, in one sentence.
         default: its default, in words.
         check: raises Misuse for an invalid value. The range of a duration is checked without it.
-        flags: its names on the command line, the standard one first.
+        flag: its name on the command line; empty if it has none.
         from_dict: makes the value from keywords, if it is an object.
     """
 
     help: str
     default: str
     check: Callable[[Any], object] | None = None
-    flags: tuple[str, ...] = ()
+    flag: str = ""
     from_dict: Callable[..., object] | None = None
 
 
 def _option_metadata(
-    help: str, default: str, *flags: str, **option_fields: Any
+    help: str, default: str, flag: str = "", **option_fields: Any
 ) -> dict[str, Option]:
     """Return the attrs metadata that attaches an `Option` to a field of `JobOptions`."""
-    return {"row": Option(help, default, flags=flags, **option_fields)}
+    return {"row": Option(help, default, flag=flag, **option_fields)}
 
 
 def _check_at(at: object) -> None:
@@ -199,7 +199,6 @@ class JobOptions:
             "The job expires if it has not started within this time.",
             "never",
             "--expires-after",
-            "--expires",
         ),
     )
     attempts_max: int = field(
@@ -208,7 +207,6 @@ class JobOptions:
             "Maximum number of attempts, including the first.",
             "5",
             "--max-attempts",
-            "--attempts",
             check=partial(check_whole, "max_attempts", least=1, most=ATTEMPTS_MAX),
         ),
     )
@@ -250,7 +248,7 @@ class JobOptions:
     result_ttl_ms: int = field(
         default=DAY_MS,
         metadata=_option_metadata(
-            "How long to keep the result or error.", "one day", "--result-ttl", "--keep"
+            "How long to keep the result or error.", "one day", "--result-ttl"
         ),
     )
     quota_wait_ms: int = field(

@@ -838,7 +838,6 @@ class ChildPool:
             settings.job_log_bytes,
             settings.cancel_grace_ms,
             settings.job_log_head_bytes,
-            kill_leftovers=settings.kill_leftovers,
         )
 
     def _spawn_child(

@@ -83,7 +83,7 @@ def decide(situation: WaitingAttempt, settings: PoolSettings) -> Action:
         return _decide_for_kept_call(situation, settings)
     if situation.kind is Leftover.SURVIVOR or situation.waited_ms < _grace_ms(situation, settings):
         return Action.WAIT
-    must_end = situation.is_exclusive or situation.blocks_pool or settings.kill_leftovers
+    must_end = situation.is_exclusive or situation.blocks_pool
     if must_end or not (situation.is_shared and situation.has_neighbours):
         return Action.KILL
     if is_overdue or situation.kind is Leftover.SERVER:
@@ -93,7 +93,7 @@ def decide(situation: WaitingAttempt, settings: PoolSettings) -> Action:
 
 def _decide_for_kept_call(situation: WaitingAttempt, settings: PoolSettings) -> Action:
     """Decide about an overdue call that its job polls. It may be long, or it may be hanging."""
-    if not (situation.blocks_pool or settings.kill_leftovers):
+    if not situation.blocks_pool:
         return Action.WAIT if situation.is_exclusive else Action.RELEASE
     # After a kill, the job starts its call again. The doubling lets a long one finish eventually.
     wait_ms = settings.leftover_wait_ms * 2**situation.earlier_kills
@@ -103,7 +103,7 @@ def _decide_for_kept_call(situation: WaitingAttempt, settings: PoolSettings) -> 
 def _grace_ms(situation: WaitingAttempt, settings: PoolSettings) -> int:
     """Return how long the work is left alone."""
     grace_ms = settings.cancel_grace_ms
-    if not situation.is_shared or settings.kill_leftovers or situation.kind is Leftover.SERVER:
+    if not situation.is_shared or situation.kind is Leftover.SERVER:
         return grace_ms
     is_worth_waiting = situation.has_neighbours and situation.kind is Leftover.CALL
     if situation.is_exclusive and not is_worth_waiting:

@@ -154,7 +154,7 @@ class LeftoverWatch:
 
     def _may_kill(self, held: HeldJob, child: ChildProcess) -> bool:
         """Return False while a kill would leave the other async jobs without a process."""
-        if not (child.concurrent and self.needs_successor) or self._settings.kill_leftovers:
+        if not (child.concurrent and self.needs_successor):
             return True
         if child.loop_watch.blocker is held:  # no other job can run there anyway
             return True
@@ -185,7 +185,7 @@ class LeftoverWatch:
         ):
             if not wait.is_logged:
                 wait.is_logged = True
-                hint = "to kill such work after --cancel-grace, use --kill-leftovers"
+                hint = "to limit the wait, give the job a hard_limit"
                 log.warning(
                     "a job keeps its slot until its leftover work ends", **log_fields, hint=hint
                 )

@@ -9,7 +9,6 @@ import click
 from coord.aliases import unit_of
 from coord.cli.arguments import SECONDS
 from coord.cli.jobs.parts.job_options import split_pairs
-from coord.cli.option_help import RenamedOption
 from coord.errors import Misuse
 from coord.workers.jobs.calls.new_job import WhenTaken
 from coord.workers.jobs.calls.options import OPTIONS, JobOptions
@@ -95,7 +94,7 @@ def _flags(name: str) -> list[Callable[[Any], Any]]:
     row = OPTIONS[name]
     field = attrs.fields_dict(JobOptions)[name]
     kind = field.type
-    if not row.flags:
+    if not row.flag:
         return []
     settings: dict[str, Any]
     note = f"Default: {row.default}."
@@ -116,9 +115,7 @@ def _flags(name: str) -> list[Callable[[Any], Any]]:
         settings = {"metavar": "NAME"}
     else:
         settings = {"type": kind, "callback": _checked}
-    return [
-        click.option(*row.flags, name, cls=RenamedOption, help=f"{row.help} {note}", **settings)
-    ]
+    return [click.option(row.flag, name, help=f"{row.help} {note}", **settings)]
 
 
 def _pairs(context: click.Context, flag: click.Parameter, pairs: tuple[str, ...]) -> object:

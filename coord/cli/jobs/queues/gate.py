@@ -12,7 +12,7 @@ from coord.cli.jobs.parts.job_store import with_job_store
 from coord.cli.jobs.parts.known_names import known_option, warn_unknown
 from coord.cli.jobs.parts.redraw import shown, watch_option
 from coord.cli.jobs.queues.gate_condition import condition_of, condition_options
-from coord.cli.option_help import CommonFirstCommand, OlderOption
+from coord.cli.option_help import CommonFirstCommand
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import ErrorCode, Unavailable
 from coord.workers.formatting.gate_text import COLUMNS, explanation_json, gate_json, gate_row
@@ -55,7 +55,6 @@ def gate() -> None:
 )
 @click.option(
     "--hold-returned",
-    cls=OlderOption,
     is_flag=True,
     help="With --rearm empty: retries and other returned jobs wait for the next batch.",
 )

@@ -13,7 +13,6 @@ from coord.cli.jobs.parts.redraw import shown, watch_option
 from coord.cli.jobs.parts.skipped_undos import warn_of_skipped_undos
 from coord.cli.lazy_commands import LazyCommands
 from coord.cli.output import Format, print_json, print_table, warn_cut, write_out
-from coord.cli.recipes.items import under_former_name
 from coord.errors import Refused
 from coord.workers.formatting.job_text import job_json, when
 from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
@@ -45,10 +44,6 @@ def queue() -> None:
         coord queue pause mail --reason "provider is down"
         coord queue replay mail --all
     """
-
-
-for _name, _former in (("put", "put"), ("take", "take"), ("list", "items"), ("gate", "gate")):
-    queue.add_command(under_former_name(_name, _former))
 
 
 @queue.command(name="list")

@@ -1,7 +1,6 @@
 """`coord worker`: run, list, inspect, drain and stop workers."""
 
 import asyncio
-import copy
 from collections.abc import Sequence
 from typing import Any
 
@@ -81,7 +80,7 @@ async def list_(store: JobStore, form: Format) -> None:
 )
 @write_out()
 @with_job_store
-async def inspect(store: JobStore, form: Format, name: str, stacks: bool) -> None:
+async def show(store: JobStore, form: Format, name: str, stacks: bool) -> None:
     """Show the state of a worker.
 
     \b
@@ -97,12 +96,6 @@ async def inspect(store: JobStore, form: Format, name: str, stacks: bool) -> Non
         click.echo(line)
     if stacks:
         click.echo(dump)
-
-
-_former = copy.copy(inspect)
-_former.name = "inspect"
-_former.hidden = True
-worker.add_command(_former)
 
 
 def _make_order_command(order: WorkerCommand) -> Any:

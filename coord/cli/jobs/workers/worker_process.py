@@ -131,7 +131,6 @@ def _settings(
         child_memory_bytes_hard=_hard_memory(options["child_memory_hard"]),
         cancel_grace_ms=options["cancel_grace_ms"],
         leftover_wait_ms=options["leftover_wait_ms"],
-        kill_leftovers=options["kill_leftovers"],
         include=_listed(include),
         logs_json=options["log_format"] == "json",
         child_memory_bytes_kill=options["child_memory_kill"],
@@ -161,7 +160,6 @@ def _settings(
         max_jobs=options["max_jobs"],
         max_idle=options["max_idle"],
         format_level=options["format_level"],
-        stop_at_lease_end=options["stop_at_lease_end"],
         queue_slots=dict(
             map(_queue_slots, filter(None, ",".join(options["queue_slots"]).split(",")))
         ),

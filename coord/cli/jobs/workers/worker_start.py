@@ -11,7 +11,6 @@ import click
 from coord.cli.access import access_options, endpoints_option, hand_on
 from coord.cli.jobs.parts.app_name import checked_app_name
 from coord.cli.jobs.workers.worker_process import run_worker
-from coord.cli.option_help import OlderOption
 from coord.cli.settings import ConfigurableCommand
 from coord.config import LOG_FORMATS, LOG_LEVELS
 from coord.monitoring.address import http_address_fault
@@ -224,12 +223,6 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     "and programs of its failed attempt, and that any job waits for a call that has timed out.",
 )
 @click.option(
-    "--kill-leftovers",
-    cls=OlderOption,
-    is_flag=True,
-    help="Kill leftover work after --cancel-grace, even after Snooze or Retry.",
-)
-@click.option(
     "--jobs-per-child-max",
     type=click.IntRange(0),
     default=0,
@@ -291,12 +284,6 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     default="console",
     show_default=True,
     help="Plain text or JSON.",
-)
-@click.option(
-    "--stop-at-lease-end",
-    cls=OlderOption,
-    is_flag=True,
-    help="Kill running jobs once the cluster has not answered for --ttl seconds.",
 )
 @click.option(
     "--format-level",

@@ -102,9 +102,9 @@ def test_without_an_application_values_are_json_or_text_and_options_are_as_said(
 ) -> None:
     job_id = submitted(
         coord_command, "resize", "n=3", "path=a.png", "deep={\"a\": [1]}", "--queue", "images",
-        "--priority", "9", "--delay", "60", "--expires", "120", "--attempts", "2", "--tag", "x",
-        "--tag", "y", "--limit", "disk", "--soft-limit", "1", "--hard-limit", "2", "--keep", "3",
-        "--unique", "args", "--unique-for", "10",
+        "--priority", "9", "--delay", "60", "--expires-after", "120", "--max-attempts", "2",
+        "--tag", "x", "--tag", "y", "--limit", "disk", "--soft-limit", "1", "--hard-limit", "2",
+        "--result-ttl", "3", "--unique", "args", "--unique-for", "10",
     )  # fmt: skip
     job = job_of(coord_command, job_id)
     assert (job_id.queue, job_id.priority, job.args) == (

@@ -1,4 +1,4 @@
-"""`coord queue put, take, list`: items for people and scripts."""
+"""`coord items put, take, list`: items for people and scripts."""
 
 import base64
 import json

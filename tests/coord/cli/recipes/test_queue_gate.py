@@ -1,4 +1,4 @@
-"""`coord queue gate`: queues closed by a person, and takers that obey at once."""
+"""`coord items gate`: queues closed by a person, and takers that obey at once."""
 
 import json
 import time
@@ -19,11 +19,11 @@ def coord_command(coord_command: Any) -> Any:
 
 
 def _take(coord_command: Any, *words: str) -> str:
-    return str(coord_command("queue", "take", "mail", *words).stdout)
+    return str(coord_command("items", "take", "mail", *words).stdout)
 
 
 def _gate(coord_command: Any, *words: str) -> str:
-    result = coord_command("queue", "gate", "mail", *words)
+    result = coord_command("items", "gate", "mail", *words)
     assert result.exit_code == 0, result.stderr
     return str(result.stdout)
 
@@ -38,25 +38,25 @@ def test_nothing_is_taken_until_so_many_items_wait_and_then_all_in_order(
     coord_command: Any,
 ) -> None:
     assert "0 of 3" in _gate(coord_command, "--size", "3")
-    coord_command("queue", "put", "mail", "one", "two")
+    coord_command("items", "put", "mail", "one", "two")
     assert _take(coord_command, "--try") == ""
     assert "shut, 2 of 3" in _gate(coord_command)
-    coord_command("queue", "put", "mail", "three")
+    coord_command("items", "put", "mail", "three")
     assert _take(coord_command, "--count", "0", "--try") == "one\ntwo\nthree\n"
-    coord_command("queue", "put", "mail", "four")
+    coord_command("items", "put", "mail", "four")
     assert _take(coord_command, "--try") == "four\n"
     assert "open" in _gate(coord_command)
 
 
 def test_a_signal_opens_the_queue_for_whoever_waits(coord_command: Any) -> None:
     _gate(coord_command, "--signal")
-    coord_command("queue", "put", "mail", "one")
+    coord_command("items", "put", "mail", "one")
     coord_command.steps += [
         lambda: coord_command.cluster.write(ops.put("queues/mail/gate/signal", "by ann")),
     ]
     assert _take(coord_command) == "one\n"
     assert "by ann" in _gate(coord_command)
-    coord_command("queue", "put", "mail", "two")
+    coord_command("items", "put", "mail", "two")
     _gate(coord_command, "--signal")  # the old signal does not count
     assert _take(coord_command, "--try") == ""
     _gate(coord_command, "--send", "by bob")
@@ -64,14 +64,14 @@ def test_a_signal_opens_the_queue_for_whoever_waits(coord_command: Any) -> None:
 
 
 def test_the_item_that_is_waited_for_is_taken_before_the_rest(coord_command: Any) -> None:
-    coord_command("queue", "put", "mail", "one", "two")
-    awaited = coord_command("queue", "put", "mail", "three").stdout.strip()
+    coord_command("items", "put", "mail", "one", "two")
+    awaited = coord_command("items", "put", "mail", "three").stdout.strip()
     _gate(coord_command, "--item", awaited)
     assert _take(coord_command, "--count", "0", "--try") == "three\none\ntwo\n"
 
 
 def test_all_conditions_must_be_met_or_with_any_one_of_them(coord_command: Any) -> None:
-    coord_command("queue", "put", "mail", "one")
+    coord_command("items", "put", "mail", "one")
     _gate(coord_command, "--size", "1", "--signal")
     assert _take(coord_command, "--try") == ""
     assert "1 of all 2" in _gate(coord_command)
@@ -81,7 +81,7 @@ def test_all_conditions_must_be_met_or_with_any_one_of_them(coord_command: Any) 
 
 
 def test_a_time_that_has_passed_opens_and_one_to_come_does_not(coord_command: Any) -> None:
-    coord_command("queue", "put", "mail", "one", "two")
+    coord_command("items", "put", "mail", "one", "two")
     _gate(coord_command, "--at", "2020-01-01T00:00+00:00")
     assert _take(coord_command, "--try") == "one\n"
     _gate(coord_command, "--after", "3600")
@@ -91,7 +91,7 @@ def test_a_time_that_has_passed_opens_and_one_to_come_does_not(coord_command: An
 
 
 def test_resetting_a_gate_closes_it_and_removing_it_opens_the_queue(coord_command: Any) -> None:
-    coord_command("queue", "put", "mail", "one", "two")
+    coord_command("items", "put", "mail", "one", "two")
     _gate(coord_command, "--size", "1")
     assert _take(coord_command, "--try") == "one\n"
     _gate(coord_command, "--size", "5")
@@ -101,18 +101,18 @@ def test_resetting_a_gate_closes_it_and_removing_it_opens_the_queue(coord_comman
 
 
 def test_a_gate_can_be_opened_by_hand_and_tells_by_whom(coord_command: Any) -> None:
-    coord_command("queue", "put", "mail", "one")
+    coord_command("items", "put", "mail", "one")
     _gate(coord_command, "--signal")
     told = json.loads(_gate(coord_command, "--open", "ann", "-w", "json"))
     assert (told["is_open"], told["opening"]["by"]) == (True, "ann")
     assert _take(coord_command, "--try") == "one\n"
-    missing = coord_command("queue", "gate", "other", "--open", "ann")
+    missing = coord_command("items", "gate", "other", "--open", "ann")
     assert (missing.exit_code, missing.stderr) == (1, "coord: other has no gate\n")
 
 
 def test_waiting_consumer_gets_the_item_when_the_gate_is_removed(coord_command: Any) -> None:
     _gate(coord_command, "--signal")
-    coord_command("queue", "put", "mail", "one")
+    coord_command("items", "put", "mail", "one")
     coord_command.steps += [
         lambda: coord_command.cluster.write(ops.delete("queues/mail/gate/", prefix=True)),
     ]
@@ -143,7 +143,7 @@ def test_waiting_for_the_gate_ends_when_it_opens(coord_command: Any) -> None:
 def test_invalid_gate_is_a_one_line_usage_error(
     coord_command: Any, words: list[str], said: str
 ) -> None:
-    result = coord_command("queue", "gate", "mail", *words)
+    result = coord_command("items", "gate", "mail", *words)
     assert result.exit_code == 2
     assert said in result.stderr
     assert result.stderr.count("\n") == 1

@@ -238,15 +238,13 @@ def test_a_follower_takes_no_more_entries_while_too_many_wait_to_be_applied() ->
     assert (last_indexes[0], last_indexes[-1]) == (9, 10)
 
 
-@pytest.mark.parametrize("is_unlimited", [False, True])
-def test_limits_can_be_switched_off(tmp_path: Path, is_unlimited: bool) -> None:
+def test_requests_have_a_budget_even_without_a_memory_limit(tmp_path: Path) -> None:
     config = NodeConfig(
         name="n1",
         data_dir=tmp_path,
         listen_peer="tcp://127.0.0.1:7411",
         listen_client="tcp://127.0.0.1:7412",
         initial_cluster={"n1": "tcp://127.0.0.1:7411"},
-        unsafe_no_limits=is_unlimited,
     )
     cluster = Cluster(settings_from(config).within(0).memory)
-    assert cluster.node.parts.applier.has_budgets is not is_unlimited
+    assert cluster.node.parts.applier.has_budgets

@@ -82,7 +82,6 @@ def test_only_required_peer_certificates_stand_for_approval(tmp_path: Path) -> N
     for config in (_member(tmp_path), automatic, attrs.evolve(closed, peer_allow_plain=True)):
         assert "can impersonate a member" in with_users(config)
         assert settings_from(config).joins_need_approval
-        assert not settings_from(attrs.evolve(config, open_join=True)).joins_need_approval
 
 
 def test_expiries_are_those_of_the_current_files(tmp_path: Path) -> None:

@@ -217,12 +217,11 @@ async def test_abandoned_calls_add_no_shared_child_while_an_older_one_drains(is_
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("reason", ["option", "soft limit", "cancel"])
+@pytest.mark.parametrize("reason", ["soft limit", "cancel"])
 @in_loop
 async def test_polled_work_is_still_killed_on_request(store, path, logged, reason):
-    crew = {**CREW, "kill_leftovers": reason == "option"}
     limit_ms = 1000 if reason == "soft limit" else 0
-    async with working(store.client, APP, crew=crew, cleanup=0.1):
+    async with working(store.client, APP, crew=CREW, cleanup=0.1):
         job_id = await leave_work(
             store, path, "plain", "thread pool", "snooze", soft_limit_ms=limit_ms
         )

@@ -76,7 +76,7 @@ def test_saved_schedule_is_listed_and_shown(schedule: Schedules) -> None:
 
 
 def test_a_later_set_changes_only_what_it_says(schedule: Schedules) -> None:
-    schedule(*SET, *JOB, "--priority", "7", "--jitter", "5", "--attempts", "2")
+    schedule(*SET, *JOB, "--priority", "7", "--jitter", "5", "--max-attempts", "2")
     after = schedule.json("set", "report", "--zone", "America/New_York", "--why", "moved")
     assert after["rule"]["zone"] == "America/New_York"
     assert after["rule"]["line"] == "0 7 * * MON-FRI"
@@ -293,7 +293,7 @@ def test_a_schedule_changes_between_a_job_and_a_pipeline(
     assert "pipeline nightly" in schedule("set", "report", "--pipeline", str(source)).stdout
     after = schedule.json("set", "report", "--every", "60")
     assert (after["pipeline"]["name"], after["jitter_ms"]) == ("nightly", 5_000)
-    assert schedule("set", "report", "--attempts", "2").exit_code == 2
+    assert schedule("set", "report", "--max-attempts", "2").exit_code == 2
     made = schedule("run", "report").stdout.strip()
     assert f"active    {made}" in schedule("show", "report").stdout
     assert "nightly (stages load;" in schedule("history", "report").stdout
