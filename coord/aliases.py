@@ -1,31 +1,29 @@
-"""The standard spellings of arguments: `timeout` for `timeout_ms`, and `max_attempts`.
+"""Converts the durations that programs pass into the numbers that coord computes with and stores.
 
-Inside coord and in stored data, a duration is a number whose name ends in its unit. Programs may
-use the name without the unit, and pass a `Duration`. `alias_of` is the naming rule. Use these
-helpers to apply it:
+Functions and options take a `Duration`, under a name such as `timeout`. Inside coord and in stored
+data, a duration is a number whose name ends in its unit, such as `timeout_ms`. Records and files
+accept both names for a field, and `alias_of` is the naming rule. Use these helpers:
 
-    to_ms, to_seconds        in a function that declares both arguments
-    warns_of_bare_ms         to such a function, if it takes milliseconds by position
-    Aliases                  to `**options`
-    AliasedMeta, aliased     to the fields of a msgspec struct or an attrs class
-    from_data                to the contents of a file or a request
+    milliseconds, seconds    for an argument
+    to_ms, to_seconds        for an optional argument
+    Aliases                  for `**options`
+    AliasedMeta, aliased     for the fields of a msgspec struct or an attrs class
+    from_data                for the contents of a file or a request
 """
 
 import functools
 import inspect
 import math
 import re
-import sys
 from collections.abc import Callable, Iterable, Mapping
 from datetime import timedelta
-from typing import Any, TypeAlias, TypeVar, cast
+from typing import Any, TypeAlias, TypeVar, cast, overload
 
 import msgspec
 import msgspec.inspect
 
-from coord.durations import parse_ms
+from coord.durations import looks_like_months, parse_ms, warn_of_months
 from coord.errors import ErrorCode, Misuse
-from coord.unit_warning import looks_like_months, warn_of_bare_ms, warn_of_months
 
 Duration: TypeAlias = timedelta | float | str
 """A `timedelta`, a number of seconds, or a string with units, such as "90s", "1h30m" or "2d"."""
@@ -35,7 +33,6 @@ ALIAS: Any = ...
 
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
-N = TypeVar("N", bound=float | None)
 
 _WITH_UNIT = (timedelta, str)
 _IRREGULAR = {
@@ -44,7 +41,6 @@ _IRREGULAR = {
     "catch_up_ms": "catch_up_window",
     "expires_ms": "expires_after",
     "for_ms": "duration",
-    "tries_max": "max_attempts",
     "wait_max_ms": "max_wait",
 }
 
@@ -93,54 +89,28 @@ def milliseconds(name: str, duration: object) -> int:
     return int(whole) * 1000 + round(fraction * 1000) or (number > 0) - (number < 0)
 
 
-def to_ms(
-    name: str, duration: Duration | None, ms: N | timedelta | str, default: float | None = None
-) -> N | int:
-    """Return the milliseconds of two arguments, such as `timeout` and `timeout_ms`.
-
-    Args:
-        name: the name of the first.
-        duration: its value; None if it was not given. `math.inf` is returned as it is.
-        ms: the value of the second, which may be a `timedelta` or a string passed by position.
-        default: the default of the second.
-
-    Raises:
-        Misuse: both were given, or the first is not a Duration.
-    """
+@overload
+def to_ms(name: str, duration: Duration | None) -> int | None: ...
+@overload
+def to_ms(name: str, duration: Duration | None, default_ms: T) -> int | T: ...
+def to_ms(name: str, duration: Duration | None, default_ms: object = None) -> object:
+    """Like `milliseconds`, but None gives the default, and `math.inf` is returned as it is."""
     if duration is None:
-        if isinstance(ms, str) and parse_ms(ms) is None:
-            return cast("N", ms)  # the caller rejects it under the name of the second argument
-        return milliseconds(name, ms) if isinstance(ms, _WITH_UNIT) else ms
-    converted = duration if duration == math.inf else milliseconds(name, duration)
-    return cast("int", either(name, converted, ms, default))
+        return default_ms
+    return duration if duration == math.inf else milliseconds(name, duration)
 
 
+@overload
+def to_seconds(name: str, duration: Duration | None) -> float | None: ...
+@overload
+def to_seconds(name: str, duration: Duration | None, default_s: float) -> float: ...
 def to_seconds(
-    name: str, duration: Duration | None, s: N | timedelta | str, default: float | None = None
-) -> N | float:
-    """Like `to_ms`, for arguments such as `timeout` and `timeout_s`."""
+    name: str, duration: Duration | None, default_s: float | None = None
+) -> float | None:
+    """Like `seconds`, but None gives the default, and `math.inf` is returned as it is."""
     if duration is None:
-        return seconds(name, s) if isinstance(s, _WITH_UNIT) else s
-    converted = duration if duration == math.inf else seconds(name, duration)
-    return cast("float", either(name, converted, s, default))
-
-
-def either(name: str, value: T | None, other: T, default: object) -> T:
-    """Like `to_ms`, for two spellings that need no conversion."""
-    if value is not None and other != default:
-        raise _given_twice(name)
-    return other if value is None else value
-
-
-def required(name: str, value: T | None) -> T:
-    """Return the result of `to_ms` or `to_seconds`, where one of the arguments must be given.
-
-    Raises:
-        TypeError: neither was, as for any missing argument.
-    """
-    if value is None:
-        raise TypeError(f"missing required argument: {name!r}")
-    return value
+        return default_s
+    return math.inf if duration == math.inf else seconds(name, duration)
 
 
 def _given_twice(name: str) -> Misuse:
@@ -150,35 +120,42 @@ def _given_twice(name: str) -> Misuse:
     )
 
 
-def warns_of_bare_ms(function: F) -> F:
-    """Let a function warn of milliseconds by position, if it has a keyword for seconds.
+def _refuse_bare_number(called: str, keyword: str, value: object) -> None:
+    """Raise TypeError for a number by position, unless it is the same in every unit.
 
-    For a wrapper, the wrapped signature is used. Other functions are returned unchanged.
+    Until 0.11.0, such a number meant milliseconds. Read as seconds, it would let a lease of ten
+    seconds keep a dead holder's lock for hours.
     """
-    code = inspect.unwrap(function).__code__
-    keywords = code.co_varnames[code.co_argcount : code.co_argcount + code.co_kwonlyargcount]
-    positions = [
-        (at, str(alias_of(name)))
-        for at, name in enumerate(code.co_varnames[: code.co_argcount])
-        if unit_of(name) == "ms" and alias_of(name) in keywords
-    ]
-    if not positions:
-        return function
-    [(at, keyword)] = positions
-    called = function.__qualname__.removesuffix(".__init__")
+    if isinstance(value, int | float) and value not in (0, math.inf):
+        raise TypeError(
+            f"{called}: the duration {value} has no unit; write {keyword}={value} for seconds, "
+            f"or {keyword}={value / 1000:.15g} for {value} milliseconds"
+        )
 
-    def call(*args: Any, **kwargs: Any) -> Any:
-        if at < len(args):
-            warn_of_bare_ms(called, keyword, args[at], sys._getframe(1))
-        return function(*args, **kwargs)
 
-    async def call_async(*args: Any, **kwargs: Any) -> Any:
-        if at < len(args):
-            warn_of_bare_ms(called, keyword, args[at], sys._getframe(1))
-        return await function(*args, **kwargs)
+def refuses_bare_ms(keyword: str) -> Callable[[F], F]:
+    """Let a function take the duration `keyword` by position only if it has a unit.
 
-    wrapper = call_async if inspect.iscoroutinefunction(function) else call
-    return cast("F", functools.wraps(function)(wrapper))
+    The duration is the last positional parameter, or else the first keyword-only one.
+    """
+
+    def decorate(function: F) -> F:
+        at = function.__code__.co_varnames.index(keyword)
+        called = function.__qualname__.removesuffix(".__init__")
+
+        def call(*args: Any, **kwargs: Any) -> Any:
+            if len(args) <= at:
+                return function(*args, **kwargs)
+            _refuse_bare_number(called, keyword, args[at])
+            return function(*args[:at], *args[at + 1 :], **{keyword: args[at]}, **kwargs)
+
+        async def call_async(*args: Any, **kwargs: Any) -> Any:
+            return await (function if len(args) <= at else call)(*args, **kwargs)
+
+        wrapper = call_async if inspect.iscoroutinefunction(function) else call
+        return cast("F", functools.wraps(function)(wrapper))
+
+    return decorate
 
 
 class Aliases:
@@ -220,10 +197,18 @@ class Aliases:
             resolved[name] = value if convert is None or value is None else convert(key, value)
         return resolved
 
+    def refuse_field_names(self, given: Iterable[str]) -> None:
+        """Raise Misuse if options use the name of a field instead of its alias."""
+        for name in given:
+            if name in self._names and (alias := alias_of(name)):
+                unit = ", which takes seconds, not milliseconds" if unit_of(name) == "ms" else ""
+                raise Misuse(f"no option {name!r}; write {alias}{unit}", ErrorCode.INVALID_OPTION)
+
     def resolve_positional(self, cls: type, given: tuple[Any, ...]) -> tuple[Any, ...]:
         """Return a constructor's positional arguments with each duration in its field's unit.
 
-        Bare milliseconds stay, and the caller of that constructor is warned.
+        Raises:
+            TypeError: a field in milliseconds is given as a bare number.
         """
         for at in self._positions:
             if at >= len(given):
@@ -232,7 +217,7 @@ class Aliases:
             if isinstance(given[at], _WITH_UNIT):
                 given = (*given[:at], self._converters[name](name, given[at]), *given[at + 1 :])
             elif unit_of(name) == "ms":
-                warn_of_bare_ms(cls.__name__, str(alias_of(name)), given[at], sys._getframe(2))
+                _refuse_bare_number(cls.__name__, str(alias_of(name)), given[at])
         return given
 
     def signature(self, plain: inspect.Signature) -> inspect.Signature:
@@ -306,7 +291,7 @@ class AliasedMeta(msgspec.StructMeta):
 
 
 def _by_keywords(struct: msgspec.Struct) -> tuple[Callable[[], object], tuple[()]]:
-    """Tell `copy` to rebuild a struct by keyword, as positional milliseconds would warn."""
+    """Tell `copy` to rebuild a struct by keyword, as positional milliseconds are refused."""
     return functools.partial(type(struct), **msgspec.structs.asdict(struct)), ()
 
 

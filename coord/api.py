@@ -47,7 +47,6 @@ from coord.protocol.requests import (
     TxnOp,
     TxnReply,
 )
-from coord.unit_warning import UnitWarning
 
 __all__ = [
     "Cause",
@@ -94,7 +93,6 @@ __all__ = [
     "TxnOp",
     "TxnReply",
     "Unavailable",
-    "UnitWarning",
     "Watch",
     "WatchBatch",
     "aio",

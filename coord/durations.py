@@ -1,11 +1,14 @@
 """Formats and parses human-readable durations."""
 
+import logging
 import re
 
 _UNITS_MS = {"d": 86_400_000, "h": 3_600_000, "m": 60_000, "s": 1_000, "ms": 1}
 _PART = re.compile(
     r"([0-9]{1,12}(?:\.[0-9]+)?)\s*(ms|d(?:ays?)?|h(?:ours?)?|m(?:inutes?|in)?|s(?:econds?|ec)?)\s*"
 )
+# Together with hours or seconds, as in "1H30M", an M can only mean minutes.
+_LIKE_MONTHS = re.compile(r"[0-9]+\s*M(?:\s*[0-9]+\s*[dD])?")
 
 
 def parse_ms(text: str) -> int | None:
@@ -17,6 +20,19 @@ def parse_ms(text: str) -> int | None:
     return round(
         sum(float(count) * _UNITS_MS.get(unit, _UNITS_MS[unit[0]]) for count, unit in parts)
     )
+
+
+def looks_like_months(text: str) -> bool:
+    """Return whether a duration has an "M" that other programs read as months."""
+    return bool(_LIKE_MONTHS.fullmatch(text.strip()))
+
+
+def warn_of_months(text: str) -> None:
+    """Log a warning if a duration is written as other programs write months."""
+    if looks_like_months(text):
+        logging.getLogger("coord").warning(
+            "the M of the duration %r means minutes, not months; write m for minutes", text
+        )
 
 
 def exact_text(ms: int) -> str:

@@ -55,10 +55,9 @@ class Balancer:
         policy: Policy = Policy.ROUND_ROBIN,
         *,
         pause: Duration | None = None,
-        pause_s: float = PAUSE_S,
         now_s: Callable[[], float] = time.monotonic,
     ) -> None:
-        pause_s = to_seconds("pause", pause, pause_s, PAUSE_S)
+        pause_s = to_seconds("pause", pause, PAUSE_S)
         self._instances = instances
         self._policy = policy
         self._pause_s = pause_s

@@ -10,12 +10,11 @@ Not for: waiting until a number of tasks have finished; use a gate.
 """
 
 from collections.abc import Iterable, Mapping
-from datetime import timedelta
 from typing import Self
 
 from attrs import frozen
 
-from coord.aliases import Duration, to_ms, warns_of_bare_ms
+from coord.aliases import Duration, refuses_bare_ms, to_ms
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, MaybeDone, Misuse
@@ -88,14 +87,8 @@ class DoubleBarrier:
         self._together = self._folder + b"together"
         self._holds = Holds(client)
 
-    @warns_of_bare_ms
-    async def enter(
-        self,
-        session: KeptLease,
-        timeout_ms: float | timedelta | str | None = None,
-        *,
-        timeout: Duration | None = None,
-    ) -> "Inside":
+    @refuses_bare_ms("timeout")
+    async def enter(self, session: KeptLease, *, timeout: Duration | None = None) -> "Inside":
         """Enter the barrier, and wait until all participants have entered.
 
         If the call is cancelled, this participant has not entered.
@@ -107,7 +100,7 @@ class DoubleBarrier:
             Unavailable: no member answered for `timeout`; this participant has not entered.
             SessionLost: the session ended.
         """
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        timeout_ms = to_ms("timeout", timeout)
         check_timeout(timeout_ms)
         return await within(timeout_ms, self._enter(session))
 

@@ -11,7 +11,7 @@ from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial
 
-from coord.aliases import Duration, required, to_ms
+from coord.aliases import Duration, milliseconds, to_ms
 from coord.client import ops
 from coord.client.client import Client
 from coord.client.ops import Text
@@ -79,9 +79,9 @@ class _BlockLock:
         self._client = client
         self._lock = Lock(client, name, value)
         self._identity = (client, ops.key_bytes(name))
-        self._timeout_ms = to_ms("timeout", timeout, None)
+        self._timeout_ms = to_ms("timeout", timeout)
         check_wait(self._timeout_ms)
-        self._ttl_ms = int(required("ttl", to_ms("ttl", ttl, None)))
+        self._ttl_ms = milliseconds("ttl", ttl)
         self._open: list[Block] = []
 
     def _held_by(self, owner: _Owner) -> Block | None:
@@ -124,9 +124,11 @@ class _BlockLock:
 
     async def _wait_in_line(self, owner: _Owner) -> Block:
         while True:
-            session = await self._client.session(ttl_ms=self._ttl_ms)
+            session = await self._client.session(ttl=self._ttl_ms / 1000)
             try:
-                hold = await self._lock.acquire(session, 0 if self._timeout_ms == 0 else None)
+                hold = await self._lock.acquire(
+                    session, timeout=0 if self._timeout_ms == 0 else None
+                )
                 return Block(self._identity, owner, hold, session)
             except SessionLost:
                 self._free(session)  # and wait again, at the end of the line

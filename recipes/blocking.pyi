@@ -231,23 +231,11 @@ class DelayQueue(Queue):
     def later(self) -> bytes:
         """The prefix of items that are not yet due."""
     def putting(
-        self,
-        body: Text,
-        *,
-        first: bool = ...,
-        delay: Duration | None = ...,
-        delay_ms: int = ...,
-        at_unix_ms: int = ...,
+        self, body: Text, *, first: bool = ..., delay: Duration | None = ..., at_unix_ms: int = ...
     ) -> Put:
         """Return the operation that puts an item, for a transaction of your own."""
     def put(
-        self,
-        body: Text,
-        *,
-        first: bool = ...,
-        delay: Duration | None = ...,
-        delay_ms: int = ...,
-        at_unix_ms: int = ...,
+        self, body: Text, *, first: bool = ..., delay: Duration | None = ..., at_unix_ms: int = ...
     ) -> str:
         """Put an item that is due now or later, and return its ID. Arguments as for `putting`."""
     def bringing(self, kv: KeyValue) -> list[TxnOp]:
@@ -262,13 +250,7 @@ class DoubleBarrier:
     def __init__(
         self, client: Client | BlockingProxy, /, name: Text, participants: int
     ) -> None: ...
-    def enter(
-        self,
-        session: Session,
-        timeout_ms: float | timedelta | str | None = ...,
-        *,
-        timeout: Duration | None = ...,
-    ) -> Inside:
+    def enter(self, session: Session, *, timeout: Duration | None = ...) -> Inside:
         """Enter the barrier, and wait until all participants have entered."""
 
 class Election:
@@ -323,9 +305,7 @@ class Gate:
 class Group(View):
     """A group whose live members can be listed and watched."""
     def __init__(self, client: Client | BlockingProxy, /, prefix: Text) -> None: ...
-    def join(
-        self, name: str, value: Text = ..., *, ttl: Duration | None = ..., ttl_ms: int = ...
-    ) -> Presence:
+    def join(self, name: str, value: Text = ..., *, ttl: Duration | None = ...) -> Presence:
         """Create a membership for `async with`. Entering it waits until the name is free."""
     def list(self) -> tuple[Member, ...]:
         """Return the current members, the oldest first. One read."""
@@ -347,13 +327,7 @@ class HandOver:
     def asked(self, token: int) -> Request:
         """Wait for a request to the holder with this token, and return the first one."""
     def take_over(
-        self,
-        lock: Lock,
-        session: Session,
-        message: str = ...,
-        timeout_ms: float | timedelta | str | None = ...,
-        *,
-        timeout: Duration | None = ...,
+        self, lock: Lock, session: Session, message: str = ..., *, timeout: Duration | None = ...
     ) -> Hold:
         """Acquire `lock`, asking its holder to release it. Earlier waiters still come first."""
 
@@ -420,7 +394,6 @@ class Latch(View):
         value: Text = ...,
         *,
         ttl: Duration | None = ...,
-        ttl_ms: int = ...,
         on_leading: Callable[[Leadership], object] | None = ...,
         on_ended: Callable[[], object] | None = ...,
         stop_on_error: bool = ...,
@@ -476,13 +449,7 @@ class Lock:
         *,
         threads_share: bool = ...,
     ) -> None: ...
-    def acquire(
-        self,
-        session: Session,
-        timeout_ms: float | timedelta | str | None = ...,
-        *,
-        timeout: Duration | None = ...,
-    ) -> Hold:
+    def acquire(self, session: Session, *, timeout: Duration | None = ...) -> Hold:
         """Wait until this session holds the lock. If cancelled, the caller leaves the wait queue."""
     def try_acquire(self, session: Session) -> Hold | None:
         """Acquire the lock if it is free and has no waiters; otherwise return None."""
@@ -546,13 +513,7 @@ class MultiLock:
         *,
         threads_share: bool = ...,
     ) -> None: ...
-    def acquire(
-        self,
-        session: Session,
-        timeout_ms: float | timedelta | str | None = ...,
-        *,
-        timeout: Duration | None = ...,
-    ) -> MultiHold:
+    def acquire(self, session: Session, *, timeout: Duration | None = ...) -> MultiHold:
         """Wait until all locks are held. If cancelled, none is held."""
     def try_acquire(self, session: Session) -> MultiHold | None:
         """Take all locks if each is free. Otherwise, return None and hold none."""
@@ -581,7 +542,6 @@ class Presence:
         value: Text = ...,
         *,
         ttl: Duration | None = ...,
-        ttl_ms: int = ...,
         exclusive: bool = ...,
     ) -> None: ...
     @property
@@ -671,23 +631,11 @@ class RWLock:
         *,
         threads_share: bool = ...,
     ) -> None: ...
-    def read(
-        self,
-        session: Session,
-        timeout_ms: float | timedelta | str | None = ...,
-        *,
-        timeout: Duration | None = ...,
-    ) -> Hold:
+    def read(self, session: Session, *, timeout: Duration | None = ...) -> Hold:
         """Acquire the lock in shared mode, after all earlier writers have finished."""
     def try_read(self, session: Session) -> Hold | None:
         """Acquire the read lock if that needs no waiting; otherwise return None."""
-    def write(
-        self,
-        session: Session,
-        timeout_ms: float | timedelta | str | None = ...,
-        *,
-        timeout: Duration | None = ...,
-    ) -> Hold:
+    def write(self, session: Session, *, timeout: Duration | None = ...) -> Hold:
         """Acquire the lock exclusively, after all earlier holders and waiters have finished."""
     def try_write(self, session: Session) -> Hold | None:
         """Acquire the write lock if that needs no waiting; otherwise return None."""
@@ -695,9 +643,7 @@ class RWLock:
 class Registry:
     """The services under one prefix. The keys are PREFIX + SERVICE/ADDRESS, the values JSON."""
     def __init__(self, client: Client | BlockingProxy, /, prefix: Text = ...) -> None: ...
-    def register(
-        self, service: str, instance: Instance, *, ttl: Duration | None = ..., ttl_ms: int = ...
-    ) -> Presence:
+    def register(self, service: str, instance: Instance, *, ttl: Duration | None = ...) -> Presence:
         """Create a registration for `async with`, which lasts while the instance serves."""
     def lookup(self, service: str) -> tuple[Instance, ...]:
         """Return the live instances, sorted by address."""
@@ -731,13 +677,7 @@ class Semaphore:
     def __init__(self, client: Client | BlockingProxy, /, name: Text, limit: int) -> None: ...
     @property
     def limit(self) -> int: ...
-    def acquire(
-        self,
-        session: Session,
-        timeout_ms: float | timedelta | str | None = ...,
-        *,
-        timeout: Duration | None = ...,
-    ) -> Hold:
+    def acquire(self, session: Session, *, timeout: Duration | None = ...) -> Hold:
         """Wait until a permit is free. If cancelled, the caller leaves the wait queue."""
     def try_acquire(self, session: Session) -> Hold | None:
         """Acquire a permit if one is free; otherwise return None without joining the wait queue."""
@@ -802,7 +742,6 @@ def transact(
     isolation: Isolation = ...,
     *,
     max_attempts: int | None = ...,
-    tries_max: int = ...,
 ) -> _T: ...
 
 RECIPES: dict[str, str]

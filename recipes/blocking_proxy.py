@@ -20,7 +20,6 @@ import threading
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, TypeVar
 
-from coord.aliases import warns_of_bare_ms
 from coord.client.blocking import Client, Session
 from coord.client.concurrency.callbacks import check_callback, is_async
 from coord.client.concurrency.portal import Portal
@@ -91,7 +90,6 @@ def transact(
     isolation: stm.Isolation = stm.Isolation.SERIALIZABLE_SNAPSHOT,
     *,
     max_attempts: int | None = None,
-    tries_max: int = stm.TRIES_MAX,
 ) -> T:
     """Run `work` as one transaction, on its own thread; see `coord.recipes.stm.transact`."""
     check_callback("work", work)
@@ -100,11 +98,7 @@ def transact(
     async def bridged(transaction: stm.Transaction) -> T:
         return await asyncio.to_thread(work, wrap(portal, transaction))
 
-    return portal.run(
-        stm.transact(
-            client._client, bridged, isolation, max_attempts=max_attempts, tries_max=tries_max
-        )
-    )
+    return portal.run(stm.transact(client._client, bridged, isolation, max_attempts=max_attempts))
 
 
 class BlockingProxy:
@@ -181,7 +175,6 @@ def _constructor(recipe: Any) -> Callable[..., None]:
 
 
 def _method(name: str, original: Callable[..., Any]) -> Callable[..., Any]:
-    @warns_of_bare_ms
     @functools.wraps(original, updated=())
     def method(self: BlockingProxy, /, *args: Any, **kwargs: Any) -> Any:
         return _call(self._portal, self._target, name, *args, **kwargs)

@@ -58,13 +58,7 @@ class DelayQueue(Queue):
         return self.prefix + b"later/"
 
     def putting(
-        self,
-        body: Text,
-        *,
-        first: bool = False,
-        delay: Duration | None = None,
-        delay_ms: int = 0,
-        at_unix_ms: int = 0,
+        self, body: Text, *, first: bool = False, delay: Duration | None = None, at_unix_ms: int = 0
     ) -> Put:
         """Return the operation that puts an item, for a transaction of your own.
 
@@ -79,10 +73,10 @@ class DelayQueue(Queue):
             Misuse: a time is negative, or more than one of `first`, `delay` and `at_unix_ms` is
                 given.
         """
-        delay_ms = to_ms("delay", delay, delay_ms, 0)
+        delay_ms = to_ms("delay", delay, 0)
         if min(delay_ms, at_unix_ms) < 0 or (first + (delay_ms > 0) + (at_unix_ms > 0)) > 1:
             raise Misuse(
-                f"pass at most one of first, delay_ms ({delay_ms}) and at_unix_ms "
+                f"pass at most one of first, delay ({delay}) and at_unix_ms "
                 f"({at_unix_ms}); times must not be negative",
                 ErrorCode.INVALID_OPTION,
             )
@@ -93,13 +87,7 @@ class DelayQueue(Queue):
         return ops.put(stem, body, sequence=True)
 
     async def put(
-        self,
-        body: Text,
-        *,
-        first: bool = False,
-        delay: Duration | None = None,
-        delay_ms: int = 0,
-        at_unix_ms: int = 0,
+        self, body: Text, *, first: bool = False, delay: Duration | None = None, at_unix_ms: int = 0
     ) -> str:
         """Put an item that is due now or later, and return its ID. Arguments as for `putting`.
 
@@ -107,8 +95,7 @@ class DelayQueue(Queue):
             Misuse: a time is negative, or more than one of `first`, `delay` and `at_unix_ms` is
                 given.
         """
-        delay_ms = to_ms("delay", delay, delay_ms, 0)
-        put = self.putting(body, first=first, delay_ms=delay_ms, at_unix_ms=at_unix_ms)
+        put = self.putting(body, first=first, delay=delay, at_unix_ms=at_unix_ms)
         reply = await self.client.put(put.key, put.value, sequence=True)
         return reply.key.rpartition(b"/")[2].decode()
 

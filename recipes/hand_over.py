@@ -7,12 +7,11 @@ stopping a holder that hangs; revoke its lease instead.
 """
 
 import contextlib
-from datetime import timedelta
 
 import msgspec
 from attrs import frozen
 
-from coord.aliases import Duration, to_ms, warns_of_bare_ms
+from coord.aliases import Duration, refuses_bare_ms, to_ms
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import CoordError
@@ -78,15 +77,9 @@ class HandOver:
                         return Request(kv.lease, asked.message)
                 await requests.change()
 
-    @warns_of_bare_ms
+    @refuses_bare_ms("timeout")
     async def take_over(
-        self,
-        lock: Lock,
-        session: KeptLease,
-        message: str = "",
-        timeout_ms: float | timedelta | str | None = None,
-        *,
-        timeout: Duration | None = None,
+        self, lock: Lock, session: KeptLease, message: str = "", *, timeout: Duration | None = None
     ) -> Hold:
         """Acquire `lock`, asking its holder to release it. Earlier waiters still come first.
 
@@ -95,13 +88,13 @@ class HandOver:
             Unavailable: no member answered in time.
             SessionLost: the session ended.
         """
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        to_ms("timeout", timeout)  # refuses an invalid one before the holder is asked
         line = await lock.contenders()
         if line and line[0].lease != session.lease:
             await self.ask(session, line[0].token, message)
         hold: Hold | None = None
         try:
-            hold = await lock.acquire(session, timeout_ms)
+            hold = await lock.acquire(session, timeout=timeout)
         finally:
             try:
                 # The request is deleted with the session at the latest.

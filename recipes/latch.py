@@ -56,12 +56,11 @@ class Latch(View):
         value: Text = b"",
         *,
         ttl: Duration | None = None,
-        ttl_ms: int = 10_000,
         on_leading: Callable[[Leadership], object] | None = None,
         on_ended: Callable[[], object] | None = None,
         stop_on_error: bool = False,
     ) -> None:
-        ttl_ms = to_ms("ttl", ttl, ttl_ms, 10_000)
+        ttl_ms = to_ms("ttl", ttl, 10_000)
         check_callback("on_leading", on_leading, may_be_async=True)
         check_callback("on_ended", on_ended, may_be_async=True)
         self._prefix = ops.key_bytes(prefix)
@@ -137,7 +136,7 @@ class Latch(View):
         await self._until_candidate()
         is_well = True
         with suppress(SessionLost):
-            async with self._client.session(self._ttl_ms) as session:
+            async with self._client.session(ttl=self._ttl_ms / 1000) as session:
                 if self._standing.error is not None:  # a campaign tells nothing until it is won
                     key = self._prefix + lease_name(session.lease)
                     await enter(self._client, session, key, self._value, [ops.get(key)])

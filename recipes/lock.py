@@ -9,11 +9,9 @@ lock.
 Not for: changes that fit in a single transaction.
 """
 
-from datetime import timedelta
-
 from attrs import frozen
 
-from coord.aliases import Duration, to_ms, warns_of_bare_ms
+from coord.aliases import Duration, refuses_bare_ms, to_ms
 from coord.client import ops
 from coord.client.ops import Text
 from coord.protocol.model import KeyValue
@@ -70,14 +68,8 @@ class Lock:
         self._value = ops.text_bytes(value)
         self._holds = Holds(client, threads_share=threads_share)
 
-    @warns_of_bare_ms
-    async def acquire(
-        self,
-        session: KeptLease,
-        timeout_ms: float | timedelta | str | None = None,
-        *,
-        timeout: Duration | None = None,
-    ) -> Hold:
+    @refuses_bare_ms("timeout")
+    async def acquire(self, session: KeptLease, *, timeout: Duration | None = None) -> Hold:
         """Wait until this session holds the lock. If cancelled, the caller leaves the wait queue.
 
         Args:
@@ -90,7 +82,7 @@ class Lock:
             Unavailable: no member answered before the deadline; the caller has left the wait queue.
             SessionLost: the session ended, which removed it from the wait queue.
         """
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        timeout_ms = to_ms("timeout", timeout)
         check_wait(timeout_ms)
         return await within(timeout_ms, self._take(session, patient=timeout_ms != 0))
 

@@ -9,7 +9,7 @@ from typing import Self
 
 from attrs import frozen
 
-from coord.aliases import Duration, to_ms
+from coord.aliases import Duration
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, error_from
@@ -45,9 +45,7 @@ class Group(View):
         super().__init__(client, prefix)
         self._reported: tuple[Member, ...] = ()
 
-    def join(
-        self, name: str, value: Text = b"", *, ttl: Duration | None = None, ttl_ms: int = 10_000
-    ) -> Presence:
+    def join(self, name: str, value: Text = b"", *, ttl: Duration | None = None) -> Presence:
         """Create a membership for `async with`. Entering it waits until the name is free.
 
         Args:
@@ -58,13 +56,12 @@ class Group(View):
         Raises:
             Misuse: the name is invalid; nothing was sent.
         """
-        ttl_ms = to_ms("ttl", ttl, ttl_ms, 10_000)
         if not name or "/" in name:
             raise error_from(
                 ErrorCode.INVALID_OPTION, f"member {name!r} must not be empty or contain a slash"
             )
         key = self._prefix + name.encode()
-        return Presence(self._client, key, value, ttl_ms=ttl_ms, exclusive=True)
+        return Presence(self._client, key, value, ttl=ttl, exclusive=True)
 
     async def list(self) -> tuple[Member, ...]:
         """Return the current members, the oldest first. One read."""

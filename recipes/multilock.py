@@ -11,11 +11,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
-from datetime import timedelta
 from types import TracebackType
 from typing import Self
 
-from coord.aliases import Duration, to_ms, warns_of_bare_ms
+from coord.aliases import Duration, refuses_bare_ms, to_ms
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Misuse, NotDone
@@ -103,14 +102,8 @@ class MultiLock:
             raise Misuse("no names given; pass at least one lock name", ErrorCode.INVALID_OPTION)
         self._locks = [Lock(client, name, value, threads_share=threads_share) for name in ordered]
 
-    @warns_of_bare_ms
-    async def acquire(
-        self,
-        session: KeptLease,
-        timeout_ms: float | timedelta | str | None = None,
-        *,
-        timeout: Duration | None = None,
-    ) -> MultiHold:
+    @refuses_bare_ms("timeout")
+    async def acquire(self, session: KeptLease, *, timeout: Duration | None = None) -> MultiHold:
         """Wait until all locks are held. If cancelled, none is held.
 
         Raises:
@@ -118,7 +111,7 @@ class MultiLock:
             Unavailable: no member answered for `timeout`; none is held.
             SessionLost: the session ended; none is held.
         """
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        timeout_ms = to_ms("timeout", timeout)
         check_wait(timeout_ms)
         if timeout_ms == 0:
             return await within(timeout_ms, self.try_acquire(session))

@@ -157,15 +157,9 @@ class Partitioner:
     """
 
     def __init__(
-        self,
-        client: SessionStore,
-        prefix: Text,
-        name: str,
-        *,
-        ttl: Duration | None = None,
-        ttl_ms: int = 10_000,
+        self, client: SessionStore, prefix: Text, name: str, *, ttl: Duration | None = None
     ) -> None:
-        ttl_ms = to_ms("ttl", ttl, ttl_ms, 10_000)
+        ttl_ms = to_ms("ttl", ttl, 10_000)
         self._client = client
         self._ttl_ms = ttl_ms
         self._prefix = ops.key_bytes(prefix)
@@ -220,7 +214,7 @@ class Partitioner:
     async def _as_member(self, work: Work) -> None:
         """Take part under one session."""
         with suppress(SessionLost):
-            async with self._client.session(self._ttl_ms) as session:
+            async with self._client.session(ttl=self._ttl_ms / 1000) as session:
                 self._leaving.clear()
                 # Held items remain held during an outage, until the session ends.
                 joining = partial(self._take_part, session, work)

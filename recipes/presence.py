@@ -42,10 +42,9 @@ class Presence:
         value: Text = b"",
         *,
         ttl: Duration | None = None,
-        ttl_ms: int = 10_000,
         exclusive: bool = False,
     ) -> None:
-        ttl_ms = to_ms("ttl", ttl, ttl_ms, 10_000)
+        ttl_ms = to_ms("ttl", ttl, 10_000)
         self._client = client
         self._value = ops.text_bytes(value)
         self._ttl_ms = ttl_ms

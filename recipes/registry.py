@@ -12,7 +12,7 @@ from typing import Self
 
 import msgspec
 
-from coord.aliases import Duration, to_ms
+from coord.aliases import Duration
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, error_from
@@ -47,7 +47,7 @@ class Registry:
         self._prefix = ops.key_bytes(prefix)
 
     def register(
-        self, service: str, instance: Instance, *, ttl: Duration | None = None, ttl_ms: int = 10_000
+        self, service: str, instance: Instance, *, ttl: Duration | None = None
     ) -> Presence:
         """Create a registration for `async with`, which lasts while the instance serves.
 
@@ -59,7 +59,6 @@ class Registry:
         Raises:
             Misuse: the name, address, weight or metadata is invalid; nothing was sent.
         """
-        ttl_ms = to_ms("ttl", ttl, ttl_ms, 10_000)
         value = encode(instance)
         check_address(instance.address)
         if not 1 <= instance.weight <= WEIGHT_MAX:
@@ -68,7 +67,7 @@ class Registry:
                 f"weight must be from 1 to {WEIGHT_MAX}, got {instance.weight}",
             )
         key = self._service(service) + instance.address.encode()
-        return Presence(self._client, key, value, ttl_ms=ttl_ms)
+        return Presence(self._client, key, value, ttl=ttl)
 
     async def lookup(self, service: str) -> tuple[Instance, ...]:
         """Return the live instances, sorted by address."""

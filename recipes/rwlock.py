@@ -9,9 +9,8 @@ which a plain lock is simpler; reads at one revision, which need no lock.
 """
 
 from collections.abc import Callable
-from datetime import timedelta
 
-from coord.aliases import Duration, to_ms, warns_of_bare_ms
+from coord.aliases import Duration, refuses_bare_ms, to_ms
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Misuse
@@ -58,14 +57,8 @@ class RWLock:
         self._value = ops.text_bytes(value)
         self._holds = Holds(client, threads_share=threads_share)
 
-    @warns_of_bare_ms
-    async def read(
-        self,
-        session: KeptLease,
-        timeout_ms: float | timedelta | str | None = None,
-        *,
-        timeout: Duration | None = None,
-    ) -> Hold:
+    @refuses_bare_ms("timeout")
+    async def read(self, session: KeptLease, *, timeout: Duration | None = None) -> Hold:
         """Acquire the lock in shared mode, after all earlier writers have finished.
 
         Raises:
@@ -73,7 +66,7 @@ class RWLock:
             Unavailable: no member answered for `timeout`; the caller has left the wait queue.
             SessionLost: the session ended, which removed it from the wait queue.
         """
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        timeout_ms = to_ms("timeout", timeout)
         check_wait(timeout_ms)
         return await within(timeout_ms, self._read(session, patient=timeout_ms != 0))
 
@@ -81,14 +74,8 @@ class RWLock:
         """Acquire the read lock if that needs no waiting; otherwise return None."""
         return await self._read(session, patient=False)
 
-    @warns_of_bare_ms
-    async def write(
-        self,
-        session: KeptLease,
-        timeout_ms: float | timedelta | str | None = None,
-        *,
-        timeout: Duration | None = None,
-    ) -> Hold:
+    @refuses_bare_ms("timeout")
+    async def write(self, session: KeptLease, *, timeout: Duration | None = None) -> Hold:
         """Acquire the lock exclusively, after all earlier holders and waiters have finished.
 
         Raises:
@@ -97,7 +84,7 @@ class RWLock:
             SessionLost: the session ended, which removed it from the wait queue.
             Misuse: this session holds it for reading; release that first.
         """
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        timeout_ms = to_ms("timeout", timeout)
         check_wait(timeout_ms)
 
         async def writing() -> Hold | None:

@@ -10,11 +10,10 @@ limits.
 
 import asyncio
 import secrets
-from datetime import timedelta
 
 from msgspec.structs import replace
 
-from coord.aliases import Duration, to_ms, warns_of_bare_ms
+from coord.aliases import Duration, refuses_bare_ms, to_ms
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, MaybeDone, Misuse
@@ -68,14 +67,8 @@ class Semaphore:
             ops.get(self._limit_key),
         ]
 
-    @warns_of_bare_ms
-    async def acquire(
-        self,
-        session: KeptLease,
-        timeout_ms: float | timedelta | str | None = None,
-        *,
-        timeout: Duration | None = None,
-    ) -> Hold:
+    @refuses_bare_ms("timeout")
+    async def acquire(self, session: KeptLease, *, timeout: Duration | None = None) -> Hold:
         """Wait until a permit is free. If cancelled, the caller leaves the wait queue.
 
         Raises:
@@ -85,7 +78,7 @@ class Semaphore:
             LimitMismatch: permits are held or awaited under another limit; the caller has left the
                 wait queue.
         """
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        timeout_ms = to_ms("timeout", timeout)
         check_wait(timeout_ms)
         return await within(timeout_ms, self._take(session, patient=timeout_ms != 0))
 

@@ -15,7 +15,6 @@ from typing import TypeVar
 
 from attrs import define
 
-from coord.aliases import either
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Misuse, Refused
@@ -152,7 +151,6 @@ async def transact(
     isolation: Isolation = Isolation.SERIALIZABLE_SNAPSHOT,
     *,
     max_attempts: int | None = None,
-    tries_max: int = TRIES_MAX,
 ) -> T:
     """Run `work` until its reads and writes can be committed as one transaction.
 
@@ -161,7 +159,7 @@ async def transact(
         work: reads and writes through the transaction it is given. It may run several times. An
             exception from it ends the call, and nothing is written.
         isolation: which changes by others are allowed in the meantime.
-        max_attempts: the maximum number of runs, at least 1. `tries_max` is an alias.
+        max_attempts: the maximum number of runs, at least 1.
 
     Returns:
         The result of the run that was committed.
@@ -170,9 +168,9 @@ async def transact(
         Contended: every attempt conflicted with another writer; nothing was written.
         MaybeDone: the last run may have been committed.
     """
-    tries_max = either("max_attempts", max_attempts, tries_max, TRIES_MAX)
+    tries_max = TRIES_MAX if max_attempts is None else max_attempts
     if tries_max < 1:
-        raise Misuse(f"tries_max {tries_max} must be at least 1", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"max_attempts {tries_max} must be at least 1", ErrorCode.INVALID_OPTION)
     known: dict[bytes, _Read] = {}
     revision = 0
     for _ in range(tries_max):

@@ -2,7 +2,7 @@
 
 import builtins
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from datetime import date, datetime, timedelta
+from datetime import date, datetime
 from typing import Any
 
 from coord.aliases import Duration
@@ -167,13 +167,7 @@ class GateStore:
         """Close a gate; if its condition holds, it may reopen immediately."""
     def remove(self, name: str) -> None:
         """Delete a gate with its history; it no longer keeps its queue closed."""
-    def wait(
-        self,
-        name: str,
-        timeout_s: float | timedelta | str | None = ...,
-        *,
-        timeout: Duration | None = ...,
-    ) -> GateState:
+    def wait(self, name: str, timeout: Duration | None = ...) -> GateState:
         """Wait until a gate is open, with a watch, and return its state."""
 
 class JobStore:
@@ -203,11 +197,9 @@ class JobStore:
         job: Job,
         priority: int = ...,
         when_taken: WhenTaken = ...,
-        wait_max_ms: int | timedelta | str = ...,
         *,
         max_wait: Duration | None = ...,
         quota_wait: Duration | None = ...,
-        quota_wait_ms: int = ...,
     ) -> JobId:
         """Enqueue one job in one transaction."""
     def enqueue_many(self, news: Iterable[NewJob]) -> builtins.list[JobId]:
@@ -217,11 +209,7 @@ class JobStore:
     def wait(self, job_id: JobId | str) -> JobOutcome:
         """Wait for a job to end, without polling, and return its outcome."""
     def endings(
-        self,
-        job_ids: Iterable[JobId | str],
-        timeout_s: float | timedelta | str | None = ...,
-        *,
-        timeout: Duration | None = ...,
+        self, job_ids: Iterable[JobId | str], timeout: Duration | None = ...
     ) -> Iterator[builtins.list[IndexedOutcome]]:
         """Wait for many jobs, and yield their outcomes in batches as they become available."""
     def cancel(
@@ -355,13 +343,7 @@ class PipelineStore:
         self, *, ended: bool = ..., limit: int = ..., after: str = ..., newest_first: bool = ...
     ) -> builtins.list[tuple[str, Run]]:
         """Return the ids and progress of pipelines, oldest first."""
-    def wait(
-        self,
-        pipeline: str,
-        timeout_s: float | timedelta | str | None = ...,
-        *,
-        timeout: Duration | None = ...,
-    ) -> Run:
+    def wait(self, pipeline: str, timeout: Duration | None = ...) -> Run:
         """Wait until a pipeline has ended, with a watch, and return its final progress."""
     def explain(self, pipeline: str, *, brief: bool = ...) -> PipelineExplanation:
         """Return the progress of each stage, and what it waits for."""

@@ -63,7 +63,7 @@ async def _see_deleted(watch: aio.Watch, count: int) -> None:
 
 async def lease(client: aio.Client, count: int) -> AsyncIterator[None]:
     """A lease with {} watched keys runs out."""
-    session = await client.session(ttl_ms=10_000)
+    session = await client.session(ttl=10)
     await _fill(client, [session.lease] * count)
     watch = await client.watch(HELD, prefix=True, no_put=True)
     yield
@@ -82,7 +82,7 @@ async def prefix(client: aio.Client, count: int) -> AsyncIterator[None]:
 
 async def leases(client: aio.Client, count: int) -> AsyncIterator[None]:
     """{} leases, each with a watched key, run out together."""
-    ids = [each.lease for each in await _all(client.grant(ttl_ms=20_000) for _ in range(count))]
+    ids = [each.lease for each in await _all(client.grant(ttl=20) for _ in range(count))]
     await _fill(client, ids)
     watch = await client.watch(HELD, prefix=True, no_put=True)
     await _all(map(client.keep_alive, ids))
@@ -92,7 +92,7 @@ async def leases(client: aio.Client, count: int) -> AsyncIterator[None]:
 
 async def claims(client: aio.Client, count: int) -> AsyncIterator[None]:
     """A lease with {} claimed keys is revoked."""
-    granted = await client.grant(ttl_ms=PATIENCE_MS)
+    granted = await client.grant(ttl=PATIENCE_MS / 1000)
     await _fill(client, [0] * count, "ready/")
     for _ in range(0, count, STEP):
         await client.txn(success=[ops.claim("ready/", HELD, granted.lease, limit=STEP)])
@@ -117,7 +117,7 @@ async def writers(client: aio.Client, count: int) -> AsyncIterator[None]:
     """{} clients each send 20 such transactions at once."""
 
     async def write() -> None:
-        async with aio.connect(timeout_ms=PATIENCE_MS) as own:
+        async with aio.connect(timeout=PATIENCE_MS / 1000) as own:
             async for _ in transactions(own, 20):
                 continue
 
@@ -139,7 +139,7 @@ async def sessions(client: aio.Client, count: int) -> AsyncIterator[None]:
     """One client opens {} sessions of 10 s at once, and keeps them."""
 
     async def create() -> aio.Session:
-        return await client.session(ttl_ms=10_000)
+        return await client.session(ttl=10)
 
     yield
     opened = await _all(create() for _ in range(count))
@@ -161,11 +161,11 @@ BURSTS: dict[str, tuple[Burst, int]] = {
 
 async def _act(name: str, count: int) -> None:
     """Do a burst, when the bystander says so. The client's own session must survive it too."""
-    async with aio.connect(timeout_ms=PATIENCE_MS) as client:
+    async with aio.connect(timeout=PATIENCE_MS / 1000) as client:
         async for _ in BURSTS[name][0](client, count):
             click.echo("prepared")
             await asyncio.to_thread(sys.stdin.readline)
-            own = await client.session(ttl_ms=2 * SESSION_TTL_MS)
+            own = await client.session(ttl=2 * SESSION_TTL_MS / 1000)
         assert not own.lost.is_set(), "it has lost its own session"
 
 
@@ -183,8 +183,8 @@ async def _stand_by(name: str, count: int) -> bool:
         await actor.communicate(b"go\n")
         await asyncio.sleep(AFTERMATH_S)
 
-    async with aio.connect(timeout_ms=PATIENCE_MS) as client:
-        kept = [await client.session(ttl_ms=SESSION_TTL_MS) for _ in range(SESSIONS)]
+    async with aio.connect(timeout=PATIENCE_MS / 1000) as client:
+        kept = [await client.session(ttl=SESSION_TTL_MS / 1000) for _ in range(SESSIONS)]
         watch = await client.watch("pulse")
         running = asyncio.create_task(burst())
         put_s = event_s = 0.0

@@ -85,7 +85,7 @@ class Member:
         self.kill()
         began_s = time.monotonic()
         self._process = self._start()
-        with coord.connect(self.endpoint, timeout_ms=_TIMEOUT_MS) as client:
+        with coord.connect(self.endpoint, timeout=_TIMEOUT_MS / 1000) as client:
             client.put("started")
         click.echo(
             f"start after kill -9: {time.monotonic() - began_s:.1f} s, "
@@ -99,7 +99,7 @@ def _running(python: str, port: int) -> Iterator[tuple[Member, coord.Client]]:
     with tempfile.TemporaryDirectory(prefix="coord-bench-") as folder:
         member = Member(Path(folder), os.path.abspath(python), port)
         try:
-            with coord.connect(member.endpoint, timeout_ms=_TIMEOUT_MS) as client:
+            with coord.connect(member.endpoint, timeout=_TIMEOUT_MS / 1000) as client:
                 client.put("started")
                 yield member, client
         finally:

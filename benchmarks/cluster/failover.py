@@ -115,7 +115,7 @@ class Coord(Cluster):
 
     def _state(self, member: int) -> tuple[bool, object]:
         endpoint = f"tcp://{self._clients[member]}"
-        with coord.connect(endpoint, timeout_ms=1_000) as client:
+        with coord.connect(endpoint, timeout=1) as client:
             status = client.status(endpoint)
         if not all(peer.connected for peer in status.peers):
             raise ConnectionError(f"n{member} is not connected to all members yet")

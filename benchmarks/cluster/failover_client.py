@@ -69,7 +69,7 @@ def main(system: str, endpoints: str, *numbers: str) -> None:
     if system == "etcd":
         gap_s = measure(etcd_put(endpoints.split(",")), *map(int, numbers))
     else:
-        with coord.connect(endpoints, timeout_ms=1000 * _PATIENCE_S) as client:
+        with coord.connect(endpoints, timeout=_PATIENCE_S) as client:
             gap_s = measure(client.put, *map(int, numbers))
     print(gap_s)  # noqa: T201
 

@@ -88,8 +88,8 @@ async def sorted_reads(
 ) -> AsyncIterator[dict[str, Any]]:
     """Read ten keys of a prefix by their revisions and values, twice each."""
     async with (
-        aio.connect(cluster.endpoints, timeout_ms=60_000) as client,
-        aio.connect(cluster.endpoints, timeout_ms=60_000) as other,
+        aio.connect(cluster.endpoints, timeout=60) as client,
+        aio.connect(cluster.endpoints, timeout=60) as other,
     ):
         done = 0
         for size in sizes:
@@ -114,8 +114,8 @@ async def large_deletes(
 ) -> AsyncIterator[dict[str, Any]]:
     """Delete everything below a prefix at once."""
     async with (
-        aio.connect(cluster.endpoints, timeout_ms=60_000) as client,
-        aio.connect(cluster.endpoints, timeout_ms=60_000) as other,
+        aio.connect(cluster.endpoints, timeout=60) as client,
+        aio.connect(cluster.endpoints, timeout=60) as other,
     ):
         for size in sizes:
             await fill(client, 0, size)
@@ -137,7 +137,7 @@ async def moved_watches(
         home = next(node for node in cluster.nodes if node["name"] != leader["name"])
         async with (
             aio.connect(str(home["client"])) as client,
-            aio.connect(str(leader["client"]), timeout_ms=60_000) as writer,
+            aio.connect(str(leader["client"]), timeout=60) as writer,
         ):
             watches = [client.watch(f"mine/{number}") for number in range(size)]
             await asyncio.gather(*watches)

@@ -289,7 +289,7 @@ class Drill:
         return sum(file.stat().st_size for file in files) // len(self.members)
 
     def _connect(self) -> coord.Client:
-        return coord.connect(self._endpoints, timeout_ms=_TIMEOUT_MS)
+        return coord.connect(self._endpoints, timeout=_TIMEOUT_MS / 1000)
 
     def _leader(self) -> Member:
         return next(member for member in self.members if member.metric("is_leader"))

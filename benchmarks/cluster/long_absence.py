@@ -29,7 +29,7 @@ def return_cpu_s(fleet: NodeFleet, client: coord.Client, name: str) -> float:
 
     def has_caught_up() -> bool:
         try:
-            return client.status(fleet.client(name), timeout_ms=1_000).revision >= revision
+            return client.status(fleet.client(name), timeout=1).revision >= revision
         except coord.Unavailable:
             return False
 
@@ -47,7 +47,7 @@ def main(jobs: int) -> None:
     with (
         tempfile.TemporaryDirectory() as folder,
         started_fleet(Path(folder), *_NAMES, options=options) as fleet,
-        coord.connect(fleet.endpoints(), timeout_ms=60_000) as client,
+        coord.connect(fleet.endpoints(), timeout=60) as client,
     ):
         absent = next(name for name in _NAMES if name != fleet.leader())
         fleet.kill(absent)

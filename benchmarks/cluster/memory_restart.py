@@ -95,7 +95,7 @@ def snapshots(folder: Path) -> set[str]:
 async def measure_stalls(cluster: CoordCluster, folder: Path, keys: int) -> dict[str, Any]:
     """Keep writing until a snapshot was made; measure the waits of the leader and of calm."""
     leader = cluster.leader()
-    async with aio.connect(str(leader["client"]), timeout_ms=60_000) as client:
+    async with aio.connect(str(leader["client"]), timeout=60) as client:
         await client.put("stall", "x")
         async with Stalls(client, "stall") as calm:
             await calm.go_on(CALM_S)
@@ -126,7 +126,7 @@ async def time_restart(cluster: CoordCluster, name: str, keys: int) -> dict[str,
         assert time.monotonic() < until_s, "not started again"
         await asyncio.to_thread(pause, 0.01)
     started_s = time.monotonic()
-    async with aio.connect(str(node["client"]), timeout_ms=ATTEMPT_MS) as client:
+    async with aio.connect(str(node["client"]), timeout=ATTEMPT_MS / 1000) as client:
         while True:
             assert time.monotonic() < until_s, "does not serve"
             try:

@@ -110,7 +110,7 @@ class Drill:
 
     def connect(self) -> Client:
         """Return another client."""
-        return aio.connect(self.endpoints, timeout_ms=TIMEOUT_MS)
+        return aio.connect(self.endpoints, timeout=TIMEOUT_MS / 1000)
 
     def report(self, text: str) -> None:
         """Print a step."""
@@ -129,7 +129,7 @@ class Drill:
 
     async def fill(self, client: Client) -> None:
         """Write more than fits unless it is packed."""
-        lease = (await client.grant(ttl_ms=DAY_MS)).lease
+        lease = (await client.grant(ttl=DAY_MS / 1000)).lease
         for prefix, keys, value, step in (
             ("old", self.records, RECORD, 125),
             ("small", self.records, b"", 1000),
@@ -197,7 +197,7 @@ class Drill:
                 await other.txn(success=[largest])
 
         async def short_lease(number: int) -> None:
-            await client.put(f"short/{number}", lease=(await client.grant(ttl_ms=3000)).lease)
+            await client.put(f"short/{number}", lease=(await client.grant(ttl=3)).lease)
 
         return {
             "read": lambda: [client.txn(success=[read])],

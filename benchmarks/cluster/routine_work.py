@@ -151,7 +151,7 @@ def main(megabytes: int, missed: int, jobs: int, port: int) -> None:
         try:
             for member in members:
                 member.start("--initial-cluster", founders)
-            with coord.connect(endpoints, timeout_ms=_TIMEOUT_MS) as client:
+            with coord.connect(endpoints, timeout=_TIMEOUT_MS / 1000) as client:
                 fill(client, "archive", megabytes, 100_000)
                 wait_until(
                     lambda: all(member.metric("keys") >= 10 * megabytes for member in members)

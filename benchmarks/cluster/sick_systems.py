@@ -73,7 +73,7 @@ class Coord(System):
     def __init__(self, folder: Path, count: int) -> None:
         super().__init__(folder, count)
         self._endpoints = {host: f"tcp://{address(host)}:{CLIENT_PORT}" for host in self.hosts}
-        self._client = coord.connect(list(self._endpoints.values()), timeout_ms=1000 * TRY_S)
+        self._client = coord.connect(list(self._endpoints.values()), timeout=TRY_S)
 
     def _command(self, host: int, data_dir: str) -> list[str]:
         return [

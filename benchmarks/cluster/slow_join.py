@@ -67,7 +67,7 @@ async def measure(options: argparse.Namespace, folder: Path) -> bool:
             stack.callback((await asyncio.start_server(accept, "127.0.0.1", base + 3)).close)
         initial = f"n1={address(first + 3)}"
         stack.enter_context(member(folder / "n1", first, "--initial-cluster", initial))
-        client = await stack.enter_async_context(aio.connect(endpoint, timeout_ms=60_000))
+        client = await stack.enter_async_context(aio.connect(endpoint, timeout=60))
         for number in range(2 * options.mib):
             await client.put(f"k/{number}", os.urandom(MIB // 2))
         stack.callback(asyncio.create_task(write(client, options.mbit)).cancel)

@@ -83,7 +83,7 @@ async def fill(endpoints: str, schedules: int, days: int) -> None:
     """Write all schedules, and then their runs."""
     now_unix_ms = round(time.time() * 1000)
     each = [[*keys_of(number, now_unix_ms, days)] for number in range(schedules)]
-    async with aio.connect(endpoints, timeout_ms=120_000) as client:
+    async with aio.connect(endpoints, timeout=120) as client:
         for part in (slice(3), slice(3, None)):
             steps = [step for keys in each for step in keys[part]]
             for first in range(0, len(steps), 1_000):

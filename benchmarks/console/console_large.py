@@ -67,7 +67,7 @@ def endings(ended: int) -> Iterator[list[TxnOp]]:
 
 async def fill(endpoints: str, ended: int) -> None:
     """Write them."""
-    async with aio.connect(endpoints, timeout_ms=120_000) as client:
+    async with aio.connect(endpoints, timeout=120) as client:
         sending = asyncio.ensure_future(client.txn(success=[ops.get("nothing")]))
         for steps in endings(ended):
             await sending

@@ -32,7 +32,7 @@ PAGES = {
 
 async def work(endpoints: str, jobs_per_s: int) -> None:
     """Enqueue jobs and end them, for ever."""
-    async with aio.connect(endpoints, timeout_ms=60_000) as client, client.session() as session:
+    async with aio.connect(endpoints, timeout=60) as client, client.session() as session:
         jobs, worker = JobStore(client), HandWorker(client, session.lease)
         while True:
             await jobs.enqueue_many(

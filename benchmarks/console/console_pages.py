@@ -30,7 +30,7 @@ PATHS = {
 
 async def fill(endpoints: str, queue: str, jobs: int) -> None:
     """Enqueue so many jobs."""
-    async with aio.connect(endpoints, timeout_ms=60_000) as client:
+    async with aio.connect(endpoints, timeout=60) as client:
         await JobStore(client).enqueue_many(
             NewJob(queue, Job("send", {"to": f"customer{number}"})) for number in range(jobs)
         )

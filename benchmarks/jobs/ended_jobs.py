@@ -115,7 +115,7 @@ async def queries(endpoints: str, jobs: int) -> None:
     def item() -> str:
         return item_of(luck.randrange(jobs // 2, jobs)).decode()
 
-    async with aio.connect(endpoints, timeout_ms=60_000) as client:
+    async with aio.connect(endpoints, timeout=60) as client:
         store, done = JobStore(client), {State.DONE}
         view = await store.view("default")
         assert await store.find(JobId("default", item())) is not None
@@ -158,7 +158,7 @@ def restart(fleet: NodeFleet, client: coord.Client, number: int) -> None:
     def is_back() -> bool:
         try:
             wanted = client.status(fleet.client(leader)).commit_index
-            return client.status(fleet.client(name), timeout_ms=200).applied_index >= wanted
+            return client.status(fleet.client(name), timeout=0.2).applied_index >= wanted
         except CoordError:
             return False
 
@@ -208,7 +208,7 @@ def burst(folder: Path, jobs: int) -> None:
         fleet.found(name)
         fleet.await_voters(name)
         endpoints = fleet.endpoints()
-        with worker(folder, endpoints), coord.connect(endpoints, timeout_ms=60_000) as client:
+        with worker(folder, endpoints), coord.connect(endpoints, timeout=60) as client:
             for first in range(0, jobs, PORTION):
                 ended = min(first + PORTION, jobs)
                 app.enqueue_many(calls(ended - first, seed=first))
@@ -222,7 +222,7 @@ def burst(folder: Path, jobs: int) -> None:
         began_s = time.monotonic()
         fleet.start_again(name)
         fleet.await_voters(name, timeout_s=PATIENCE_S)
-        with coord.connect(endpoints, timeout_ms=60_000) as client:
+        with coord.connect(endpoints, timeout=60) as client:
             assert client.get(DONE, prefix=True, count_only=True).count == jobs
         took_s, used_mib = time.monotonic() - began_s, resident_bytes(pid_of(fleet, name)) / MIB
         click.echo(f"  back after kill -9 in {took_s:.1f} s, with {used_mib:,.0f} MiB")
@@ -281,7 +281,7 @@ def _measure(fleet: NodeFleet, folder: Path, jobs: int, seconds: int) -> None:
     click.echo("three members")
     with (
         worker(folder, endpoints),
-        coord.connect(endpoints, timeout_ms=60_000) as client,
+        coord.connect(endpoints, timeout=60) as client,
         arriving_jobs(),
     ):
         pause(seconds)

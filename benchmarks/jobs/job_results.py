@@ -35,7 +35,7 @@ async def ended_jobs(store: JobStore, count: int) -> list[JobId]:
 async def running_jobs(store: JobStore, count: int) -> list[JobId]:
     """Have workers of a hundred slots hold so many jobs."""
     ids = await store.enqueue_many([NewJob("running", Job("job"))] * count)
-    at, lease = store.places.queue("running"), (await store.client.grant(ttl_ms=3_600_000)).lease
+    at, lease = store.places.queue("running"), (await store.client.grant(ttl=3600)).lease
     for number in range(0, count, WORKER_SLOTS):
         await store.client.claim(at.ready, at.held_by(f"w{number}"), lease, WORKER_SLOTS)
     return ids

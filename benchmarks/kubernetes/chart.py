@@ -151,7 +151,7 @@ class Load(threading.Thread):
         until("a write", lambda: len(self.keys) > count)
         keys, jobs = set(self.keys), list(self.jobs)
         lost = len(keys - {kv.key for kv in self.client.get("load/", prefix=True).kvs})
-        ended = self.app.results(map(self.app.handle, jobs), timeout_s=PATIENCE_S)
+        ended = self.app.results(map(self.app.handle, jobs), timeout=PATIENCE_S)
         lost += sum(each.error is not None for each in ended)
         counts = [
             now - then
@@ -268,7 +268,7 @@ class Drills:
             "the console", lambda: any(pod.is_ready for pod in self.kubelet.living("coord-console"))
         )
         run("helm test coord")
-        self.load = Load(coord.connect(endpoints, timeout_ms=60_000, **self.access), app)
+        self.load = Load(coord.connect(endpoints, timeout=60, **self.access), app)
 
     def upgrade(self) -> None:
         """A new image replaces the members one by one."""

@@ -134,7 +134,7 @@ class Shop:
         def receipts() -> int:
             return client.get(app.places.outbox, prefix=True, count_only=True).count
 
-        with coord.connect(timeout_ms=120_000) as client:
+        with coord.connect(timeout=120) as client:
             enough = receipts() + 20
             wait_for(lambda: receipts() >= enough, 120, lambda: "no row is enqueued")
 
@@ -160,7 +160,7 @@ class Shop:
 def kills(shop: Shop, seconds: float) -> bool:
     """Kill each part in turn, and measure the time from `add` until the job is in the cluster."""
     delays_ms: list[int] = []
-    with coord.connect(timeout_ms=120_000) as client:
+    with coord.connect(timeout=120) as client:
         watch = client.watch(app.places.queue("default").ready, prefix=True)
 
         def follow() -> None:

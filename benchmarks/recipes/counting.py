@@ -28,7 +28,7 @@ KEY = "count"
 
 
 async def _count(endpoints: str, begin_s: float, seconds: float) -> tuple[int, int, float]:
-    async with aio.connect(endpoints, timeout_ms=60_000) as client:
+    async with aio.connect(endpoints, timeout=60) as client:
         counted = CountedClient(client)
         counter = Counter(counted, KEY)
         await client.get(KEY)

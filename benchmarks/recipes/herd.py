@@ -86,7 +86,7 @@ async def disturb(
 
 async def a_release(endpoints: str, count: int) -> Disturbance:
     """Release a lock for which `count` sessions wait."""
-    async with aio.connect(endpoints, timeout_ms=60_000) as connection:
+    async with aio.connect(endpoints, timeout=60) as connection:
         client = CountedClient(connection)
         first, *others = await sessions(connection, count + 1)
         lock = Lock(client, f"herd/lock-{count}")
@@ -99,7 +99,7 @@ async def a_release(endpoints: str, count: int) -> Disturbance:
 
 async def a_put(endpoints: str, count: int) -> Disturbance:
     """Put one item into an empty queue for which `count` sessions wait."""
-    async with aio.connect(endpoints, timeout_ms=60_000) as connection:
+    async with aio.connect(endpoints, timeout=60) as connection:
         client = CountedClient(connection)
         queue = Queue(client, f"herd/queue-{count}/")
         takers = await sessions(connection, count)
@@ -118,7 +118,7 @@ async def sessions(client: aio.Client, count: int) -> list[aio.Session]:
     """Make so many sessions at once."""
 
     async def one() -> aio.Session:
-        return await client.session(ttl_ms=SESSION_TTL_MS)
+        return await client.session(ttl=SESSION_TTL_MS / 1000)
 
     return list(await asyncio.gather(*(one() for _ in range(count))))
 

@@ -72,7 +72,7 @@ async def main(kind: str, name: str, endpoints: str, relays: Mapping[str, str]) 
         draw=random.SystemRandom().randint,
     )
     async with Client(settings) as client:
-        session = await client.session(ttl_ms=TTL_MS)
+        session = await client.session(ttl=TTL_MS / 1000)
         held = await hold(client, session, kind, name)
         _say("holds", held.token)
         await session.lost.wait()

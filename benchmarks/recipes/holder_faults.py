@@ -146,8 +146,8 @@ async def struck(endpoints: str, kind: str, fault: str, number: int = 0) -> Outc
     async with AsyncExitStack() as stack:
         holder = await started_holder(stack, kind, name, endpoints)
         old_token = int(await holder.said("holds"))
-        client = await stack.enter_async_context(aio.connect(endpoints, timeout_ms=30_000))
-        session = await stack.enter_async_context(client.session(ttl_ms=10_000))
+        client = await stack.enter_async_context(aio.connect(endpoints, timeout=30))
+        session = await stack.enter_async_context(client.session(ttl=10))
         waiting = asyncio.create_task(hold(client, session, kind, name))
         async with Live(client, f"{name}/") as line:
             await line.until(lambda: len(line.keys) == 2)

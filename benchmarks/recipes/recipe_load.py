@@ -161,7 +161,7 @@ async def fill(queue: Queue, items: int) -> None:
 
 async def sessions_for(client: aio.Client, plan: Plan) -> Sequence[aio.Session]:
     """Return one session for each client; they end with the process."""
-    return [await client.session(ttl_ms=SESSION_TTL_MS) for _ in range(plan.clients)]
+    return [await client.session(ttl=SESSION_TTL_MS / 1000) for _ in range(plan.clients)]
 
 
 def queue_name(plan: Plan) -> str:
@@ -187,7 +187,7 @@ LOADS = {
 
 async def carry_out(plan: Plan, endpoints: str) -> None:
     """Run one load and print its report as one JSON line."""
-    async with aio.connect(endpoints, timeout_ms=60_000) as client:
+    async with aio.connect(endpoints, timeout=60) as client:
         measured = await LOADS[plan.op](client, plan)
     click.echo(json.dumps(measured.to_json(plan)))
 

@@ -120,7 +120,7 @@ def failover(folder: Path, port: int) -> Iterator[Loads]:
         with (
             tempfile.TemporaryDirectory(dir=folder) as own,
             _cluster(Path(own), port or free_base_port(3)) as cluster,
-            coord.connect(cluster.endpoints, timeout_ms=PATIENCE_MS) as client,
+            coord.connect(cluster.endpoints, timeout=PATIENCE_MS / 1000) as client,
         ):
             client.put("before")
             leader = cluster.leader()["name"]

@@ -48,7 +48,7 @@ def first_result(python: str, uv: Path | None, source: str, folder: Path) -> tup
     start = [f"{scripts}/coord", "worker", "start", "-A", "shop:app", "--log-level", "error"]
     with subprocess.Popen(start, cwd=folder, env=environment, stderr=subprocess.DEVNULL) as worker:
         try:
-            ask = "import shop; print(shop.double.enqueue(21).result(timeout_s=60))"
+            ask = "import shop; print(shop.double.enqueue(21).result(timeout=60))"
             assert _run(scripts / "python", "-c", ask, cwd=folder, env=environment) == "42\n"
             return installed_s - began_s, time.perf_counter() - installed_s
         finally:

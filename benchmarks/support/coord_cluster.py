@@ -80,7 +80,7 @@ class CoordCluster:
         assert self._process is not None
         for pid in (self._process.pid, *(int(node["pid"]) for node in self.nodes)):
             os.kill(pid, signal.SIGCONT)
-        with coord.connect(self.endpoints, timeout_ms=PATIENCE_S * 1000) as client:
+        with coord.connect(self.endpoints, timeout=PATIENCE_S) as client:
             client.put("bench/thawed")
 
     def stop(self) -> None:

@@ -54,7 +54,7 @@ def run_jobs(folder: Path, base_port: int, count: int) -> Path:
     cluster = CoordCluster(folder, base_port, 1, no_snapshots)
     cluster.start()
     try:
-        with worker(folder, cluster.endpoints), coord.connect(timeout_ms=60_000) as client:
+        with worker(folder, cluster.endpoints), coord.connect(timeout=60) as client:
             app.enqueue_many(calls(count))
             await_ended(client, count)
     finally:

@@ -72,7 +72,7 @@ def wait_until_saved(client: Client, place: str, *, member: str = "", timeout_ms
             if left_ms <= 0 or (declared.failure and kvs[0].mod_revision > reply.revision):
                 why = declared.failure or f"no progress within {timeout_ms / 1000:.0f} s"
                 raise NotDone(f"the backup in {place} is not saving any data: {why}")
-            changes.take(timeout_ms=left_ms)
+            changes.take(timeout=left_ms / 1000)
             kvs = client.get(key).kvs
 
 

@@ -140,7 +140,7 @@ def rule_of(when: Any, app: Any) -> ScheduleRule | None:
     if getattr(when, "nowfun", None) is not None:
         return None
     if type(when) is schedules.schedule and not when.relative:
-        return Every(max(1, round(when.run_every.total_seconds() * 1000)))
+        return Every(interval_ms=max(1, round(when.run_every.total_seconds() * 1000)))
     if type(when) is not schedules.crontab:
         return None
     line = cron_line(when)

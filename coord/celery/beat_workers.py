@@ -103,7 +103,7 @@ class BeatWorkers:
         await keep_running(self._follow_in_session)
 
     async def _follow_in_session(self) -> None:
-        async with self._client.session(ttl_ms=TTL_MS, patient=True) as session:
+        async with self._client.session(ttl=TTL_MS / 1000, patient=True) as session:
             name = f"{session.lease:016x}"
             admission = Admission(self._client, self._keys, name.encode(), session.lease)
             with suppress(SessionLost):

@@ -76,7 +76,7 @@ class Broker:
         async with self._opening:
             if self.consumer is None:
                 session = await self._client.session(
-                    ttl_ms=self._lease_ms, on_lost=self._report_lost, patient=True
+                    ttl=self._lease_ms / 1000, on_lost=self._report_lost, patient=True
                 )
                 self.consumer = Consumer(
                     self._client, self._keys, session, self._deliver, self._fail

@@ -50,7 +50,8 @@ class ClusterConnection:
         weakref.finalize(self, self._portal.call_soon, closer.start).atexit = False
 
     async def _greet(self, address: Address, timeout_ms: float | None) -> None:
-        await self.client.get(address.prefix, timeout_ms=timeout_ms)
+        timeout = None if timeout_ms is None else timeout_ms / 1000
+        await self.client.get(address.prefix, timeout=timeout)
 
     @property
     def is_usable(self) -> bool:

@@ -127,7 +127,7 @@ async def _retry_through_outage(
 ) -> R:
     def attempt() -> Awaitable[R]:
         left_ms = (_deadline_s.get() - time.monotonic()) * 1000
-        limit = {"timeout_ms": min(left_ms, _TRY_MS_MAX)} if left_ms > 0 else {}
+        limit = {"timeout": min(left_ms, _TRY_MS_MAX) / 1000} if left_ms > 0 else {}
         return request(*args, **options | limit)
 
     def warn_or_give_up(error: CoordError) -> None:

@@ -9,10 +9,9 @@ from typing import Any
 import click
 import msgspec
 
-from coord.durations import parse_ms
+from coord.durations import parse_ms, warn_of_months
 from coord.durations import seconds_text as seconds_text
 from coord.protocol import limits
-from coord.unit_warning import warn_of_months
 
 
 class BytesType(click.ParamType):  # type: ignore[type-arg]  # generic only in newer clicks

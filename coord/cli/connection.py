@@ -28,7 +28,7 @@ Command = Callable[..., int | None]
 
 def _connect(endpoints: str | None, timeout_ms: int) -> coord.Client:
     warn_own_store(endpoints)
-    return coord.connect(endpoints, timeout_ms=timeout_ms, **access())
+    return coord.connect(endpoints, timeout=timeout_ms / 1000, **access())
 
 
 @attrs.frozen

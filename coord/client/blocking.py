@@ -11,18 +11,17 @@ import functools
 import threading
 from collections.abc import Callable, Coroutine, Iterable
 from contextlib import AbstractContextManager
-from datetime import timedelta
 from types import TracebackType
 from typing import Any, Concatenate, ParamSpec, TypeVar, Unpack, cast
 
-from coord.aliases import Duration, to_ms, warns_of_bare_ms
+from coord.aliases import Duration, refuses_bare_ms
 from coord.client import auth, factory, session, watch
 from coord.client import client as aio
 from coord.client.concurrency.callbacks import check_callback
 from coord.client.concurrency.greenlets import new_caller
 from coord.client.concurrency.portal import Portal
 from coord.client.config.credentials import Access
-from coord.client.config.settings import BLOCKED_MS_MAX, ReadFrom
+from coord.client.config.settings import ReadFrom
 from coord.client.locks import Held, block_locks
 from coord.client.ops import Text
 from coord.process import forks as process
@@ -34,13 +33,9 @@ R = TypeVar("R")
 def _portal_method(
     method: Callable[Concatenate[aio.Client, P], Coroutine[Any, Any, R]],
 ) -> Callable[Concatenate[Client, P], R]:
-    @warns_of_bare_ms
     @functools.wraps(method)
     def call(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> R:
-        async def called() -> R:  # gives it a caller in coord, so that only `call` warns
-            return await method(self._client, *args, **kwargs)
-
-        return self._portal.run(called())
+        return self._portal.run(method(self._client, *args, **kwargs))
 
     return call
 
@@ -134,13 +129,10 @@ class Watch:
             raise StopIteration
         return batch
 
-    @warns_of_bare_ms
-    def take(
-        self, timeout_ms: float | timedelta | str | None = None, *, timeout: Duration | None = None
-    ) -> watch.WatchBatch | None:
+    @refuses_bare_ms("timeout")
+    def take(self, *, timeout: Duration | None = None) -> watch.WatchBatch | None:
         """Return the next batch, or None if the timeout expires or the watch has ended."""
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
-        return self._portal.run(self._watch.take(timeout_ms=timeout_ms))
+        return self._portal.run(self._watch.take(timeout=timeout))
 
     def cancel(self) -> None:
         """Stop the watch. This also ends an iteration in another thread."""
@@ -177,11 +169,11 @@ class Session:
         self,
         portal: Portal,
         client: aio.Client,
-        ttl_ms: int,
+        ttl: Duration | None,
         lease: int,
         on_lost: Callable[[], None] | None,
         resume: bool = False,
-        blocked_ms_max: float | None = None,
+        max_blocked: Duration | None = None,
         patient: bool = False,
     ) -> None:
         check_callback("on_lost", on_lost)
@@ -192,11 +184,11 @@ class Session:
 
         async def started() -> session.Session:
             return await client.session(
-                ttl_ms,
+                ttl=ttl,
                 lease=lease,
                 resume=resume,
                 on_lost=self._lose,
-                blocked_ms_max=blocked_ms_max,
+                max_blocked=max_blocked,
                 patient=patient,
             )
 
@@ -335,30 +327,26 @@ class Client:
         """Manage users and roles, and enable or disable authentication."""
         return Auth(self._portal, self._client.auth)
 
-    @warns_of_bare_ms
+    @refuses_bare_ms("ttl")
     def session(
         self,
-        ttl_ms: int | timedelta | str = 10_000,
         *,
         ttl: Duration | None = None,
         lease: int = 0,
         resume: bool = False,
         on_lost: Callable[[], None] | None = None,
         max_blocked: Duration | None = None,
-        blocked_ms_max: float | None = None,
         patient: bool = False,
     ) -> Session:
         """Create or resume a lease and renew it; see `coord.aio.Client.session`."""
-        ttl_ms = to_ms("ttl", ttl, ttl_ms, 10_000)
-        blocked_ms_max = to_ms("max_blocked", max_blocked, blocked_ms_max)
         return Session(
             portal=self._portal,
             client=self._client,
-            ttl_ms=ttl_ms,
+            ttl=ttl,
             lease=lease,
             on_lost=on_lost,
             resume=resume,
-            blocked_ms_max=blocked_ms_max,
+            max_blocked=max_blocked,
             patient=patient,
         )
 
@@ -379,10 +367,8 @@ def connect(
     endpoints: str | Iterable[str] | None = None,
     *,
     timeout: Duration | None = None,
-    timeout_ms: float = 10_000.0,
     read_from: ReadFrom = "any",
     max_blocked: Duration | None = None,
-    blocked_ms_max: float = BLOCKED_MS_MAX,
     use_reserve: bool = False,
     **access: Unpack[Access],
 ) -> Client:
@@ -391,15 +377,13 @@ def connect(
     Returns:
         A client. Use it in a `with` block, or call `close` when you are done.
     """
-    timeout_ms = to_ms("timeout", timeout, timeout_ms, 10_000.0)
-    blocked_ms_max = to_ms("max_blocked", max_blocked, blocked_ms_max, BLOCKED_MS_MAX)
 
     def make() -> aio.Client:
         return factory.connect(
             endpoints,
-            timeout_ms=timeout_ms,
+            timeout=timeout,
             read_from=read_from,
-            blocked_ms_max=blocked_ms_max,
+            max_blocked=max_blocked,
             use_reserve=use_reserve,
             **access,
         )

@@ -8,13 +8,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Generator, Iterable
 from contextlib import AbstractAsyncContextManager
-from datetime import timedelta
 from types import TracebackType
 from typing import Any, cast
 
 import attrs
 
-from coord.aliases import Duration, required, to_ms, warns_of_bare_ms
+from coord.aliases import Duration, milliseconds, refuses_bare_ms, to_ms
 from coord.client import ops
 from coord.client.auth import Auth
 from coord.client.concurrency.portal import Portal
@@ -71,8 +70,8 @@ class Client(NodeCalls):
     * Misuse if it is invalid; this is usually detected before anything is sent.
 
     If the awaiting task is cancelled, the request may still take effect. `timeout` counts from
-    the call; None means the client's default. Every duration is a `timedelta` or a number of
-    seconds; the same argument with `_ms` takes milliseconds.
+    the call; None means the client's default. Every duration is a `timedelta`, a number of
+    seconds, or a string such as "90s".
     """
 
     def __init__(self, settings: Settings) -> None:
@@ -136,14 +135,8 @@ class Client(NodeCalls):
             await self.status()
         return self.user
 
-    @warns_of_bare_ms
-    async def token(
-        self,
-        ttl_ms: float | timedelta | str | None = None,
-        *,
-        ttl: Duration | None = None,
-        lease: int = 0,
-    ) -> str:
+    @refuses_bare_ms("ttl")
+    async def token(self, *, ttl: Duration, lease: int = 0) -> str:
         """Return a token with which others can log in as this user, without its password.
 
         Pass it to `connect(token=...)`. Changing the password invalidates it. Calls without a lease
@@ -158,7 +151,7 @@ class Client(NodeCalls):
             Misuse: this client did not log in with a password.
             Refused: NOT_SUPPORTED; the member runs an older version.
         """
-        ttl_ms = required("ttl", to_ms("ttl", ttl, ttl_ms))
+        ttl_ms = milliseconds("ttl", ttl)
         try:
             await self.status()  # logs in if necessary
         except Refused as error:
@@ -180,7 +173,6 @@ class Client(NodeCalls):
         ignore_lease: bool = False,
         sequence: bool = False,
         timeout: Duration | None = None,
-        timeout_ms: float | None = None,
     ) -> PutReply:
         """Write one key.
 
@@ -198,8 +190,8 @@ class Client(NodeCalls):
         Raises:
             Refused: LEASE_NOT_FOUND, KEY_NOT_FOUND.
         """
-        if timeout is not None:  # the most frequent requests save the call
-            timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        # The most frequent requests save the call.
+        timeout_ms = None if timeout is None else to_ms("timeout", timeout)
         request = ops.put(
             key,
             value,
@@ -235,7 +227,6 @@ class Client(NodeCalls):
         value_prefix: Text = b"",
         endpoint: str | None = None,
         timeout: Duration | None = None,
-        timeout_ms: float | None = None,
     ) -> RangeReply:
         """Read a key, or the keys of a range.
 
@@ -265,8 +256,7 @@ class Client(NodeCalls):
         Raises:
             Refused: COMPACTED, FUTURE_REVISION, REPLY_TOO_LARGE.
         """
-        if timeout is not None:
-            timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        timeout_ms = None if timeout is None else to_ms("timeout", timeout)
         request = ops.get(
             key,
             range_end=range_end,
@@ -300,10 +290,9 @@ class Client(NodeCalls):
         from_key: bool = False,
         prev_kv: bool = False,
         timeout: Duration | None = None,
-        timeout_ms: float | None = None,
     ) -> DeleteReply:
         """Delete a key or a range of keys. See `get` for how to specify a range."""
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        timeout_ms = to_ms("timeout", timeout)
         request = ops.delete(
             key, range_end=range_end, prefix=prefix, from_key=from_key, prev_kv=prev_kv
         )
@@ -316,14 +305,12 @@ class Client(NodeCalls):
         failure: Iterable[TxnOp] = (),
         *,
         timeout: Duration | None = None,
-        timeout_ms: float | None = None,
     ) -> TxnReply:
         """Run `success` if all compares are true, else `failure`; atomically, at one revision.
 
         Build the parts with `coord.ops`.
         """
-        if timeout is not None:
-            timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        timeout_ms = None if timeout is None else to_ms("timeout", timeout)
         request = ops.txn(compare, success, failure)
         ops.check_nesting(request)
         ask = self._read if ops.is_read_only(request) else self._write_txn
@@ -337,115 +324,89 @@ class Client(NodeCalls):
         limit: int = 1,
         *,
         timeout: Duration | None = None,
-        timeout_ms: float | None = None,
     ) -> ClaimReply:
         """Move the first `limit` keys under `source`, in key order, to `target` under `lease`.
 
         Each key moves back to its old name when the lease ends. The reply contains the keys under
         their new names. The `create_revision` of each key is the token that identifies its claim.
         """
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        timeout_ms = to_ms("timeout", timeout)
         return cast(
             ClaimReply, await self._write(ops.claim(source, target, lease, limit), timeout_ms)
         )
 
     async def give_back(
-        self,
-        key: Text,
-        create_revision: int,
-        *,
-        timeout: Duration | None = None,
-        timeout_ms: float | None = None,
+        self, key: Text, create_revision: int, *, timeout: Duration | None = None
     ) -> GiveBackReply:
         """Return a claimed key to its old name, if the claim with that token is still valid."""
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        timeout_ms = to_ms("timeout", timeout)
         return cast(
             GiveBackReply, await self._write(ops.give_back(key, create_revision), timeout_ms)
         )
 
-    async def compact(
-        self, revision: int, *, timeout: Duration | None = None, timeout_ms: float | None = None
-    ) -> CompactReply:
+    async def compact(self, revision: int, *, timeout: Duration | None = None) -> CompactReply:
         """Delete the history before `revision`."""
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        timeout_ms = to_ms("timeout", timeout)
         ops.natural(revision=revision)
         return cast(CompactReply, await self._write(Compact(revision), timeout_ms))
 
     # --- leases ---
 
-    @warns_of_bare_ms
+    @refuses_bare_ms("ttl")
     async def grant(
-        self,
-        ttl_ms: int | timedelta | str | None = None,
-        lease: int = 0,
-        *,
-        ttl: Duration | None = None,
-        timeout: Duration | None = None,
-        timeout_ms: float | None = None,
+        self, *, ttl: Duration, lease: int = 0, timeout: Duration | None = None
     ) -> LeaseGrantReply:
         """Create a lease that lives for `ttl`; with `lease` 0, the store chooses the id.
 
         It is not renewed automatically; for that, see `session`.
         """
-        ttl_ms = required("ttl", to_ms("ttl", ttl, ttl_ms))
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
-        return cast(LeaseGrantReply, await self._write(ops.grant(ttl_ms, lease), timeout_ms))
+        timeout_ms = to_ms("timeout", timeout)
+        return cast(LeaseGrantReply, await self._write(ops.grant(ttl=ttl, lease=lease), timeout_ms))
 
-    async def revoke(
-        self, lease: int, *, timeout: Duration | None = None, timeout_ms: float | None = None
-    ) -> LeaseRevokeReply:
+    async def revoke(self, lease: int, *, timeout: Duration | None = None) -> LeaseRevokeReply:
         """Revoke a lease, which deletes its keys and gives back the keys that it claimed.
 
         Raises Refused (LEASE_NOT_FOUND) if the lease does not exist.
         """
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        timeout_ms = to_ms("timeout", timeout)
         ops.natural(lease=lease)
         return cast(LeaseRevokeReply, await self._write(LeaseRevoke(lease), timeout_ms))
 
     async def keep_alive(
-        self, lease: int, *, timeout: Duration | None = None, timeout_ms: float | None = None
+        self, lease: int, *, timeout: Duration | None = None
     ) -> LeaseKeepAliveReply:
         """Renew a lease once.
 
         A `ttl_ms` of 0 in the answer means that the lease does not exist or has ended.
         """
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        timeout_ms = to_ms("timeout", timeout)
         ops.natural(lease=lease)
         return cast(LeaseKeepAliveReply, await self._write(LeaseKeepAlive(lease), timeout_ms))
 
     async def time_to_live(
-        self,
-        lease: int,
-        keys: bool = False,
-        *,
-        timeout: Duration | None = None,
-        timeout_ms: float | None = None,
+        self, lease: int, keys: bool = False, *, timeout: Duration | None = None
     ) -> LeaseTimeToLiveReply:
         """Return the remaining time of a lease and, if `keys` is true, its keys."""
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        timeout_ms = to_ms("timeout", timeout)
         ops.natural(lease=lease)
         return cast(
             LeaseTimeToLiveReply, await self._read(LeaseTimeToLive(lease, keys), timeout_ms)
         )
 
-    async def leases(
-        self, *, timeout: Duration | None = None, timeout_ms: float | None = None
-    ) -> LeaseListReply:
+    async def leases(self, *, timeout: Duration | None = None) -> LeaseListReply:
         """List the ids of all leases, in order of expiry."""
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        timeout_ms = to_ms("timeout", timeout)
         return cast(LeaseListReply, await self._read(LeaseList(), timeout_ms))
 
-    @warns_of_bare_ms
+    @refuses_bare_ms("ttl")
     def session(
         self,
-        ttl_ms: int | timedelta | str = 10_000,
         *,
         ttl: Duration | None = None,
         lease: int = 0,
         resume: bool = False,
         on_lost: Callable[[], None] | None = None,
         max_blocked: Duration | None = None,
-        blocked_ms_max: float | None = None,
         patient: bool = False,
     ) -> Session:
         """Create or resume a lease, and renew it in the background.
@@ -472,10 +433,8 @@ class Client(NodeCalls):
         Raises:
             Misuse: `resume` without a lease, or a negative `max_blocked`.
         """
-        ttl_ms = to_ms("ttl", ttl, ttl_ms, 10_000)
-        blocked_ms_max = to_ms("max_blocked", max_blocked, blocked_ms_max)
-        if blocked_ms_max is None:
-            blocked_ms_max = self._driver.settings.blocked_ms_max
+        ttl_ms = to_ms("ttl", ttl, 10_000)
+        blocked_ms_max = to_ms("max_blocked", max_blocked, self._driver.settings.blocked_ms_max)
         check_blocked(blocked_ms_max)
         return Session(self, ttl_ms, lease, on_lost, resume, blocked_ms_max, patient)
 

@@ -26,10 +26,8 @@ def connect(
     endpoints: str | Iterable[str] | None = None,
     *,
     timeout: Duration | None = None,
-    timeout_ms: float = 10_000.0,
     read_from: ReadFrom = "any",
     max_blocked: Duration | None = None,
-    blocked_ms_max: float = BLOCKED_MS_MAX,
     use_reserve: bool = False,
     **access: Unpack[Access],
 ) -> Client:
@@ -59,8 +57,8 @@ def connect(
     Raises:
         Misuse: an argument is invalid.
     """
-    timeout_ms = to_ms("timeout", timeout, timeout_ms, 10_000.0)
-    blocked_ms_max = to_ms("max_blocked", max_blocked, blocked_ms_max, BLOCKED_MS_MAX)
+    timeout_ms = to_ms("timeout", timeout, 10_000.0)
+    blocked_ms_max = to_ms("max_blocked", max_blocked, BLOCKED_MS_MAX)
     if unknown := access.keys() - Access.__annotations__.keys():
         raise TypeError(f"connect() got an unexpected keyword argument {min(unknown)!r}")
     if read_from not in get_args(ReadFrom):

@@ -56,32 +56,27 @@ class NodeCalls:
     _driver: Driver
 
     async def status(
-        self,
-        endpoint: str | None = None,
-        *,
-        timeout: Duration | None = None,
-        timeout_ms: float | None = None,
+        self, endpoint: str | None = None, *, timeout: Duration | None = None
     ) -> StatusReply:
         """Return the state of the node at `endpoint`, or of the one used for reads."""
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        timeout_ms = to_ms("timeout", timeout)
         reply = await self._read(Status(), timeout_ms, serializable=True, endpoint=endpoint)
         return cast(StatusReply, reply)
 
     async def statuses(
-        self, *, timeout: Duration | None = None, timeout_ms: float | None = None
+        self, *, timeout: Duration | None = None
     ) -> dict[str, StatusReply | CoordError]:
         """Return the state of every known node, or the error if it does not answer.
 
         Here, `timeout` None means two seconds, so that a node that is down does not delay the
         others. The client's first login may take as long as the client's own timeout.
         """
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
-        timeout_ms = STATUSES_TIMEOUT_MS if timeout_ms is None else timeout_ms
+        timeout_ms = to_ms("timeout", timeout, STATUSES_TIMEOUT_MS)
         with contextlib.suppress(CoordError):
             await self._find_members(timeout_ms)
         endpoints = self._driver.endpoints()
         outcomes = await asyncio.gather(
-            *(self.status(endpoint, timeout_ms=timeout_ms) for endpoint in endpoints),
+            *(self.status(endpoint, timeout=timeout_ms / 1000) for endpoint in endpoints),
             return_exceptions=True,
         )
         answers: dict[str, StatusReply | CoordError] = {}
@@ -96,20 +91,15 @@ class NodeCalls:
         driver = self._driver
         is_new = not (driver.is_running and driver.is_greeted)
         try:
-            await self.status(timeout_ms=timeout_ms)
+            await self.status(timeout=timeout_ms / 1000)
         except Unavailable:
             left_ms = driver.settings.timeout_ms - timeout_ms
             if not (is_new and driver.has_begun_login and left_ms > 0):
                 raise
-            await self.status(timeout_ms=left_ms)
+            await self.status(timeout=left_ms / 1000)
 
     async def hash_state(
-        self,
-        endpoint: str | None = None,
-        *,
-        revision: int = 0,
-        timeout: Duration | None = None,
-        timeout_ms: float | None = None,
+        self, endpoint: str | None = None, *, revision: int = 0, timeout: Duration | None = None
     ) -> HashReply:
         """Return the hash of a node's store at its applied index.
 
@@ -120,7 +110,7 @@ class NodeCalls:
         Raises:
             Refused: that revision is compacted on the node, or has not been reached yet.
         """
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        timeout_ms = to_ms("timeout", timeout)
         ops.natural(revision=revision)
         wait_ms = self._driver.settings.timeout_ms if timeout_ms is None else timeout_ms
         request = HashState(revision, math.ceil(wait_ms) if 0 < wait_ms < 2**63 else 0)
@@ -139,14 +129,13 @@ class NodeCalls:
         endpoint: str | None = None,
         *,
         timeout: Duration | None = None,
-        timeout_ms: float | None = None,
     ) -> SnapshotPartReply:
         """Return one part of a snapshot of a node's store; snapshot 0 starts a new one.
 
         Parts are numbered from 0 and must be read in order. The last one can be read again after a
         lost answer.
         """
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        timeout_ms = to_ms("timeout", timeout)
         ops.natural(snapshot=snapshot, part=part)
         request = SnapshotNext(snapshot, part)
         reply = await self._read(
@@ -155,12 +144,7 @@ class NodeCalls:
         return cast(SnapshotPartReply, reply)
 
     async def read_log(
-        self,
-        first: int = 0,
-        endpoint: str | None = None,
-        *,
-        timeout: Duration | None = None,
-        timeout_ms: float | None = None,
+        self, first: int = 0, endpoint: str | None = None, *, timeout: Duration | None = None
     ) -> LogReply:
         """Return about 1 MiB of committed log entries from index `first` on, for a backup.
 
@@ -169,36 +153,28 @@ class NodeCalls:
         Raises:
             Refused: the user is not root.
         """
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        timeout_ms = to_ms("timeout", timeout)
         ops.natural(first=first)
         reply = await self._read_if_supported(ReadLog(first), timeout_ms, False, endpoint or LEADER)
         return cast(LogReply, reply)
 
     async def transfer_leader(
-        self, target: int = 0, *, timeout: Duration | None = None, timeout_ms: float | None = None
+        self, target: int = 0, *, timeout: Duration | None = None
     ) -> TransferReply:
         """Transfer leadership to the node `target`; with 0, the leader chooses."""
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        timeout_ms = to_ms("timeout", timeout)
         ops.natural(target=target)
         return cast(
             TransferReply, await self._read(TransferLeader(target), timeout_ms, True, LEADER)
         )
 
-    async def members(
-        self, *, timeout: Duration | None = None, timeout_ms: float | None = None
-    ) -> MembersReply:
+    async def members(self, *, timeout: Duration | None = None) -> MembersReply:
         """Return the members of the cluster and their state, as seen by the leader."""
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        timeout_ms = to_ms("timeout", timeout)
         return await self._ask_leader(ListMembers(), timeout_ms)
 
     async def add_member(
-        self,
-        name: str,
-        address: str,
-        *,
-        learner: bool = False,
-        timeout: Duration | None = None,
-        timeout_ms: float | None = None,
+        self, name: str, address: str, *, learner: bool = False, timeout: Duration | None = None
     ) -> MembersReply:
         """Add a new member with this name and peer address.
 
@@ -214,39 +190,30 @@ class NodeCalls:
             MaybeDone: no answer in time; repeating the call is safe. This also applies to the other
                 methods that change members.
         """
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        timeout_ms = to_ms("timeout", timeout)
         op = ChangeMembers(MemberAct.ADD, name, _reachable(address), learner)
         return await self._change(op, timeout_ms)
 
-    async def remove_member(
-        self, name: str, *, timeout: Duration | None = None, timeout_ms: float | None = None
-    ) -> MembersReply:
+    async def remove_member(self, name: str, *, timeout: Duration | None = None) -> MembersReply:
         """Remove a member, which then exits.
 
         Raises:
             Refused: there is no such member, or the remaining members would have no quorum.
         """
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        timeout_ms = to_ms("timeout", timeout)
         return await self._change(ChangeMembers(MemberAct.REMOVE, name), timeout_ms)
 
-    async def promote_member(
-        self, name: str, *, timeout: Duration | None = None, timeout_ms: float | None = None
-    ) -> MembersReply:
+    async def promote_member(self, name: str, *, timeout: Duration | None = None) -> MembersReply:
         """Promote a learner to a voting member.
 
         Raises:
             Refused: there is no such member, or it has not caught up.
         """
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        timeout_ms = to_ms("timeout", timeout)
         return await self._change(ChangeMembers(MemberAct.PROMOTE, name), timeout_ms)
 
     async def move_member(
-        self,
-        name: str,
-        address: str,
-        *,
-        timeout: Duration | None = None,
-        timeout_ms: float | None = None,
+        self, name: str, address: str, *, timeout: Duration | None = None
     ) -> MembersReply:
         """Change the peer address of a member.
 
@@ -254,17 +221,12 @@ class NodeCalls:
             Misuse: the address is invalid.
             Refused: there is no such member, or another member has that address.
         """
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        timeout_ms = to_ms("timeout", timeout)
         op = ChangeMembers(MemberAct.MOVE, name, _reachable(address))
         return await self._change(op, timeout_ms)
 
     async def replace_member(
-        self,
-        name: str,
-        address: str = "",
-        *,
-        timeout: Duration | None = None,
-        timeout_ms: float | None = None,
+        self, name: str, address: str = "", *, timeout: Duration | None = None
     ) -> MembersReply:
         """Replace a member that has lost its data.
 
@@ -279,7 +241,7 @@ class NodeCalls:
             Refused: there is no such member, it is still running, or too few other members are
                 running.
         """
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        timeout_ms = to_ms("timeout", timeout)
         where = _reachable(address) if address else ""
         return await self._change(ChangeMembers(MemberAct.REPLACE, name, where), timeout_ms)
 

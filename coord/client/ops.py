@@ -9,12 +9,11 @@ Only the store checks what depends on its state, such as whether a lease exists.
 """
 
 from collections.abc import Iterable
-from datetime import timedelta
 from typing import Literal
 
 import msgspec
 
-from coord.aliases import Duration, required, to_ms, warns_of_bare_ms
+from coord.aliases import Duration, milliseconds, refuses_bare_ms
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol import limits
 from coord.protocol.expansion import expansion_bytes
@@ -281,14 +280,12 @@ def txn(
     return built
 
 
-@warns_of_bare_ms
-def grant(
-    ttl_ms: int | timedelta | str | None = None, lease: int = 0, *, ttl: Duration | None = None
-) -> LeaseGrant:
+@refuses_bare_ms("ttl")
+def grant(*, ttl: Duration, lease: int = 0) -> LeaseGrant:
     """Build a lease grant; see `Client.grant`."""
-    ttl_ms = required("ttl", to_ms("ttl", ttl, ttl_ms))
+    ttl_ms = milliseconds("ttl", ttl)
     if not ttl_ms >= 1:
-        raise error_from(ErrorCode.INVALID_OPTION, f"ttl_ms must be at least 1, got {ttl_ms}")
+        raise error_from(ErrorCode.INVALID_OPTION, f"ttl must be more than 0, got {ttl!r}")
     if ttl_ms > limits.LEASE_TTL_MS_MAX:
         raise error_from(
             ErrorCode.LEASE_TTL_TOO_LARGE, f"{ttl_ms} ms; the maximum is {limits.LEASE_TTL_MS_MAX}"

@@ -20,18 +20,16 @@ class LeaseClient(Protocol):
     """The methods of a client that a session uses."""
 
     async def grant(
-        self, ttl_ms: int, lease: int = 0, *, timeout_ms: float | None = None
+        self, *, ttl: float, lease: int = 0, timeout: float | None = None
     ) -> LeaseGrantReply:
         """Make a lease."""
         ...
 
-    async def revoke(self, lease: int, *, timeout_ms: float | None = None) -> LeaseRevokeReply:
+    async def revoke(self, lease: int, *, timeout: float | None = None) -> LeaseRevokeReply:
         """End a lease."""
         ...
 
-    async def keep_alive(
-        self, lease: int, *, timeout_ms: float | None = None
-    ) -> LeaseKeepAliveReply:
+    async def keep_alive(self, lease: int, *, timeout: float | None = None) -> LeaseKeepAliveReply:
         """Renew a lease once."""
         ...
 
@@ -170,7 +168,7 @@ class Session:
 
     async def _granted(self) -> LeaseGrantReply | LeaseKeepAliveReply:
         if not self._resume:
-            return await self._client.grant(self.ttl_ms, self.lease)
+            return await self._client.grant(ttl=self.ttl_ms / 1000, lease=self.lease)
         renewed = await self._client.keep_alive(self.lease)
         if renewed.ttl_ms <= 0:
             raise error_from(ErrorCode.LEASE_NOT_FOUND, f"lease {self.lease:016x} has ended")
@@ -196,7 +194,7 @@ class Session:
         self._open = False
         self._client._release(self)
         try:
-            await self._client.revoke(self.lease, timeout_ms=self.CLOSE_TIMEOUT_MS)
+            await self._client.revoke(self.lease, timeout=self.CLOSE_TIMEOUT_MS / 1000)
         except CoordError:
             # Unreachable or already ended: in both cases, the lease ends by itself.
             return

@@ -13,7 +13,7 @@ from types import TracebackType
 
 import attrs
 
-from coord.aliases import Duration, to_ms, warns_of_bare_ms
+from coord.aliases import Duration, refuses_bare_ms, to_ms
 from coord.client.sans_io.watches import BatchReceipt
 from coord.errors import CoordError, ErrorCode, Misuse, error_from
 from coord.protocol.model import Event
@@ -111,17 +111,15 @@ class Watch:
         """Whether the watch has ended."""
         return self._feed.ended and not self._feed.batches
 
-    @warns_of_bare_ms
-    async def take(
-        self, timeout_ms: float | timedelta | str | None = None, *, timeout: Duration | None = None
-    ) -> WatchBatch | None:
+    @refuses_bare_ms("timeout")
+    async def take(self, *, timeout: Duration | None = None) -> WatchBatch | None:
         """Return the next batch, or None if the timeout expires or the watch has ended.
 
         Raises:
             Refused: HistoryCompacted, or the reason why the cluster ended the watch. Every later
                 call raises it again.
         """
-        timeout_ms = to_ms("timeout", timeout, timeout_ms)
+        timeout_ms = to_ms("timeout", timeout)
         feed = self._feed
         if timeout_ms is None:
             await feed.wait()

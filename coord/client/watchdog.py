@@ -110,7 +110,7 @@ class Watchdog:
         """Return why a lease has ended although the watchdog was there, for a blocked loop."""
         place = self._place if self._seen_ms >= since_ms else ""
         if until_ms - since_ms > kept.blocked_ms_max and self._seen_early_ms >= since_ms:
-            return f"{place}, longer than blocked_ms_max={kept.blocked_ms_max:g} allows"
+            return f"{place}, longer than max_blocked={kept.blocked_ms_max / 1000:g} allows"
         if self._fault:
             return f"{place}, and renewing from another thread failed: {self._fault}"
         return (

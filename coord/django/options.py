@@ -17,7 +17,13 @@ from coord.aliases import Duration, aliased
 from coord.django.framework import MAIN, Framework, is_task
 from coord.errors import Misuse
 from coord.workers.jobs.calls.option_types import OptionChanges
-from coord.workers.jobs.calls.options import ARGS, OPTIONS, JobOptions, resolve_options
+from coord.workers.jobs.calls.options import (
+    ARGS,
+    OPTIONS,
+    JobOptions,
+    refuse_field_names,
+    resolve_options,
+)
 from coord.workers.jobs.job import PRIORITY_DEFAULT, PRIORITY_MAX
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -72,6 +78,7 @@ def job_options(
     Raises:
         Misuse: an option is unknown or invalid, or this decorator is above `@task`.
     """
+    refuse_field_names(options)
     DEFAULTS.changed(options)
     warn_of_ignored(options)
 

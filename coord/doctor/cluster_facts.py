@@ -30,7 +30,7 @@ class ExaminesMembers(AsksMembers, Protocol):
     """A client that can ask single members."""
 
     async def status(
-        self, endpoint: str | None = None, *, timeout_ms: float | None = None
+        self, endpoint: str | None = None, *, timeout: float | None = None
     ) -> StatusReply:
         """Ask one member about itself."""
         ...
@@ -40,7 +40,7 @@ class ExaminesMembers(AsksMembers, Protocol):
         endpoint: str | None = None,
         *,
         revision: int = 0,
-        timeout_ms: float | None = None,
+        timeout: float | None = None,
     ) -> HashReply:
         """Ask one member for the hash of its keys at a revision."""
         ...
@@ -105,7 +105,7 @@ async def _clock(client: ExaminesMembers, endpoint: str, timer: Timer) -> ClockR
     """Read a member's clock, which was read at an unknown moment between request and answer."""
     asked_unix_ms = timer.now_unix_ms()
     try:
-        unix_ms = (await client.status(endpoint, timeout_ms=ASK_MS)).unix_ms
+        unix_ms = (await client.status(endpoint, timeout=ASK_MS / 1000)).unix_ms
     except CoordError:
         return ClockReading(0, ASK_MS)  # it has just died, which the next report shows
     waited_ms = timer.now_unix_ms() - asked_unix_ms
@@ -145,7 +145,7 @@ async def _compare(
         return ClusterFacts(keys_not_compared=keys)
     timeout_ms = HASH_MS + HASH_KEY_MS * keys + size_bytes / _HASHED_BYTES_MS
     calls = {
-        name: client.hash_state(endpoint, revision=revision, timeout_ms=timeout_ms)
+        name: client.hash_state(endpoint, revision=revision, timeout=timeout_ms / 1000)
         for name, endpoint in endpoints.items()
     }
     replies, errors = await ask_each(calls)

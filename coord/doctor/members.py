@@ -39,7 +39,7 @@ class AsksMembers(Protocol):
     """A client that can ask all members."""
 
     async def statuses(
-        self, *, timeout_ms: float | None = None
+        self, *, timeout: float | None = None
     ) -> dict[str, StatusReply | CoordError]:
         """Ask every known member at once."""
         ...
@@ -49,7 +49,7 @@ class AsksMembers(Protocol):
 class ListsMembers(Protocol):
     """A client that can ask the leader for the list of members."""
 
-    async def members(self, *, timeout_ms: float | None = None) -> MembersReply:
+    async def members(self, *, timeout: float | None = None) -> MembersReply:
         """Ask the leader for the list of members."""
         ...
 
@@ -64,7 +64,7 @@ async def read_member_list(client: object) -> tuple[MemberState, ...]:
     if not implements(client, ListsMembers):
         return ()
     try:
-        return (await client.members(timeout_ms=LIST_TIMEOUT_MS)).members
+        return (await client.members(timeout=LIST_TIMEOUT_MS / 1000)).members
     except CoordError:
         return ()  # no leader, or one of an older version; the statuses of the members show it
 

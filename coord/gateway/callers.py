@@ -249,7 +249,7 @@ async def _is_let_in(client: Client) -> bool:
 async def _token_of(client: Client) -> str:
     """Return a token for all gateways; if the member is too old for that, one for this gateway."""
     try:
-        return await client.token(TOKEN_S * 1000)
+        return await client.token(ttl=TOKEN_S)
     except Refused as error:
         if error.code is not ErrorCode.NOT_SUPPORTED:
             raise fault_of(error) from error

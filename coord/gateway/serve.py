@@ -76,7 +76,7 @@ async def serve(settings: GatewaySettings, ready: Callable[[str], None]) -> None
         loop.add_signal_handler(number, ending.set)
 
     def connect(**log_in: Unpack[Access]) -> aio.Client:
-        return aio.connect(settings.endpoints, timeout_ms=REQUEST_MS, **log_in)
+        return aio.connect(settings.endpoints, timeout=REQUEST_MS / 1000, **log_in)
 
     # Empty, not missing, which would mean the user in the environment variables.
     stranger = partial(connect, user="", password="")

@@ -20,10 +20,9 @@ import itertools
 from collections import deque
 from collections.abc import Callable, Coroutine, Generator, Iterable
 from contextlib import AbstractAsyncContextManager
-from datetime import timedelta
 from typing import Any, ParamSpec, Self, TypeVar, cast
 
-from coord.aliases import Duration, required, to_ms, warns_of_bare_ms
+from coord.aliases import Duration, milliseconds, refuses_bare_ms, to_ms
 from coord.client import ops
 from coord.client.locks import Held, block_locks
 from coord.client.ops import Text
@@ -110,12 +109,10 @@ class LocalCluster:
         self._claims.serve(self.store)
         return reply
 
-    @warns_of_bare_ms
-    def advance(
-        self, by_ms: int | timedelta | str | None = None, *, by: Duration | None = None
-    ) -> None:
+    @refuses_bare_ms("by")
+    def advance(self, *, by: Duration) -> None:
         """Advance time: sessions renew unless stalled, and expired leases end."""
-        by_ms = required("by", to_ms("by", by, by_ms))
+        by_ms = milliseconds("by", by)
         end_ms = self._time_ms + by_ms
         while self._time_ms < end_ms:
             awake = [session for session in self._sessions if not session.stalled]
@@ -359,16 +356,10 @@ class LocalClient:
         """See Client.give_back."""
         return self._write(ops.give_back(key, create_revision), GiveBackReply)
 
-    @warns_of_bare_ms
-    async def grant(
-        self,
-        ttl_ms: int | timedelta | str | None = None,
-        lease: int = 0,
-        *,
-        ttl: Duration | None = None,
-    ) -> LeaseGrantReply:
+    @refuses_bare_ms("ttl")
+    async def grant(self, *, ttl: Duration, lease: int = 0) -> LeaseGrantReply:
         """See Client.grant."""
-        ttl_ms = required("ttl", to_ms("ttl", ttl, ttl_ms))
+        ttl_ms = milliseconds("ttl", ttl)
         return self._write(LeaseGrant(ttl_ms, lease), LeaseGrantReply)
 
     async def revoke(self, lease: int) -> LeaseRevokeReply:
@@ -383,19 +374,17 @@ class LocalClient:
         """See Client.keep_alive."""
         return self._write(LeaseKeepAlive(lease), LeaseKeepAliveReply)
 
-    @warns_of_bare_ms
+    @refuses_bare_ms("ttl")
     def session(
         self,
-        ttl_ms: int | timedelta | str = 10_000,
         *,
         ttl: Duration | None = None,
         max_blocked: Duration | None = None,
-        blocked_ms_max: float | None = None,
         patient: bool = False,
     ) -> LocalSession:
         """See Client.session. Time is manual here, so a blocked loop never loses a lease."""
-        ttl_ms = to_ms("ttl", ttl, ttl_ms, 10_000)
-        blocked_ms_max = to_ms("max_blocked", max_blocked, blocked_ms_max)
+        ttl_ms = to_ms("ttl", ttl, 10_000)
+        to_ms("max_blocked", max_blocked)  # only to refuse what the real client refuses
         return LocalSession(self.cluster, ttl_ms)
 
     def lock(

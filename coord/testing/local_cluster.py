@@ -20,7 +20,6 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -76,14 +75,10 @@ class LocalProcesses:
         return self.log_file.read_text(errors="replace")
 
     def wait_until(
-        self,
-        holds: Callable[[dict[str, Any]], bool],
-        timeout_s: float | timedelta | str = 15.0,
-        *,
-        timeout: Duration | None = None,
+        self, holds: Callable[[dict[str, Any]], bool], timeout: Duration | None = None
     ) -> None:
         """Wait until the ready file's content satisfies `holds`, or raise TimeoutError."""
-        timeout_s = to_seconds("timeout", timeout, timeout_s, 15.0)
+        timeout_s = to_seconds("timeout", timeout, 15.0)
         wait_for(lambda: holds(self.state), timeout_s, self.log)
 
 

@@ -45,7 +45,7 @@ async def report_server(versions: Versions, describe: Callable[[], Server], unti
 
         reported = describe()
         value = msgspec.json.encode(reported)
-        async with Presence(client, key, value, ttl_ms=ttl_ms) as presence:
+        async with Presence(client, key, value, ttl=ttl_ms / 1000) as presence:
             while True:
                 await until(has_changed)
                 reported = describe()

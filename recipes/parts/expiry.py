@@ -30,7 +30,7 @@ _STEPS = 8  # number of different times to live between two powers of two
 class LeaseMaker(Protocol):
     """A client that can create leases."""
 
-    async def grant(self, ttl_ms: int, lease: int = 0) -> LeaseGrantReply:
+    async def grant(self, *, ttl: float, lease: int = 0) -> LeaseGrantReply:
         """Create a lease that nobody renews."""
         ...
 
@@ -79,7 +79,7 @@ class ExpiryLeases:
         use_ms = kept_ms // 10
         # Before the grant, so that a slow answer cannot shorten the life of the last keys.
         until_unix_ms = self._timer.now_unix_ms() + use_ms
-        granted = await self._client.grant(kept_ms + use_ms)
+        granted = await self._client.grant(ttl=(kept_ms + use_ms) / 1000)
         used = self._used[kept_ms] = _Used(granted.lease, until_unix_ms)
         return used
 

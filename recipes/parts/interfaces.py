@@ -129,7 +129,7 @@ class Batches(Gate, Protocol):
 class SessionStore(KeyStore, Protocol):
     """A KeyStore that can also create sessions."""
 
-    def session(self, ttl_ms: int = 10_000) -> AbstractAsyncContextManager[KeptLease]:
+    def session(self, *, ttl: float = 10) -> AbstractAsyncContextManager[KeptLease]:
         """Return a context: a session with a lease of `ttl_ms` milliseconds, revoked on exit."""
         ...
 

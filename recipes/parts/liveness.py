@@ -11,5 +11,5 @@ def liveness_session(
 ) -> AbstractAsyncContextManager[KeptLease]:
     """Return a session that no other thread renews while the event loop is blocked."""
     if isinstance(client, Client):
-        return client.session(ttl_ms, blocked_ms_max=0, patient=patient)
-    return client.session(ttl_ms=ttl_ms)  # other stores need not know the option
+        return client.session(ttl=ttl_ms / 1000, max_blocked=0, patient=patient)
+    return client.session(ttl=ttl_ms / 1000)  # other stores need not know the option

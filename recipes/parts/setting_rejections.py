@@ -25,7 +25,7 @@ async def report_rejections(
 ) -> None:
     """Report settings as rejected until `until()` returns or the lease is lost."""
     try:
-        async with client.session(_TTL_MS) as session:
+        async with client.session(ttl=_TTL_MS / 1000) as session:
             for key in keys:
                 await client.put(PREFIX + key + b"\0%x" % session.lease, lease=session.lease)
             await first_of(until(), session.lost.wait())

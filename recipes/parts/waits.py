@@ -117,10 +117,10 @@ def given_up(error: TimeoutError) -> Unavailable:
 def check_timeout(timeout_ms: float | None) -> None:
     """Raise Misuse if the timeout is not positive."""
     if timeout_ms is not None and not timeout_ms > 0:
-        raise Misuse(f"timeout_ms {timeout_ms} must be more than 0", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"timeout {timeout_ms / 1000:g} must be more than 0", ErrorCode.INVALID_OPTION)
 
 
 def check_wait(timeout_ms: float | None) -> None:
     """Raise Misuse if the longest wait for a lock is negative."""
     if timeout_ms is not None and not timeout_ms >= 0:
-        raise Misuse(f"timeout_ms {timeout_ms} must be 0 or more", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"timeout {timeout_ms / 1000:g} must be 0 or more", ErrorCode.INVALID_OPTION)

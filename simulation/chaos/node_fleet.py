@@ -200,11 +200,11 @@ class NodeFleet:
         seen: list[MembersReply | CoordError] = []
 
         def serves(name: str) -> bool:
-            return client.status(self.client(name), timeout_ms=_ASK_MS).leader != 0
+            return client.status(self.client(name), timeout=_ASK_MS / 1000).leader != 0
 
         def are_settled() -> bool:
             try:
-                reply = client.members(timeout_ms=_ASK_MS)
+                reply = client.members(timeout=_ASK_MS / 1000)
                 seen.append(reply)
                 members = reply.members
                 voters = {member.name for member in members if member.role in ("leader", "voter")}

@@ -119,7 +119,9 @@ class _Run:
         rate = 0 if self._is_lonely else rate
         if concurrency or rate:
             period_ms = TICK_MS * rng.randint(1, HOLD_TICKS_MAX)
-            await self._limits.set(name, Limit(concurrency, rate, period_ms, rng.randint(1, 3)))
+            await self._limits.set(
+                name, Limit(concurrency, rate, period_ms=period_ms, burst=rng.randint(1, 3))
+            )
         else:
             await self._limits.remove(name)
 

@@ -54,7 +54,7 @@ def _functions(actor: Actor) -> Functions:  # noqa: C901 - it declares several f
         await flow.sleep(ms=flow.random.randrange(60))
         return [first, await flow.step(act, first)]
 
-    @app.job(queue=QUEUES[1], result_ttl_ms=300, backoff=_BACKOFF)
+    @app.job(queue=QUEUES[1], result_ttl=0.3, backoff=_BACKOFF)
     async def child(body: str) -> str:
         await actor.think(0.3)
         return body

@@ -52,9 +52,9 @@ class SimFunctions:
         if way < 0.1:
             raise ValueError("on purpose")
         if way < 0.13:
-            raise Retry(after_ms=rng.randrange(80))
+            raise Retry(after=rng.randrange(80) / 1000)
         if way < 0.17:
-            raise Snooze(after_ms=rng.randrange(80))
+            raise Snooze(after=rng.randrange(80) / 1000)
         if way < 0.27:
             await asyncio.sleep(_LONG_S)
         elif way < 0.30:

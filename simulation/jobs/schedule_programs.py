@@ -36,7 +36,8 @@ START_UNIX_MS = 1_700_000_000_000
 NAMES = ("s1", "s2")
 JOB = Job("f", result_ttl_ms=1_000)
 RULES: tuple[Rule, ...] = (
-    Every(100), Every(300), Every(1_000, 500), Cron("* * * * * *"), Cron("*/2 * * * * *"),
+    Every(interval_ms=100), Every(interval_ms=300), Every(interval_ms=1_000, anchor_unix_ms=500),
+    Cron("* * * * * *"), Cron("*/2 * * * * *"),
 )  # fmt: skip
 _REFUSALS = (UnknownSchedule, NothingToUndo, DuplicateJob, ScheduleChanged, BackfillInProgress)
 
@@ -60,7 +61,7 @@ async def steward(actor: Actor) -> None:
     timer = LoopTimer()
     while not over.done():
         try:
-            async with actor.client.session(actor.ttl_ms) as session:
+            async with actor.client.session(ttl=actor.ttl_ms / 1000) as session:
                 chores = [ScheduleChore(timer)]
                 places = Places(SPACE)
                 candidate = Steward(actor.client, session, places, timer, chores, actor.name)

@@ -30,7 +30,7 @@ async def keep(actor: Actor) -> None:
                 await barrier.shut()
                 await actor.think(4.0)
             else:
-                async with actor.client.session(actor.ttl_ms) as session:
+                async with actor.client.session(ttl=actor.ttl_ms / 1000) as session:
                     await barrier.shut(session)
                     await actor.think(4.0)
         except CoordError as error:

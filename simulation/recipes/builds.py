@@ -45,7 +45,7 @@ async def take_part(actor: Actor) -> None:
 
         while not actor.is_over():
             try:
-                async with actor.client.session(actor.ttl_ms) as session:
+                async with actor.client.session(ttl=actor.ttl_ms / 1000) as session:
                     built = await request_with_cancellations(actor, partial(join, session))
                     _record_result(actor, build, built)
                     break

@@ -30,7 +30,7 @@ async def meet(actor: Actor) -> None:
         while not is_last:
             is_last = actor.is_over() and _is_alone(actor)
             try:
-                async with actor.client.session(actor.ttl_ms) as session:
+                async with actor.client.session(ttl=actor.ttl_ms / 1000) as session:
                     for _ in range(actor.rng.randint(1, 3)):
                         was_over = actor.is_over()
                         if not await _meet(actor, session):
@@ -67,8 +67,8 @@ async def _meet(actor: Actor, session: KeptLease) -> bool:
 async def _enter(actor: Actor, session: KeptLease) -> Inside | None:
     """Wait to enter. Return None if the wait was given up."""
     barrier = DoubleBarrier(actor.client, NAME, PARTICIPANTS)
-    timeout_ms = actor.rng.choice((5.0, 50.0, 500.0)) if actor.rng.random() < 0.3 else None
-    entering = request_with_cancellations(actor, lambda: barrier.enter(session, timeout_ms))
+    timeout = actor.rng.choice((0.005, 0.05, 0.5)) if actor.rng.random() < 0.3 else None
+    entering = request_with_cancellations(actor, lambda: barrier.enter(session, timeout=timeout))
     alone = actor.until(lambda: actor.is_over() and _is_alone(actor))
     try:
         return await unless(alone, entering, None)

@@ -34,7 +34,7 @@ async def join(actor: Actor) -> None:
 
 async def _join_once(actor: Actor, group: Group) -> None:
     name = actor.rng.choice(NAMES)
-    async with group.join(name, actor.name, ttl_ms=actor.ttl_ms) as presence:
+    async with group.join(name, actor.name, ttl=actor.ttl_ms / 1000) as presence:
         await actor.think(10.0)
         if actor.rng.random() < 0.5:
             await presence.update(f"{actor.name} again")

@@ -7,7 +7,7 @@ it has lost the resource, and those writes must be refused.
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing
-from typing import Any
+from typing import Any, Protocol
 
 import attrs
 
@@ -37,19 +37,23 @@ _GuardedTenures = Sequence[tuple[Tenure, Compare]]
 """For each held lock: the journal's record of the holding period, and the fencing guard."""
 
 
+class _Acquire(Protocol):
+    def __call__(self, session: KeptLease, *, timeout: float | None) -> Awaitable[Any]: ...
+
+
 @attrs.frozen
 class Resource:
     """One interface for everything that a program can acquire.
 
     Attributes:
-        acquire: waits for it, with a timeout in milliseconds or None.
+        acquire: waits for it, with a timeout in seconds or None.
         try_acquire: returns None instead of waiting.
         is_counted: whether it must be released as often as it was acquired.
         parts: if it consists of several locks, returns the name and the hold of each.
     """
 
     name: str
-    acquire: Callable[[KeptLease, float | None], Awaitable[Any]]
+    acquire: _Acquire
     try_acquire: Callable[[KeptLease], Awaitable[Any]]
     release: Callable[[Any], Awaitable[None]]
     is_counted: bool = True
@@ -65,10 +69,10 @@ def lock(actor: Actor) -> Resource:
     mutex = Lock(actor.client, "lock", actor.name)
     hand_over = HandOver(actor.client, "lock")
 
-    async def acquire(session: KeptLease, timeout_ms: float | None) -> Hold:
+    async def acquire(session: KeptLease, *, timeout: float | None) -> Hold:
         if actor.rng.random() < 0.2:
-            return await hand_over.take_over(mutex, session, actor.name, timeout_ms)
-        return await mutex.acquire(session, timeout_ms)
+            return await hand_over.take_over(mutex, session, actor.name, timeout=timeout)
+        return await mutex.acquire(session, timeout=timeout)
 
     return Resource("lock", acquire, mutex.try_acquire, _release)
 
@@ -80,8 +84,8 @@ def multi_lock(actor: Actor) -> Resource:
         names = actor.rng.sample(SEVERAL, actor.rng.randint(1, len(SEVERAL)))
         return MultiLock(actor.client, names, actor.name)
 
-    async def acquire(session: KeptLease, timeout_ms: float | None) -> MultiHold:
-        return await random_locks().acquire(session, timeout_ms)
+    async def acquire(session: KeptLease, *, timeout: float | None) -> MultiHold:
+        return await random_locks().acquire(session, timeout=timeout)
 
     async def try_acquire(session: KeptLease) -> MultiHold | None:
         return await random_locks().try_acquire(session)
@@ -114,15 +118,15 @@ def elected_leader(actor: Actor) -> Resource:
     """Return the leadership of the election."""
     election = Election(actor.client, _ELECTION_PREFIX)
 
-    async def campaign(session: KeptLease, timeout_ms: float | None) -> Held:
+    async def campaign(session: KeptLease, *, timeout: float | None) -> Held:
         try:
-            async with asyncio.timeout(None if timeout_ms is None else timeout_ms / 1_000.0):
+            async with asyncio.timeout(timeout):
                 return await election.campaign(session, actor.name)
         except TimeoutError:
             raise StillHeld from None
 
     async def try_acquire(session: KeptLease) -> Held:
-        return await campaign(session, None)
+        return await campaign(session, timeout=None)
 
     async def resign(leadership: Any) -> None:
         await leadership.resign()
@@ -137,7 +141,7 @@ def contender(make_resource: Callable[[Actor], Resource]) -> Callable[[Actor], A
         resource = make_resource(actor)
         while not actor.is_over():
             try:
-                async with actor.client.session(actor.ttl_ms) as session:
+                async with actor.client.session(ttl=actor.ttl_ms / 1000) as session:
                     for _ in range(actor.rng.randint(1, 4)):
                         if actor.is_over() or not await _hold_once(actor, resource, session):
                             break
@@ -189,10 +193,10 @@ async def _acquire(actor: Actor, resource: Resource, session: KeptLease) -> Any:
     choice = rng.random()
     held: Any
     if choice < 0.5:
-        held = await resource.acquire(session, None)
+        held = await resource.acquire(session, timeout=None)
     elif choice < 0.65:
         try:
-            held = await resource.acquire(session, rng.choice((5.0, 50.0, 500.0)))
+            held = await resource.acquire(session, timeout=rng.choice((0.005, 0.05, 0.5)))
         except StillHeld:
             actor.count("waits given up")
             return None
@@ -208,7 +212,7 @@ async def _acquire_impatiently(actor: Actor, resource: Resource, session: KeptLe
     """Request a resource from several tasks of one session, and cancel the slow ones."""
 
     async def acquire() -> Any:
-        return await resource.acquire(session, None)
+        return await resource.acquire(session, timeout=None)
 
     holds = await request_briefly(actor, acquire, most=4)
     if resource.is_counted:
@@ -224,7 +228,7 @@ async def lead_with_latch(actor: Actor) -> None:
     while not actor.is_over():
         try:
             async with Latch(
-                actor.client, _ELECTION_PREFIX, actor.name, ttl_ms=actor.ttl_ms
+                actor.client, _ELECTION_PREFIX, actor.name, ttl=actor.ttl_ms / 1000
             ) as latch:
                 if leadership := await _wait_for_leadership(actor, latch):
                     tenure = actor.begins(_ELECTION_NAME, leadership)

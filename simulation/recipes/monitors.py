@@ -36,7 +36,7 @@ async def be_there(actor: Actor) -> None:
 
 async def _register_once(actor: Actor) -> None:
     key = PREFIX + actor.rng.choice(_NAMES).encode()
-    async with Presence(actor.client, key, actor.name, ttl_ms=actor.ttl_ms) as presence:
+    async with Presence(actor.client, key, actor.name, ttl=actor.ttl_ms / 1000) as presence:
         await actor.think(10.0)
         if actor.rng.random() < 0.5:
             await presence.update(f"{actor.name} again")

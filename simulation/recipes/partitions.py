@@ -27,7 +27,7 @@ _LOOK_S = 0.05
 
 async def change(actor: Actor) -> None:
     """Add and remove items until the end."""
-    partitioner = Partitioner(actor.client, PREFIX, actor.name, ttl_ms=actor.ttl_ms)
+    partitioner = Partitioner(actor.client, PREFIX, actor.name, ttl=actor.ttl_ms / 1000)
     with actor.at_work("changes of the division"):
         while not actor.is_over():
             try:
@@ -52,7 +52,7 @@ async def belong(actor: Actor) -> None:
 
 
 async def _membership(actor: Actor, name: str) -> None:
-    partitioner = Partitioner(actor.client, PREFIX, name, ttl_ms=actor.ttl_ms)
+    partitioner = Partitioner(actor.client, PREFIX, name, ttl=actor.ttl_ms / 1000)
     await first_of(partitioner.run(lambda share: _work(actor, share)), _leave(actor, partitioner))
 
 

@@ -37,7 +37,7 @@ async def report(actor: Actor) -> None:
 async def _report(actor: Actor) -> None:
     task = f"{actor.name}/{actor.rng.randrange(1 << 30)}"
     async with (
-        actor.client.session(actor.ttl_ms) as session,
+        actor.client.session(ttl=actor.ttl_ms / 1000) as session,
         Reporter(actor.client, session, PREFIX, by=actor.name) as reporter,
         Board(actor.client, PREFIX) as board,
     ):

@@ -58,7 +58,7 @@ class QueuePlay:
         return self.prefix + b"gate/open"
 
     def _queue(self, actor: Actor) -> Queue:
-        settings = QueueSettings(ATTEMPTS_MAX, self.done_ttl_ms)
+        settings = QueueSettings(ATTEMPTS_MAX, done_ttl_ms=self.done_ttl_ms)
         return _KINDS[self.kind](actor.client, self.prefix, settings)
 
     def _consumer(self, actor: Actor, session: KeptLease, name: str) -> Consumer:
@@ -130,7 +130,7 @@ class QueuePlay:
         while not self._is_over(actor):
             lives += 1
             try:
-                async with actor.client.session(actor.ttl_ms) as session:
+                async with actor.client.session(ttl=actor.ttl_ms / 1000) as session:
                     consumer = self._consumer(actor, session, f"{actor.name}-{lives}")
                     await self._serve(actor, session, consumer)
             except CoordError as error:
@@ -191,7 +191,7 @@ class QueuePlay:
         over = asyncio.ensure_future(actor.until(lambda: self._is_over(actor)))
         while not over.done():
             try:
-                async with actor.client.session(actor.ttl_ms) as session:
+                async with actor.client.session(ttl=actor.ttl_ms / 1000) as session:
                     queue = self._queue(actor)
                     assert isinstance(queue, DelayQueue)
                     await first_of(Mover(queue, session).run(), asyncio.wait((over,)))
@@ -206,7 +206,7 @@ async def _put_one(actor: Actor, queue: Queue, body: str, first: bool) -> str:
         case PriorityQueue():
             return await queue.put(body, first=first, priority=rng.randrange(3))
         case DelayQueue() if not first:
-            return await queue.put(body, delay_ms=rng.choice((0, 20, 300)))
+            return await queue.put(body, delay=rng.choice((0, 20, 300)) / 1000)
         case IdQueue():
             return await queue.put(body, first=first, name=f"n{rng.randrange(6)}")
         case _:

@@ -47,7 +47,7 @@ async def serve(actor: Actor) -> None:
 async def _serve(actor: Actor, registry: Registry) -> None:
     rng = actor.rng
     instance = Instance(rng.choice(_ADDRESSES), rng.choice(_WEIGHTS), {"by": actor.name})
-    async with registry.register(SERVICE, instance, ttl_ms=actor.ttl_ms):
+    async with registry.register(SERVICE, instance, ttl=actor.ttl_ms / 1000):
         await actor.think(10.0)
 
 
@@ -70,7 +70,7 @@ async def _call(actor: Actor) -> bool:
         balancer = Balancer(
             instances,
             policy,
-            pause_s=rng.choice((0.01, 0.1, 1.0)),
+            pause=rng.choice((0.01, 0.1, 1.0)),
             now_s=asyncio.get_running_loop().time,
         )
         while not _is_over(actor):

@@ -232,8 +232,8 @@ def test_a_rule_given_by_hand_stays_when_celery_times_an_entry(
     beat: Callable[..., Any], space_url: str, broker_url: str
 ) -> None:
     find = beat({"third": ThirdTime(3600)})
-    edited = msgspec.structs.replace(find("third").schedule, rule=Every(500))
+    edited = msgspec.structs.replace(find("third").schedule, rule=Every(interval_ms=500))
     with coord.connect(broker_url.removeprefix("coord://")) as client:
         ScheduleStore(client).set(edited)
     assert sent(space_url, 2) == ["third", "third"]
-    assert find("third").schedule.rule == Every(500)
+    assert find("third").schedule.rule == Every(interval_ms=500)

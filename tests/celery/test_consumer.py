@@ -39,15 +39,15 @@ async def test_an_unreadable_cluster_after_a_compaction_is_reported() -> None:
 async def test_a_delayed_message_keeps_its_time_to_live_when_it_becomes_due() -> None:
     cluster = LocalCluster()
     client = cluster.client()
-    lease = (await client.grant(60_000)).lease
+    lease = (await client.grant(ttl=60)).lease
     past = int(time.time() * 1000) - 1
     await client.put(KEYS.delayed_until(past, b"9", "a/b"), "task", lease=lease, sequence=True)
     queue = DelayedMessages(cast(Client, client), KEYS)
-    async with client.session(ttl_ms=1000) as session:
+    async with client.session(ttl=1) as session:
         await _moved(queue, session)
     (moved,) = (await client.get(KEYS.ready("a/b") + b"9", prefix=True)).kvs
     assert moved.value == b"task"
-    cluster.advance(60_000)
+    cluster.advance(by=60)
     assert (await client.get(b"celery/", prefix=True)).count == 0
 
 

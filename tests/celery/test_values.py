@@ -84,7 +84,7 @@ def test_messages_sort_by_priority() -> None:
 def test_a_schedule_becomes_a_rule_with_the_same_scheduled_times() -> None:
     app = Celery(set_as_current=False)
     app.conf.timezone = "Europe/Berlin"
-    assert rule_of(schedule(timedelta(seconds=90)), app) == Every(90_000)
+    assert rule_of(schedule(timedelta(seconds=90)), app) == Every(interval_ms=90_000)
     weekdays = crontab(minute="*/15", hour=[7, 19], day_of_week="monday-fri", app=app)
     assert rule_of(weekdays, app) == Cron("*/15 7,19 * * MON-FRI", "Europe/Berlin")
 

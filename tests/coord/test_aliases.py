@@ -1,5 +1,6 @@
 """Durations and `max_attempts` mean the same in either spelling."""
 
+import math
 from datetime import timedelta
 from typing import TYPE_CHECKING
 
@@ -43,12 +44,10 @@ def test_invalid_duration_is_rejected_by_name(value: object) -> None:
         milliseconds("delay", value)
 
 
-def test_a_function_takes_one_spelling_or_the_other() -> None:
-    assert to_ms("ttl", None, 7) == 7
-    assert to_ms("ttl", None, timedelta(seconds=2)) == to_ms("ttl", 2, 10, 10) == 2_000
-    assert to_seconds("timeout", timedelta(minutes=1), None) == 60
-    with pytest.raises(Misuse, match="ttl is given twice"):
-        to_ms("ttl", 2, 7, 10)
+def test_an_optional_duration_has_a_default_and_may_be_endless() -> None:
+    assert (to_ms("ttl", None), to_ms("ttl", None, 7), to_ms("ttl", 2, 7)) == (None, 7, 2_000)
+    assert (to_seconds("timeout", None, 7), to_seconds("timeout", "1m", 7)) == (7, 60)
+    assert to_ms("timeout", math.inf) == to_seconds("timeout", math.inf) == math.inf
 
 
 def test_a_struct_is_stored_without_its_aliases() -> None:
@@ -59,6 +58,6 @@ def test_a_struct_is_stored_without_its_aliases() -> None:
 
 def test_data_has_aliases_at_any_depth_but_not_in_values_of_users() -> None:
     data = {"then": [{"delay": 1.5, "max_attempts": 2, "args": {"delay": 1}}]}
-    assert from_data(data, Task) == Task(then=(Task(1_500, 2, {"delay": 1}),))
+    assert from_data(data, Task) == Task(then=(Task("1500ms", 2, {"delay": 1}),))
     with pytest.raises(msgspec.ValidationError, match=r"delay is given twice.*\$.then\[0\]"):
         from_data({"then": [{"delay": 1, "delay_ms": 1}]}, Task)

@@ -2,23 +2,15 @@
 
 import os
 import sys
-import warnings
 from types import ModuleType
 from typing import Any
 
 import pytest
 
-from coord import UnitWarning
 from coord.testing import started_cluster
 from coord.workers import App
 from tests.docs.stubs import job
 from tests.forked_programs import pytest_runtest_setup, pytest_runtest_teardown  # noqa: F401
-
-
-@pytest.fixture(autouse=True)
-def durations_have_their_unit() -> None:
-    """Other tests may pass bare milliseconds; pages must not teach that."""
-    warnings.simplefilter("error", UnitWarning)
 
 
 @pytest.fixture

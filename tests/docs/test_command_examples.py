@@ -323,7 +323,7 @@ def test_examples_run_on_members(line, shell, tmp_path, monkeypatch):
     with started_fleet(tmp_path, "n1", "n2", "n3") as fleet:
         if "promote" in line:
             fleet.join("n4", "n1", "--learner")
-            with coord.connect(fleet.client("n4"), timeout_ms=60_000) as client:
+            with coord.connect(fleet.client("n4"), timeout=60) as client:
                 client.get("greeting")
         if "replace" in line:
             fleet.kill("n2")

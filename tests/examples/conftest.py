@@ -22,7 +22,7 @@ def endpoints(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
             [sys.executable, *node.program.arguments], stdout=log, stderr=log
         )
     try:
-        with coord.connect(node.client, timeout_ms=30_000) as client:
+        with coord.connect(node.client, timeout=30) as client:
             client.get("ready")  # answered only once there is a leader
         yield node.client
     finally:

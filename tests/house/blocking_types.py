@@ -40,7 +40,6 @@ def transact(
     isolation: Isolation = ...,
     *,
     max_attempts: int | None = ...,
-    tries_max: int = ...,
 ) -> T: ...
 
 RECIPES: dict[str, str]

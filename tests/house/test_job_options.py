@@ -19,12 +19,10 @@ PAGE = ROOT / "docs" / "jobs" / "jobs.md"
 def types_text() -> str:
     kinds = inspect.signature(JobOptions).parameters
     lines = [
-        line
-        for name in OPTIONS
-        for line in spellings(name, inspect.formatannotation(kinds[name].annotation))
+        next(spellings(name, inspect.formatannotation(kinds[name].annotation))) for name in OPTIONS
     ]
     purpose = "Job options for type checkers; written by `make api` from `options.py`."
-    about = "The fields of JobOptions and their aliases, all of them optional."
+    about = "The options of a job, all of them optional; see JobOptions."
     return typed_dict(TYPES, purpose, "OptionChanges", about, lines)
 
 

@@ -1,16 +1,14 @@
 """Every public duration takes a timedelta, and every number of attempts is `max_attempts`."""
 
-import ast
 import importlib
 import inspect
 import re
-import textwrap
 from collections.abc import Iterator
 from typing import Any
 
 import pytest
 
-from coord.aliases import Duration, alias_of, unit_of, warns_of_bare_ms
+from coord.aliases import Duration, alias_of
 from coord.workers.schedules.setting_types import ScheduleSettings
 from coord.workers.schedules.settings import SETTINGS
 from tests.house.test_introspection import public_module
@@ -19,6 +17,8 @@ from tests.house.test_public_api import FACES, LAZY
 MADE_BY_COORD = re.compile(r"\w+Reply|Session|Run|NewJob")
 """Classes whose instances programs get from a call, and do not construct."""
 CLOCKS = {"now_s"}
+SCHEDULE_SETTINGS = ScheduleSettings.__annotations__.keys()
+"""These are the fields of a record, which keep their stored names too."""
 UNITS = {"days", "hours", "minutes", "seconds", "ms"}
 
 
@@ -66,27 +66,8 @@ def faults(function: Any) -> Iterator[str]:
             source = inspect.getsource(importlib.import_module(function.__module__))
             if not re.search(rf"\b{alias}: (Duration|int)", source):
                 yield f"does not declare {alias} for type checkers"
-        elif unit_of(name) and alias not in takes_timedelta:
-            yield f"{alias} is not a Duration"
-        elif alias in unused_arguments(function):
-            yield f"ignores {alias}"
-        elif takes_bare_ms_in_silence(function, name):
-            yield f"takes {name} by position without a warning"
-
-
-def takes_bare_ms_in_silence(function: Any, name: str) -> bool:
-    parameter = inspect.signature(function).parameters.get(name)
-    if unit_of(name) != "ms" or not parameter or parameter.kind is parameter.KEYWORD_ONLY:
-        return False
-    code = function.__init__ if inspect.isclass(function) else function
-    return "warn_of_bare_ms" not in code.__code__.co_names
-
-
-def unused_arguments(function: Any) -> set[str]:
-    code = function.__init__ if inspect.isclass(function) else function
-    nodes = list(ast.walk(ast.parse(textwrap.dedent(inspect.getsource(code)))))
-    used = {each.id for each in nodes if isinstance(each, ast.Name)}
-    return {each.arg for each in nodes if isinstance(each, ast.arg)} - used
+        elif name not in SCHEDULE_SETTINGS or not found.keys() >= SCHEDULE_SETTINGS:
+            yield f"has both {name} and {alias}"
 
 
 @pytest.mark.parametrize("module", [*sorted({*FACES, *LAZY}), "coord.client.ops"])
@@ -95,19 +76,11 @@ def test_every_public_signature_has_the_standard_spellings(module: str) -> None:
     assert [f"{each.__qualname__} {fault}" for each in found for fault in faults(each)] == []
 
 
-def test_a_missing_or_ignored_spelling_is_found() -> None:
+def test_a_missing_or_doubled_spelling_is_found() -> None:
     def wait(ttl_ms: int, timeout_s: float, timeout: Duration) -> float:
         return ttl_ms + timeout_s
 
-    assert sorted(faults(wait)) == ["has ttl_ms, but not ttl", "ignores timeout"]
-
-
-def test_milliseconds_by_position_without_a_warning_are_found() -> None:
-    def wait(ttl_ms: int = 0, *, ttl: Duration = 0) -> object:
-        return ttl or ttl_ms
-
-    assert list(faults(wait)) == ["takes ttl_ms by position without a warning"]
-    assert list(faults(warns_of_bare_ms(wait))) == []
+    assert sorted(faults(wait)) == ["has both timeout_s and timeout", "has ttl_ms, but not ttl"]
 
 
 def test_type_checkers_know_every_setting_of_a_schedule() -> None:

@@ -196,7 +196,7 @@ class Site:
 
         def are_there() -> bool:
             try:
-                members = client.members(timeout_ms=1_000).members
+                members = client.members(timeout=1).members
             except CoordError as error:
                 seen.append(str(error))
                 return False

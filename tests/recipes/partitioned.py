@@ -81,7 +81,7 @@ class Member:
         self.crowd = crowd
         self.name = name
         self.client = LaggingClient(crowd.cluster, LAGS_TURNS[name])
-        self.part = Partitioner(self.client, "p/", name, ttl_ms=TTL_MS)
+        self.part = Partitioner(self.client, "p/", name, ttl=TTL_MS / 1000)
         self.task = asyncio.create_task(self.part.run(lambda s: crowd.ledger.work(self, s)))
 
     async def stop(self) -> None:

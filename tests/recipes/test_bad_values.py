@@ -61,11 +61,11 @@ async def test_a_bad_report_is_refused_and_the_others_are_sent() -> None:
 async def test_a_bad_value_leaves_a_presence_as_it_was() -> None:
     cluster = LocalCluster()
     client = cluster.client()
-    async with Presence(client, "p/me", "here", ttl_ms=1000) as presence:
+    async with Presence(client, "p/me", "here", ttl=1) as presence:
         with pytest.raises(Misuse):
             await presence.update(bytes(2 << 20))
         cluster.sessions[0].stall()
-        cluster.advance(1000)
+        cluster.advance(by=1)
         cluster.sessions[0].wake()
         await settle()
         assert presence.appearances == 2
@@ -78,7 +78,7 @@ async def test_many_large_items_that_are_due_are_brought_into_line() -> None:
     timer = HandTimer()
     queue = DelayQueue(client, "q/", timer=timer)
     for _ in range(40):
-        await queue.put(bytes(1_000_000), delay_ms=1)
+        await queue.put(bytes(1_000_000), delay=0.001)
     timer.advance(1)
     async with client.session() as session:
         mover = asyncio.create_task(Mover(queue, session).run())

@@ -73,7 +73,7 @@ def test_the_least_busy_for_its_weight_is_picked() -> None:
 
 def test_a_failed_instance_is_set_aside_until_its_pause_is_over() -> None:
     fixed = Fixed((A, B, C))
-    balancer = Balancer(fixed, pause_s=5.0, now_s=lambda: fixed.time_s)
+    balancer = Balancer(fixed, pause=5.0, now_s=lambda: fixed.time_s)
     failing = balancer.pick()
     balancer.failed(failing)
     assert balancer.paused == (failing.address,)
@@ -125,7 +125,7 @@ async def test_an_instance_that_stopped_or_died_is_skipped_without_a_failed_call
     registry = Registry(cluster.client())
     stopping = registry.register("s", B)
     async with (
-        registry.register("s", A, ttl_ms=1000),
+        registry.register("s", A, ttl=1),
         registry.register("s", C),
         registry.follow("s") as instances,
     ):
@@ -138,6 +138,6 @@ async def test_an_instance_that_stopped_or_died_is_skipped_without_a_failed_call
         await instances.until(lambda: len(instances.living) == 2)
         assert B.address not in _picks(balancer, 10)
         dying.stall()
-        cluster.advance(1000)
+        cluster.advance(by=1)
         await instances.until(lambda: len(instances.living) == 1)
         assert set(_picks(balancer, 10)) == {C.address}

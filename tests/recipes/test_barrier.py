@@ -41,13 +41,13 @@ async def test_all_who_wait_pass_when_a_barrier_opens() -> None:
 async def test_a_barrier_shut_by_a_session_opens_when_that_ends() -> None:
     cluster = LocalCluster()
     client = cluster.client()
-    async with client.session(ttl_ms=1000) as session:
+    async with client.session(ttl=1) as session:
         barrier = Barrier(client, "b")
         await barrier.shut(session)
         waiting = asyncio.create_task(barrier.wait())
         await settle()
         session.stall()
-        cluster.advance(1100)
+        cluster.advance(by=1.1)
         await waiting
 
 
@@ -113,7 +113,7 @@ async def test_a_participant_that_stops_waiting_has_not_entered() -> None:
     barrier = DoubleBarrier(client, "b", 2)
     s1, s2, s3 = [await client.session() for _ in range(3)]
     with pytest.raises(StillHeld):
-        await barrier.enter(s1, timeout_ms=5)
+        await barrier.enter(s1, timeout=0.005)
     waiting = await entering(barrier, s2)
     assert not waiting.done()
     await barrier.enter(s3)
@@ -125,14 +125,14 @@ async def test_a_participant_that_dies_inside_holds_nobody_back() -> None:
     cluster = LocalCluster()
     client = cluster.client()
     barrier = DoubleBarrier(client, "b", 2)
-    async with client.session(ttl_ms=1000) as s1, client.session() as s2:
+    async with client.session(ttl=1) as s1, client.session() as s2:
         tasks = [await entering(barrier, each) for each in (s1, s2)]
         dying, living = await asyncio.gather(*tasks)
         leaving = asyncio.create_task(living.leave())
         await settle()
         assert not leaving.done()
         s1.stall()
-        cluster.advance(1100)
+        cluster.advance(by=1.1)
         await leaving
         s1.wake()
         with pytest.raises(SessionLost):
@@ -221,7 +221,7 @@ async def test_barriers_with_nested_names_are_independent() -> None:
 @in_loop
 async def test_a_barrier_is_not_shut_for_a_session_that_has_ended() -> None:
     client = LocalCluster().client()
-    async with client.session(ttl_ms=1_000) as session:
+    async with client.session(ttl=1) as session:
         pass
     with pytest.raises(SessionLost):
         await Barrier(client, "gate").shut(session)

@@ -67,7 +67,7 @@ def test_blocking_recipes_pass_on_results_and_exceptions(client: Client) -> None
         assert isinstance(hold.token, int)
         assert lock.try_acquire(s2) is None
         with pytest.raises(StillHeld):
-            lock.acquire(s2, timeout_ms=20)
+            lock.acquire(s2, timeout=0.02)
         assert [each.value for each in lock.contenders()] == [b"me"]
         hold.release()
         with pytest.raises(NotHolder):
@@ -107,7 +107,7 @@ def test_all_gates_and_queues_have_blocking_versions(client: Client) -> None:
         delayed = blocking.DelayQueue(client, "d/")
         moving = threading.Thread(target=_move_until_closed, args=(delayed, session))
         moving.start()
-        delayed.put("later", delay_ms=5)
+        delayed.put("later", delay=0.005)
         (item,) = blocking.Consumer(delayed, session, "me").take()
         assert item.body == b"later"
         named = blocking.IdQueue(client, "i/")
@@ -190,6 +190,6 @@ def test_blocking_recipes_and_what_they_return_are_instances_of_their_classes(
         assert session.ttl_ms == 30_000
         assert isinstance(hold, blocking.Hold)
         assert {"token", "release"} <= set(dir(hold))
-        with client.session(timedelta(seconds=30)) as other, pytest.raises(NotDone):
+        with client.session(ttl=timedelta(seconds=30)) as other, pytest.raises(NotDone):
             lock.acquire(other, timeout=timedelta(milliseconds=20))
     assert blocking.transact(client, type, max_attempts=1) is blocking.Transaction

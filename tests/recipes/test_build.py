@@ -29,7 +29,7 @@ class _Builder:
         self.task: asyncio.Task[Built]
 
     async def start(self) -> None:
-        self.session = await self.client.session(TTL_MS)
+        self.session = await self.client.session(ttl=TTL_MS / 1000)
         self.task = asyncio.create_task(
             self.build.take_part(self.session, self._compute, self.name)
         )
@@ -84,7 +84,7 @@ async def test_a_leader_lost_half_way_is_replaced_within_its_time_to_live() -> N
     cluster = LocalCluster()
     first, second, third = await _crowd(cluster)
     first.session.stall()
-    cluster.advance(TTL_MS)
+    cluster.advance(by=TTL_MS / 1000)
     await settle()
     assert (second.begun, third.begun) == (1, 0)
     second.let.set()
@@ -99,7 +99,7 @@ async def test_a_stalled_leader_that_finishes_late_cannot_publish() -> None:
     first, second = await _crowd(cluster, 2)
     first.session.stall()
     first.let.set()
-    cluster.advance(TTL_MS)  # its computation ends only after this, and it does not know
+    cluster.advance(by=TTL_MS / 1000)  # its computation ends only after this, and it does not know
     with pytest.raises(SessionLost):
         await first.task
     assert first.cancelled == 0
@@ -203,7 +203,7 @@ async def test_under_any_schedule_one_result_is_published_once_and_all_get_it(
             case _:
                 await settle()
         await settle(3)
-        cluster.advance(pause_ms)
+        cluster.advance(by=pause_ms / 1000)
     for builder in builders:
         builder.session.wake()
         builder.let.set()

@@ -260,10 +260,10 @@ async def test_items_claimed_during_a_failed_burial_are_delivered_later() -> Non
 @pytest.mark.parametrize(
     "waiting",
     [
-        lambda client, session: Lock(client, "l").acquire(session, 50),
-        lambda client, session: RWLock(client, "l").write(session, 50),
-        lambda client, session: Semaphore(client, "l", 1).acquire(session, 50),
-        lambda client, session: MultiLock(client, ["l"]).acquire(session, 50),
+        lambda client, session: Lock(client, "l").acquire(session, timeout=0.05),
+        lambda client, session: RWLock(client, "l").write(session, timeout=0.05),
+        lambda client, session: Semaphore(client, "l", 1).acquire(session, timeout=0.05),
+        lambda client, session: MultiLock(client, ["l"]).acquire(session, timeout=0.05),
     ],
 )
 def test_an_outage_raises_unavailable_instead_of_still_held(

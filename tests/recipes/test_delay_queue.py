@@ -27,7 +27,7 @@ class Place:
         self.movers: list[asyncio.Task[None]] = []
 
     async def start_mover(self) -> LocalSession:
-        session = await self.client.session(ttl_ms=1000)
+        session = await self.client.session(ttl=1)
         self.movers.append(asyncio.create_task(Mover(self.queue, session).run()))
         await settle()
         return session
@@ -49,7 +49,7 @@ class Place:
 async def test_an_item_comes_into_line_at_its_time_and_not_before() -> None:
     place = Place()
     await place.start_mover()
-    await place.queue.put("later", delay_ms=1000)
+    await place.queue.put("later", delay=1)
     assert await place.pass_ms(999) == []
     assert await place.queue.waiting() == 1
     assert await place.pass_ms(1) == [b"later"]
@@ -62,8 +62,8 @@ async def test_items_are_in_line_in_the_order_of_their_times_whatever_the_order_
     place = Place()
     await place.start_mover()
     now = place.timer.now_unix_ms()
-    await place.queue.put("third", delay_ms=3000)
-    await place.queue.put("first", delay_ms=1000)
+    await place.queue.put("third", delay=3)
+    await place.queue.put("first", delay=1)
     await place.queue.put("second", at_unix_ms=now + 2000)
     await place.queue.put("now")
     await place.queue.put("before all", first=True)
@@ -77,7 +77,7 @@ async def test_a_new_mover_moves_overdue_items() -> None:
     place = Place()
     await place.queue.put_all(["at once"])
     for number in range(300):
-        await place.queue.put(str(number), delay_ms=1 + number)
+        await place.queue.put(str(number), delay=(1 + number) / 1000)
     assert await place.pass_ms(1000) == [b"at once"]
     await place.start_mover()
     moved = await place.pass_ms(0)
@@ -95,13 +95,13 @@ async def test_one_of_several_movers_moves_and_the_next_continues_when_it_dies()
     first = await place.start_mover()
     await place.start_mover()
     await place.start_mover()
-    await place.queue.put("a", delay_ms=100)
-    await place.queue.put("b", delay_ms=200)
+    await place.queue.put("a", delay=0.1)
+    await place.queue.put("b", delay=0.2)
     assert await place.pass_ms(100) == [b"a"]
     moves = [op for op in place.cluster.applied if isinstance(op, Txn) and _nests(op)]
     assert len(moves) == 1
     first.stall()
-    place.cluster.advance(1100)
+    place.cluster.advance(by=1.1)
     assert await place.pass_ms(100) == [b"a", b"b"]
     first.wake()
     await settle()
@@ -114,7 +114,7 @@ async def test_one_of_several_movers_moves_and_the_next_continues_when_it_dies()
 async def test_waiting_for_a_time_asks_nothing_of_the_store() -> None:
     place = Place()
     await place.start_mover()
-    await place.queue.put("a", delay_ms=1_000_000)
+    await place.queue.put("a", delay=1000)
     await settle()
     assert isinstance(place.client, CountingClient)
     place.client.take_counts()
@@ -122,7 +122,7 @@ async def test_waiting_for_a_time_asks_nothing_of_the_store() -> None:
         place.timer.advance(100_000)
         await settle()
     assert place.client.take_counts() == (0, 0, 0)
-    await place.queue.put("behind", delay_ms=2_000_000)
+    await place.queue.put("behind", delay=2000)
     await settle()
     assert place.client.take_counts() == (1, 0, 0)
     await place.stop()
@@ -132,8 +132,8 @@ async def test_waiting_for_a_time_asks_nothing_of_the_store() -> None:
 async def test_an_item_is_cancelled_before_its_time_and_not_after() -> None:
     place = Place()
     await place.start_mover()
-    item = await place.queue.put("a", delay_ms=100)
-    other = await place.queue.put("b", delay_ms=100)
+    item = await place.queue.put("a", delay=0.1)
+    other = await place.queue.put("b", delay=0.1)
     assert await place.queue.cancel(item)
     assert not await place.queue.cancel(item)
     assert await place.pass_ms(100) == [b"b"]
@@ -145,7 +145,7 @@ async def test_an_item_is_cancelled_before_its_time_and_not_after() -> None:
 async def test_large_items_are_moved_in_transactions_that_carry_them() -> None:
     place = Place()
     for number in range(5):
-        await place.queue.put(bytes([number]) * 600_000, delay_ms=5)
+        await place.queue.put(bytes([number]) * 600_000, delay=0.005)
     await place.start_mover()
     assert [body[0] for body in await place.pass_ms(5)] == [0, 1, 2, 3, 4]
     await place.stop()
@@ -155,7 +155,7 @@ async def test_large_items_are_moved_in_transactions_that_carry_them() -> None:
 async def test_a_consumer_takes_and_retries_items_as_of_any_queue() -> None:
     place = Place()
     await place.start_mover()
-    item = await place.queue.put("a", delay_ms=100)
+    item = await place.queue.put("a", delay=0.1)
     async with place.client.session() as session:
         consumer = Consumer(place.queue, session, "w")
         taking = asyncio.create_task(consumer.take())
@@ -171,8 +171,8 @@ async def test_a_consumer_takes_and_retries_items_as_of_any_queue() -> None:
 
 @pytest.mark.parametrize(
     "options",
-    [{"delay_ms": -1}, {"at_unix_ms": -1}, {"delay_ms": 1, "at_unix_ms": 1},
-     {"first": True, "delay_ms": 1}],
+    [{"delay": -1}, {"at_unix_ms": -1}, {"delay": 1, "at_unix_ms": 1},
+     {"first": True, "delay": 1}],
 )  # fmt: skip
 @in_loop
 async def test_an_invalid_time_raises_misuse(options: dict[str, int]) -> None:

@@ -50,12 +50,12 @@ async def test_the_next_in_line_leads_when_the_leaders_lease_runs_out() -> None:
     cluster = LocalCluster()
     client = cluster.client()
     election = Election(client, "office/")
-    async with client.session(ttl_ms=1000) as s1, client.session(ttl_ms=1000) as s2:
+    async with client.session(ttl=1) as s1, client.session(ttl=1) as s2:
         first = await election.campaign(s1)
         second = asyncio.create_task(election.campaign(s2))
         await settle()
         s1.stall()
-        cluster.advance(1100)
+        cluster.advance(by=1.1)
         await second
         with pytest.raises(NotLeader):
             await first.proclaim("still me")
@@ -113,7 +113,7 @@ async def test_a_candidate_is_notified_when_its_session_ends() -> None:
     cluster = LocalCluster()
     client = cluster.client()
     election = Election(client, "office/")
-    async with client.session() as s1, client.session(ttl_ms=1000) as s2:
+    async with client.session() as s1, client.session(ttl=1) as s2:
         await election.campaign(s1)
         waiting = asyncio.create_task(election.campaign(s2))
         await settle()

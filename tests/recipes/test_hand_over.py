@@ -68,10 +68,10 @@ async def test_a_holder_that_does_not_yield_keeps_it_and_the_request_is_withdraw
     async with client.session() as s1, client.session() as s2:
         hold = await lock.acquire(s1)
         with pytest.raises(StillHeld):
-            await hand_over.take_over(lock, s2, timeout_ms=5)
+            await hand_over.take_over(lock, s2, timeout=0.005)
         assert (await client.get("l~asked/", prefix=True)).count == 0
         await hold.release()
-        taken = await hand_over.take_over(lock, s2, timeout_ms=500)
+        taken = await hand_over.take_over(lock, s2, timeout=0.5)
         assert taken.token > hold.token
 
 

@@ -57,7 +57,7 @@ class _Crowd:
 
     async def start(self) -> None:
         for _ in range(PROCESSES):
-            self.sessions.append(await self.cluster.client().session(TTL_MS))
+            self.sessions.append(await self.cluster.client().session(ttl=TTL_MS / 1000))
 
     async def step(self, action: str, who: int) -> None:
         task, held, session = self.tasks[who], self.holds[who], self.sessions[who]
@@ -79,7 +79,7 @@ class _Crowd:
             case "wake":
                 session.wake()
             case "renew" if session.lost.is_set():
-                self.sessions[who] = await self.cluster.client().session(TTL_MS)
+                self.sessions[who] = await self.cluster.client().session(ttl=TTL_MS / 1000)
             case "lose answer":
                 self.clients[who].lose_answers()
             case "lose request":
@@ -147,7 +147,7 @@ async def _lived(kind: Kind, seed: int) -> _Crowd:
         (action,) = luck.choices(list(WEIGHTS), list(WEIGHTS.values()))
         with contextlib.suppress(NotHolder, SessionLost):
             await crowd.step(action, luck.randrange(PROCESSES))
-        crowd.cluster.advance(luck.choice((0, 0, 0, 300, 1000)))
+        crowd.cluster.advance(by=luck.choice((0, 0, 0, 300, 1000)) / 1000)
         await crowd.collect()
     await crowd.end()
     assert len({token for _, token in crowd.accepted}) > 3  # else it showed nothing

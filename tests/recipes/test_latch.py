@@ -38,7 +38,7 @@ async def test_a_latch_campaigns_again_after_session_loss_and_its_old_guard_fail
     led: list[Leadership] = []
     ended: list[bool] = []
     async with Latch(
-        client, "o/", ttl_ms=1000, on_leading=led.append, on_ended=lambda: ended.append(True)
+        client, "o/", ttl=1, on_leading=led.append, on_ended=lambda: ended.append(True)
     ) as latch:
         old = await latch.wait()
         await client.revoke(cluster.sessions[0].lease)

@@ -65,11 +65,11 @@ async def test_the_lock_is_handed_on_in_order_of_arrival_with_growing_tokens() -
 async def test_a_holder_that_dies_frees_the_lock_and_can_write_no_more_under_it() -> None:
     cluster = LocalCluster()
     client = cluster.client()
-    async with client.session(ttl_ms=1000) as s1, client.session() as s2:
+    async with client.session(ttl=1) as s1, client.session() as s2:
         old = await Lock(client, "l").acquire(s1)
         waiting = await queued(Lock(client, "l"), s2)
         s1.stall()
-        cluster.advance(1100)
+        cluster.advance(by=1.1)
         new = await waiting
         write = [ops.put("effect")]
         assert not (await client.txn([old.guard()], write)).succeeded
@@ -141,7 +141,7 @@ async def test_waiting_no_longer_than_asked_leaves_no_place_in_line() -> None:
     async with client.session() as s1, client.session() as s2:
         await Lock(client, "l").acquire(s1)
         with pytest.raises(StillHeld):
-            await Lock(client, "l").acquire(s2, timeout_ms=5)
+            await Lock(client, "l").acquire(s2, timeout=0.005)
         assert await keys_of(client) == 1
 
 
@@ -344,7 +344,7 @@ async def test_a_time_that_is_negative_is_misuse(timeout_ms: float) -> None:
     client = LocalCluster().client()
     async with client.session() as session:
         with pytest.raises(Misuse):
-            await Lock(client, "l").acquire(session, timeout_ms=timeout_ms)
+            await Lock(client, "l").acquire(session, timeout=timeout_ms / 1000)
 
 
 @in_loop

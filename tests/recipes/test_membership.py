@@ -41,11 +41,11 @@ async def test_a_name_in_use_is_waited_for() -> None:
 async def test_a_silent_member_is_out_within_its_time_to_live_and_joins_again_at_the_end() -> None:
     cluster = LocalCluster()
     group = Group(cluster.client(), "g/")
-    async with group, group.join("a", ttl_ms=1000), group.join("b", ttl_ms=1000):
+    async with group, group.join("a", ttl=1), group.join("b", ttl=1):
         await group.until(lambda: len(group.members) == 2)
         session = cluster.sessions[0]
         session.stall()
-        cluster.advance(1000)
+        cluster.advance(by=1)
         await group.until(lambda: [m.name for m in group.members] == ["b"])
         session.wake()
         await group.until(lambda: [m.name for m in group.members] == ["b", "a"])

@@ -34,14 +34,14 @@ async def test_joins_changes_and_clean_exits_are_each_reported_once() -> None:
 async def test_an_instance_without_heartbeats_vanishes_within_its_ttl() -> None:
     cluster = LocalCluster()
     client = cluster.client()
-    async with Group(client, "g/").join("a", ttl_ms=1000), Monitor(client, "g/") as monitor:
+    async with Group(client, "g/").join("a", ttl=1), Monitor(client, "g/") as monitor:
         seen: list[KeyChange] = []
         monitor.on(seen.append, ChangeKind.VANISHED)
         cluster.sessions[0].stall()
-        cluster.advance(999)
+        cluster.advance(by=0.999)
         await settle()
         assert seen == []
-        cluster.advance(1)
+        cluster.advance(by=0.001)
         await settle()
         assert _told(seen) == [("a", ChangeKind.VANISHED)]
 

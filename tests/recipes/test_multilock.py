@@ -42,7 +42,7 @@ async def test_a_wait_that_ends_early_leaves_nothing_held() -> None:
     async with client.session() as s1, client.session() as s2:
         await Lock(client, "b").acquire(s1)
         with pytest.raises(StillHeld):
-            await MultiLock(client, ["a", "b"]).acquire(s2, timeout_ms=5)
+            await MultiLock(client, ["a", "b"]).acquire(s2, timeout=0.005)
         assert (await client.get("a/", prefix=True)).count == 0
         waiting = asyncio.create_task(MultiLock(client, ["a", "b"]).acquire(s2))
         await settle()

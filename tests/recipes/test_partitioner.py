@@ -74,7 +74,7 @@ async def test_a_dead_members_items_move_within_its_time_to_live_and_its_writes_
     stale = next(iter(crowd.members["a"].part.held.values()))
     crowd.still = frozenset({"a"})
     crowd.cluster.sessions[0].stall()
-    crowd.cluster.advance(TTL_MS)
+    crowd.cluster.advance(by=TTL_MS / 1000)
     await settle(400)
     assert len(crowd.members["b"].part.held) == 4
     assert not (await crowd.members["a"].client.txn([stale.guard()], [])).succeeded
@@ -331,7 +331,7 @@ async def _step(crowd: Crowd, action: str, place: int) -> None:
         case "wake":
             for session in sessions:
                 session.wake()
-            crowd.cluster.advance(1)  # they renew at once, or learn that it is too late
+            crowd.cluster.advance(by=0.001)  # they renew at once, or learn that it is too late
         case "lose" if name in crowd.members:
             crowd.members[name].client.lose_answers()
         case "drop" if name in crowd.members:
@@ -360,7 +360,7 @@ async def _schedule(steps: list[tuple[str, int, int]]) -> None:
     for action, place, pause_ms in steps:
         await _step(crowd, action, place)
         await settle(5)
-        crowd.cluster.advance(pause_ms)
+        crowd.cluster.advance(by=pause_ms / 1000)
     for session in crowd.cluster.sessions:
         session.wake()
     await asyncio.wait_for(_settled(crowd), 5)

@@ -26,9 +26,9 @@ async def test_the_key_is_there_on_entry_and_gone_with_its_lease_on_exit() -> No
 async def test_a_holder_that_falls_silent_is_gone_within_its_time_to_live_and_comes_back() -> None:
     cluster = LocalCluster()
     client = cluster.client()
-    async with Presence(client, "p/me", "here", ttl_ms=1000) as presence:
+    async with Presence(client, "p/me", "here", ttl=1) as presence:
         cluster.sessions[0].stall()
-        cluster.advance(1000)
+        cluster.advance(by=1)
         assert (await client.get("p/me")).count == 0
         cluster.sessions[0].wake()
         await settle()

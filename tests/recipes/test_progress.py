@@ -47,14 +47,14 @@ async def test_progress_vanishes_with_the_reporters_lease() -> None:
     cluster = LocalCluster()
     client = cluster.client()
     async with (
-        client.session(ttl_ms=1000) as session,
+        client.session(ttl=1) as session,
         Board(client, "p/") as board,
         Reporter(client, session, "p/") as reporter,
     ):
         reporter.report("t", 1)
         await board.change()
         session.stall()
-        cluster.advance(1100)
+        cluster.advance(by=1.1)
         await board.change()
         assert board.tasks == {}
         session.wake()

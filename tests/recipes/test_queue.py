@@ -31,7 +31,7 @@ async def two_consumers(
 ) -> AsyncIterator[tuple[LocalSession, Consumer, Consumer]]:
     """Yield the first one's session, whose lease is 1000 ms, and both consumers."""
     async with (
-        client.session(ttl_ms=1000) as s1,
+        client.session(ttl=1) as s1,
         client.session() as s2,
     ):
         yield s1, Consumer(queue, s1, "w1"), Consumer(queue, s2, "w2")
@@ -125,7 +125,7 @@ async def test_a_dead_consumers_items_return_to_their_place_in_line() -> None:
     async with two_consumers(client, queue) as (s1, one, two):
         await one.take(2)
         s1.stall()
-        cluster.advance(1100)
+        cluster.advance(by=1.1)
         items = await two.take(3)
     assert [(item.body, item.attempt) for item in items] == [(b"a", 2), (b"b", 2), (b"c", 1)]
 
@@ -139,7 +139,7 @@ async def test_a_completion_after_the_claim_ended_is_refused_and_writes_nothing(
     async with two_consumers(client, queue) as (s1, one, two):
         (late,) = await one.take()
         s1.stall()
-        cluster.advance(1100)
+        cluster.advance(by=1.1)
         (item,) = await two.take()
         with pytest.raises(StaleClaim):
             await one.complete(late, "late", also=[ops.put("effect", "late")])
@@ -159,7 +159,7 @@ async def test_a_stale_claim_can_neither_fail_nor_return_nor_bury_the_item() -> 
     async with two_consumers(client, queue) as (s1, one, two):
         (late,) = await one.take()
         s1.stall()
-        cluster.advance(1100)
+        cluster.advance(by=1.1)
         await two.take()
         with pytest.raises(StaleClaim):
             await one.fail(late, "too slow")
@@ -207,7 +207,7 @@ async def test_an_item_whose_consumers_only_ever_die_is_buried_not_handed_out() 
     queue = Queue(client, "q/", QueueSettings(attempts_max=2))
     await queue.put("poison")
     for number in range(2):
-        session = await client.session(ttl_ms=1000)
+        session = await client.session(ttl=1)
         await Consumer(queue, session, f"w{number}").take()
         await session.close()
     await queue.put("fine")

@@ -44,7 +44,7 @@ class _Crowd:
 
     async def start(self) -> None:
         for place in range(CONSUMERS):
-            self.sessions.append(await self.cluster.client().session(TTL_MS))
+            self.sessions.append(await self.cluster.client().session(ttl=TTL_MS / 1000))
             queue = Queue(self.clients[place], "q/", self.queue.settings)
             self.consumers.append(Consumer(queue, self.sessions[place], f"c{place}"))
 
@@ -108,7 +108,7 @@ async def test_nothing_is_lost_doubled_or_completed_twice(
     for action, place, pause_ms in steps:
         with contextlib.suppress(SessionLost, StaleClaim, MaybeDone):
             await crowd.step(action, place)
-        crowd.cluster.advance(pause_ms)
+        crowd.cluster.advance(by=pause_ms / 1000)
         await crowd.check()
     await crowd.drain()
     await crowd.check()

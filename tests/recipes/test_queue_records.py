@@ -37,9 +37,9 @@ async def test_a_record_goes_by_itself_and_the_causes_of_earlier_attempts_with_i
         consumer = Consumer(queue, session, "w")
         await _complete(consumer, failures=2)
         await _complete(consumer)
-    cluster.advance(HOUR_MS)
+    cluster.advance(by=HOUR_MS / 1000)
     assert await _places(client) == ["done", "done", "tries", "tries"]
-    cluster.advance(HOUR_MS)
+    cluster.advance(by=HOUR_MS / 1000)
     assert await _places(client) == []
     assert cluster.store.lease_count == 0
 
@@ -64,7 +64,7 @@ async def test_records_are_kept_for_ever_where_that_is_wanted() -> None:
     await queue.put("a")
     async with client.session() as session:
         await _complete(Consumer(queue, session, "w"), failures=1)
-    cluster.advance(365 * 24 * HOUR_MS)
+    cluster.advance(by=365 * 24 * HOUR_MS / 1000)
     assert await _places(client) == ["done", "tries"]
 
 
@@ -78,7 +78,9 @@ async def test_a_consumer_whose_lease_for_records_has_ended_takes_another() -> N
     async with client.session() as session:
         consumer = Consumer(queue, session, "w")
         await _complete(consumer)
-        cluster.advance(HOUR_MS)  # as after the process stood still: its own clock has not moved
+        cluster.advance(
+            by=HOUR_MS / 1000
+        )  # as after the process stood still: its own clock has not moved
         await _complete(consumer)
     assert await _places(client) == ["done"]
 

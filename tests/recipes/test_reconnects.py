@@ -91,7 +91,7 @@ def test_an_instance_whose_lease_was_taken_registers_again_and_the_monitor_tells
         async with (
             Monitor(client, "services/s/") as monitor,
             registry.follow("s") as instances,
-            registry.register("s", Instance("10.0.0.1:80"), ttl_ms=150) as presence,
+            registry.register("s", Instance("10.0.0.1:80"), ttl=0.15) as presence,
         ):
             monitor.on(seen.append)
             await instances.until(lambda: len(instances.living) == 1)

@@ -46,14 +46,14 @@ async def test_a_crashed_instance_is_off_the_list_within_its_time_to_live_and_re
     cluster = LocalCluster()
     registry = Registry(cluster.client())
     async with (
-        registry.register("search", A, ttl_ms=1000),
+        registry.register("search", A, ttl=1),
         registry.follow("search") as instances,
     ):
         session = cluster.sessions[0]
         session.stall()
-        cluster.advance(900)
+        cluster.advance(by=0.9)
         assert await registry.lookup("search") == (A,)
-        cluster.advance(100)
+        cluster.advance(by=0.1)
         await instances.until(lambda: instances.living == ())
         session.wake()
         await instances.until(lambda: instances.living == (A,))
@@ -63,11 +63,11 @@ async def test_a_crashed_instance_is_off_the_list_within_its_time_to_live_and_re
 async def test_an_instance_restarted_at_its_address_outlives_the_lease_of_its_former_life() -> None:
     cluster = LocalCluster()
     registry = Registry(cluster.client())
-    crashed = registry.register("search", A, ttl_ms=1000)
+    crashed = registry.register("search", A, ttl=1)
     await crashed.__aenter__()
     cluster.sessions[0].stall()
-    async with registry.register("search", A, ttl_ms=1000):
-        cluster.advance(2000)
+    async with registry.register("search", A, ttl=1):
+        cluster.advance(by=2)
         assert await registry.lookup("search") == (A,)
         await crashed.__aexit__(None, None, None)
         assert await registry.lookup("search") == (A,)

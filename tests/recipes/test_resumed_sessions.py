@@ -50,7 +50,7 @@ async def test_locks_offices_and_items_are_still_held_with_their_old_tokens(
     node: InstantNode,
 ) -> None:
     async with Client(settings_of(node)) as before:
-        session = await before.session(ttl_ms=60_000)
+        session = await before.session(ttl=60)
         lease = session.lease
         hold = await Lock(before, "l").acquire(session)
         office = await Election(before, "o/").campaign(session, "me")
@@ -75,7 +75,7 @@ async def test_locks_offices_and_items_are_still_held_with_their_old_tokens(
 @with_node
 async def test_a_session_that_was_not_suspended_ends_with_its_client(node: InstantNode) -> None:
     async with Client(settings_of(node)) as before:
-        session = await before.session(ttl_ms=60_000)
+        session = await before.session(ttl=60)
     async with Client(settings_of(node)) as after:
         with pytest.raises(Refused) as refused:
             await after.session(lease=session.lease, resume=True)
@@ -85,7 +85,7 @@ async def test_a_session_that_was_not_suspended_ends_with_its_client(node: Insta
 @with_node
 async def test_a_resumed_session_is_kept_alive_and_reports_its_loss(node: InstantNode) -> None:
     async with Client(settings_of(node)) as client:
-        first = await client.session(ttl_ms=150)
+        first = await client.session(ttl=0.15)
         first.suspend()
         session = await client.session(lease=first.lease, resume=True)
         await client.revoke(session.lease)
@@ -105,7 +105,7 @@ async def test_resuming_without_a_lease_is_misuse(node: InstantNode) -> None:
 def test_programs_made_of_threads_resume_sessions_too() -> None:
     node = InstantNode(lambda: time.monotonic() * 1000.0)
     with BlockingClient(lambda: aio.Client(settings_of(node))) as client:
-        session = client.session(ttl_ms=60_000)
+        session = client.session(ttl=60)
         client.put("k", lease=session.lease)
         session.suspend()
         session.close()

@@ -92,11 +92,11 @@ async def test_a_dead_writer_makes_room_and_its_guarded_writes_are_refused() -> 
     cluster = LocalCluster()
     client = CountingClient(cluster)
     lock = RWLock(client, "l")
-    async with client.session(ttl_ms=1000) as s1, client.session() as s2:
+    async with client.session(ttl=1) as s1, client.session() as s2:
         old = await lock.write(s1)
         late = await reading(lock, s2)
         s1.stall()
-        cluster.advance(1100)
+        cluster.advance(by=1.1)
         new = await late
         write = [ops.put("effect")]
         assert not (await client.txn([old.guard()], write)).succeeded
@@ -127,7 +127,7 @@ async def test_trying_never_waits_and_leaves_nothing() -> None:
     assert await lock.try_read(s2) is None
     assert await lock.try_write(s2) is None
     with pytest.raises(StillHeld):
-        await lock.read(s2, timeout_ms=5)
+        await lock.read(s2, timeout=0.005)
     assert (await client.get("l/", prefix=True)).count == 1
     await hold.release()
     assert await lock.try_read(s1) is not None

@@ -47,11 +47,11 @@ async def test_a_permit_comes_back_when_its_holder_dies_and_guards_refuse_the_de
     cluster = LocalCluster()
     client = CountingClient(cluster)
     semaphore = Semaphore(client, "s", 1)
-    async with client.session(ttl_ms=1000) as s1, client.session() as s2:
+    async with client.session(ttl=1) as s1, client.session() as s2:
         old = await semaphore.acquire(s1)
         waiting = await queued(semaphore, s2)
         s1.stall()
-        cluster.advance(1100)
+        cluster.advance(by=1.1)
         new = await waiting
         write = [ops.put("effect")]
         assert not (await client.txn([old.guard()], write)).succeeded
@@ -86,7 +86,7 @@ async def test_a_waiter_that_gives_up_leaves_nothing_and_holds_up_nobody() -> No
     second.cancel()
     await asyncio.gather(second, return_exceptions=True)
     with pytest.raises(StillHeld):
-        await semaphore.acquire(session, timeout_ms=5)
+        await semaphore.acquire(session, timeout=0.005)
     assert await semaphore.try_acquire(session) is None
     assert (await client.get("s/permits/", prefix=True)).count == 2
     await hold.release()

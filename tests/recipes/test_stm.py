@@ -154,7 +154,7 @@ async def test_a_transaction_is_of_no_use_once_it_is_over() -> None:
     with pytest.raises(Misuse):
         kept[0].put("a", "1")
     with pytest.raises(Misuse):
-        await transact(client, work, tries_max=0)
+        await transact(client, work, max_attempts=0)
 
 
 @in_loop
@@ -167,7 +167,7 @@ async def test_a_transaction_that_always_conflicts_raises_contended() -> None:
         transaction.put("a", "ours")
 
     with pytest.raises(Contended):
-        await transact(client, work, tries_max=3)
+        await transact(client, work, max_attempts=3)
     assert await value_of(client, "a") == b"theirs"
 
 

@@ -95,7 +95,7 @@ def test_transactions_that_commit_in_reverse_order_both_arrive(shop):
 @guaranteed()
 def test_relays_and_the_writer_together_enqueue_each_row_once(shop):
     before = set(threading.enumerate())
-    relays = [Relay(shop.outbox, shop.url, every_s=0.001) for _ in range(2)]
+    relays = [Relay(shop.outbox, shop.url, every=0.001) for _ in range(2)]
     with relays[0], relays[1], closing(shop.relay._connect()) as connection:
         for order in range(30):
             pending = shop.outbox.add(connection, shop.ship.call(order))

@@ -150,7 +150,7 @@ def test_the_schedules_are_those_of_the_newest_release_that_runs(deploy):
 def test_the_recorded_keys_of_releases_are_still_read_and_written(deploy):
     golden = json.loads(GOLDEN.read_text())
     client = deploy.app.wait(deploy.app.store()).client
-    lease = deploy.app.wait(client.grant(ttl_ms=600_000)).lease
+    lease = deploy.app.wait(client.grant(ttl=600)).lease
     for each in golden["keys"]:
         key = deploy.app.places.space + each["key"].encode()
         deploy.app.wait(client.put(key, each["value"], lease=lease if each["leased"] else 0))

@@ -97,9 +97,9 @@ def test_a_request_its_job_and_a_spawned_job_are_one_trace(observer, caplog):
 
 
 def test_each_attempt_has_a_span_with_the_same_link_and_is_counted(observer):
-    app, errors = App(), [Snooze(1), KeyError(), Retry()]
+    app, errors = App(), [Snooze(after=0.001), KeyError(), Retry()]
 
-    @app.job(backoff=Backoff(1))
+    @app.job(backoff=Backoff(base_ms=1))
     def shaky() -> None:
         if errors:
             raise errors.pop(0)
@@ -162,14 +162,14 @@ def sent():
 def test_sentry_gets_one_event_for_a_dead_job_and_none_for_what_only_steers(sent):
     app = App(hooks=[Sentry()])
     errors = {
-        "snooze": [Snooze(1)],
+        "snooze": [Snooze(after=0.001)],
         "retry": [Retry()],
         "no": [NoRetry()],
         "once": [OSError()],
     }
     errors["dead"] = [ValueError("first"), ValueError("last")]
 
-    @app.job(attempts_max=2, backoff=Backoff(1))
+    @app.job(max_attempts=2, backoff=Backoff(base_ms=1))
     def fail(ctx: Context, how: str) -> None:
         ctx.checkpoint(0)
         if errors.get(how):
@@ -210,7 +210,7 @@ def test_a_monitor_gets_two_check_ins_for_each_scheduled_time(sent):
     app = App(hooks=[Sentry(monitors=["Nightly.Report"], monitor_config={"checkin_margin": 5})])
     errors = [None, OSError(), None, OSError(), OSError()]
 
-    @app.job(attempts_max=2)
+    @app.job(max_attempts=2)
     def report() -> None:
         if error := errors.pop(0):
             raise error
@@ -255,7 +255,10 @@ def test_each_way_to_die_gives_one_event_and_a_failed_check_in(sent, how):
     app = App(hooks=[Outer(), Sentry(monitors=True)])
 
     @app.job(
-        max_attempts=2, backoff=Backoff(600_000), hard_limit=30, total_limit=60 * (how == "limit")
+        max_attempts=2,
+        backoff=Backoff(base_ms=600_000),
+        hard_limit=30,
+        total_limit=60 * (how == "limit"),
     )
     def report() -> object:
         if how in ("result", "hook"):
@@ -383,7 +386,7 @@ def shipping(app, *errors):
         if left:
             raise NameError if left == [NameError] else left.pop(0)  # a mistake stays
 
-    @app.job(attempts_max=2, backoff=Backoff(1))
+    @app.job(max_attempts=2, backoff=Backoff(base_ms=1))
     def order(flow: Flow) -> None:
         flow.step(ship)
         flow.step(ship)

@@ -3,7 +3,6 @@
 import asyncio
 import os
 import signal
-from datetime import timedelta
 from pathlib import Path
 
 import msgspec
@@ -146,7 +145,7 @@ class OutOfReach(LocalClient):
 
     tries = 0
 
-    def session(self, ttl_ms: int | timedelta = 10_000, **options: object) -> LocalSession:
+    def session(self, *, ttl: float = 10, **options: object) -> LocalSession:
         self.tries += 1
         raise Unavailable("nobody there", ErrorCode.TIMED_OUT)
 

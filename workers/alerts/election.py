@@ -60,7 +60,9 @@ class SenderElection:
         line = (await client.get(self._line, prefix=True)).kvs
         if self._session is None or all(kv.lease != self._session.lease for kv in line):
             await self.resign()
-            self._session = await self._sessions.enter_async_context(client.session(SENDER_TTL_MS))
+            self._session = await self._sessions.enter_async_context(
+                client.session(ttl=SENDER_TTL_MS / 1000)
+            )
             lease = self._session.lease
             await client.txn(success=[ops.put(self._line + lease_name(lease), lease=lease)])
             line = (await client.get(self._line, prefix=True)).kvs

@@ -13,7 +13,7 @@ from coord.workers.events.subscription import Subscription, event_types
 from coord.workers.functions.call import new_job
 from coord.workers.functions.function import JobType, RunIn
 from coord.workers.jobs.calls.option_types import OptionChanges
-from coord.workers.jobs.calls.options import STORED, resolve_options
+from coord.workers.jobs.calls.options import STORED, refuse_field_names, resolve_options
 from coord.workers.jobs.job import PRIORITY_MAX
 from coord.workers.jobs.lifecycle.events import EventType, LifecycleEvent
 
@@ -65,13 +65,14 @@ class EventHandlers(Registry):
         names = (only,) if isinstance(only, str) else tuple(only)
         if not names or not all(isinstance(pattern, str) for pattern in names):
             raise Misuse(f"only {only!r:.100}: must be names or patterns", ErrorCode.INVALID_OPTION)
-        job_options = resolve_options(options)
-        if not job_options.get("retry_for_ms"):
-            job_options.setdefault("attempts_max", DELIVERY_ATTEMPTS)
+        refuse_field_names(options)
+        resolved = resolve_options(options)
+        if not resolved.get("retry_for_ms"):
+            options.setdefault("max_attempts", DELIVERY_ATTEMPTS)
         if _URGENT_TYPES.intersection(subscribed_types):
-            job_options.setdefault("priority", PRIORITY_MAX)
+            options.setdefault("priority", PRIORITY_MAX)
         if unsupported := [
-            alias_of(option) or option for option in job_options if option not in _SUPPORTED_OPTIONS
+            alias_of(option) or option for option in resolved if option not in _SUPPORTED_OPTIONS
         ]:
             raise Misuse(
                 f"an event handler cannot have the option {unsupported[0]}",
@@ -79,7 +80,7 @@ class EventHandlers(Registry):
             )
 
         def declare(function: Callable[..., Any]) -> JobType[..., Any]:
-            handler: JobType[..., Any] = self.job(name=name, run_in=run_in, **job_options)(function)
+            handler: JobType[..., Any] = self.job(name=name, run_in=run_in, **options)(function)
             parameter = _get_event_parameter(handler)
             self._runnables[handler.name] = evolve(
                 self._runnables[handler.name], handles_events=True

@@ -258,7 +258,6 @@ class Producer(AppBase):
         handles: Iterable[AsyncJobHandle[R]],
         *,
         timeout: Duration | None = None,
-        timeout_s: float | None = None,
         as_ended: bool = False,
         progress: bool = False,
     ) -> AsyncGenerator[JobResult[R], None]:
@@ -276,7 +275,7 @@ class Producer(AppBase):
         Raises:
             CoordError: during the iteration, if a request to the cluster fails.
         """
-        timeout_s = to_seconds("timeout", timeout, timeout_s)
+        timeout_s = to_seconds("timeout", timeout)
         all_handles = list(handles)
         if (body := self._find_calling_body()) is not None:
             ids = [handle.id for handle in all_handles]
@@ -298,7 +297,6 @@ class Producer(AppBase):
         handles: Iterable[JobHandle[R]],
         *,
         timeout: Duration | None = None,
-        timeout_s: float | None = None,
         as_ended: bool = False,
         progress: bool = False,
     ) -> Iterator[JobResult[R]]:
@@ -317,7 +315,7 @@ class Producer(AppBase):
             CoordError: during the iteration, if a request to the cluster fails.
             Misuse: this call would block the event loop that is running in this thread.
         """
-        timeout_s = to_seconds("timeout", timeout, timeout_s)
+        timeout_s = to_seconds("timeout", timeout)
         refuse_to_stop_loop("app.results()", "`async for each in app.results_async(handles)`")
         all_handles = list(handles)
         if (body := self._find_calling_body()) is not None:
@@ -399,7 +397,7 @@ class Producer(AppBase):
             CoordError: the cluster or the outbox table cannot be read. After `timeout`, the error
                 is Unavailable.
         """
-        timeout_s = to_seconds("timeout", timeout, None)
+        timeout_s = to_seconds("timeout", timeout)
         try:
             async with asyncio.timeout(timeout_s):
                 return await self._read_progress(job_id)
@@ -479,14 +477,7 @@ class Producer(AppBase):
         store = await self.store()
         if new_job.legacy_unique:
             new_job = await _with_held_legacy_key(store, new_job)
-        job_id = await store.enqueue(
-            new_job.queue,
-            new_job.job,
-            new_job.priority,
-            new_job.when_taken,
-            new_job.wait_max_ms,
-            quota_wait_ms=new_job.quota_wait_ms,
-        )
+        job_id = await store._enqueue(new_job)
         return self._make_handle(store, job_id, call)
 
     def _warn_in_a_loop(self, method: str) -> None:

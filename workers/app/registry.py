@@ -21,7 +21,7 @@ from typing import (
 
 from attrs import evolve
 
-from coord.aliases import Duration, milliseconds, required, to_ms
+from coord.aliases import Duration, milliseconds
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.importing import import_all, import_or_raise
 from coord.workers.app.producer import Producer
@@ -42,7 +42,7 @@ from coord.workers.functions.migration_hints import refuse_foreign_options
 from coord.workers.functions.runnable import Runnable, wrap_durable_function
 from coord.workers.jobs.calls.checks import TIME_MS_MAX
 from coord.workers.jobs.calls.option_types import OptionChanges
-from coord.workers.jobs.calls.options import JobOptions
+from coord.workers.jobs.calls.options import JobOptions, refuse_field_names
 
 if TYPE_CHECKING:
     from coord.workers.flows.async_flow import AsyncFlow
@@ -202,6 +202,7 @@ class Registry(Producer):
                 f'app.job({function!r:.100}): pass options by keyword, as in @app.job(queue="mail")'
             )
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        refuse_field_names(options)
         job_options = JobOptions().changed(options)
         no_retry_types = _parse_error_types(no_retry_for)
         suspend_types = _parse_error_types(suspend_for, "suspend_for")
@@ -264,8 +265,7 @@ class Registry(Producer):
         /,
         *,
         size: int,
-        wait: Duration | None = None,
-        wait_ms: int | None = None,
+        wait: Duration,
         name: str | None = None,
         run_in: RunIn | None = None,
         no_retry_for: Iterable[type[BaseException]] = (),
@@ -281,8 +281,7 @@ class Registry(Producer):
         /,
         *,
         size: int,
-        wait: Duration | None = None,
-        wait_ms: int | None = None,
+        wait: Duration,
         name: str | None = None,
         run_in: RunIn | None = None,
         no_retry_for: Iterable[type[BaseException]] = (),
@@ -297,8 +296,7 @@ class Registry(Producer):
         /,
         *,
         size: int,
-        wait: Duration | None = None,
-        wait_ms: int | None = None,
+        wait: Duration,
         name: str | None = None,
         run_in: RunIn | None = None,
         no_retry_for: Iterable[type[BaseException]] = (),
@@ -333,7 +331,8 @@ class Registry(Producer):
             Misuse: as for `job`; or the function is durable or does not take one list, or all
                 its jobs have the same order key.
         """
-        wait_ms = required("wait", to_ms("wait", wait, wait_ms))
+        wait_ms = milliseconds("wait", wait)
+        refuse_field_names(options)
         job_options = JobOptions().changed(options)
         no_retry_types = _parse_error_types(no_retry_for)
         batching = checked_batching(size, wait_ms, job_options.order)

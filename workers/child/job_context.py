@@ -84,7 +84,7 @@ class CancelFlag(threading.Event):
 
     def wait(self, timeout: Duration | None = None) -> bool:
         """Wait up to `timeout` for the flag to be set; return whether it is set."""
-        return super().wait(to_seconds("timeout", None, timeout)) and self.is_set()
+        return super().wait(to_seconds("timeout", timeout)) and self.is_set()
 
 
 class Pipe(Protocol):

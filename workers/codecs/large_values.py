@@ -5,7 +5,7 @@ import os
 import time
 from typing import Any
 
-from coord.aliases import Duration, required, to_seconds
+from coord.aliases import Duration, seconds
 from coord.protocol.limits import KIB
 from coord.recipes.blobs import Blob, BlobStore
 from coord.workers.codecs.codec import Codec, Undecodable
@@ -58,7 +58,9 @@ class LargeValues(BlobStore, Codec):
         Raises:
             StorageUnavailable: the storage failed; some values may have been deleted.
         """
-        age_s = required("age", to_seconds("age", age, None if days is None else days * 86_400))
+        if (age is None) == (days is None):
+            raise TypeError("delete_older() takes either age or days")
+        age_s = seconds("age", age) if days is None else days * 86_400
         return self.delete_where(_is_value_file, before_unix_s=time.time() - age_s)
 
 

@@ -75,7 +75,7 @@ class Release:
         """
         with if_permitted():
             if self.digest:
-                lease = (await self.client.grant(ttl_ms=STARTING_MS)).lease
+                lease = (await self.client.grant(ttl=STARTING_MS / 1000)).lease
                 seen = self._build_key("seen", self.digest)
                 starting = self._build_key("starting", self.digest)
                 await self.client.txn(success=[ops.put(seen), ops.put(starting, lease=lease)])
@@ -117,7 +117,7 @@ class Release:
     @asynccontextmanager
     async def locked(self) -> AsyncIterator[None]:
         """Hold the source's lock, so that an older release cannot overwrite a newer one."""
-        async with self.client.session(ttl_ms=_LOCK_TTL_MS) as session:
+        async with self.client.session(ttl=_LOCK_TTL_MS / 1000) as session:
             with if_permitted():
                 await Lock(self.client, self._build_key("lock").removesuffix(b"/")).acquire(session)
             yield

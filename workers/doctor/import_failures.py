@@ -69,7 +69,7 @@ async def record_import_failure(job_space: JobSpace, failure: ImportFailure) -> 
     if previous and failure.unix_ms - previous.unix_ms < RESTART_MS_MAX:
         failure = replace(failure, count=previous.count + 1)
     failure = replace(failure, cause=failure.cause[:CAUSE_CHARS_MAX])
-    lease = (await client.grant(ttl_ms=DAY_MS)).lease
+    lease = (await client.grant(ttl=DAY_MS / 1000)).lease
     await client.put(key, msgspec.json.encode(failure), lease=lease)
     if stored and stored.lease:  # a crash loop would otherwise leave thousands of leases
         await client.revoke(stored.lease)

@@ -96,7 +96,7 @@ class _Unset(threading.Event):
         return False
 
     def wait(self, timeout: Duration | None = None) -> bool:
-        return super().wait(to_seconds("timeout", None, timeout))
+        return super().wait(to_seconds("timeout", timeout))
 
 
 class FlowBase(DurableContext, Generic[Done, Won]):

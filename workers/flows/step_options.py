@@ -7,21 +7,24 @@ import attrs
 
 from coord.aliases import Aliases, Duration, alias_of
 from coord.workers.flows.errors import misuse
-from coord.workers.jobs.calls.checks import ATTEMPTS_MAX, TIME_MS_MAX, check_backoff, check_whole
+from coord.workers.jobs.calls.checks import (
+    ATTEMPTS_MAX,
+    check_backoff,
+    check_duration,
+    check_whole,
+)
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.job import Backoff
 
 
 class StepChanges(TypedDict, total=False):
-    """The fields of StepOptions, all of them optional."""
+    """The options of a step, all of them optional; see StepOptions."""
 
     key: str
     max_attempts: int
-    attempts_max: int
     backoff: Backoff
     no_retry_for: Iterable[type[BaseException]]
     hard_limit: Duration
-    hard_limit_ms: int
     lazy: bool
     strict: bool
 
@@ -64,10 +67,10 @@ class StepOptions:
         if self.key != "" and check_name("key", self.key).startswith("@"):
             raise misuse(f"key {self.key!r}: it must not start with @")
         if self.attempts_max is not None:
-            check_whole("attempts_max", self.attempts_max, 1, ATTEMPTS_MAX)
+            check_whole("max_attempts", self.attempts_max, 1, ATTEMPTS_MAX)
         if self.backoff is not None:
             check_backoff(self.backoff)
-        check_whole("hard_limit_ms", self.hard_limit_ms, 0, TIME_MS_MAX)
+        check_duration("hard_limit", self.hard_limit_ms)
 
 
 _ALIASES = Aliases(attrs.fields_dict(StepOptions))
@@ -79,6 +82,7 @@ def step_options(given: StepChanges) -> StepOptions:
     Raises:
         Misuse: an option does not exist, or its value is invalid.
     """
+    _ALIASES.refuse_field_names(given)
     for name in given.keys() - StepChanges.__optional_keys__:
         valid_options = ", ".join(
             alias_of(option) or option for option in attrs.fields_dict(StepOptions)

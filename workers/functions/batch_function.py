@@ -22,7 +22,7 @@ from coord.workers.functions.arguments import Signature
 from coord.workers.functions.context import Context, Running, part_of
 from coord.workers.functions.function import JobType
 from coord.workers.functions.hints import Hints, signature_of
-from coord.workers.jobs.calls.checks import check_whole
+from coord.workers.jobs.calls.checks import check_duration, check_whole
 from coord.workers.jobs.calls.order import Order
 from coord.workers.jobs.fleet.functions import Batching
 
@@ -173,7 +173,7 @@ def checked_batching(size: int, wait_ms: int, order: Order | None) -> Batching:
         Misuse: a number is out of range, or all jobs have the same order key.
     """
     check_whole("size", size, 1, SIZE_MAX)
-    check_whole("wait_ms", wait_ms, 0, WAIT_MS_MAX)
+    check_duration("wait", wait_ms, 0, WAIT_MS_MAX)
     if order is not None and "{" not in order.key and size > 1:
         detail = "jobs with one order key run one at a time, so they never share a call"
         advice = "use a template such as 'account.{id}'"

@@ -11,14 +11,13 @@ import logging
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
-from datetime import timedelta
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, ClassVar, Protocol
 
 import msgspec
 from attrs import frozen
 
-from coord.aliases import Duration, required, to_ms, warns_of_bare_ms
+from coord.aliases import Duration, milliseconds, refuses_bare_ms, to_ms
 from coord.errors import ErrorCode, Misuse
 from coord.recipes.parts.timer import Timer
 from coord.workers.codecs.chain import Codecs
@@ -26,7 +25,7 @@ from coord.workers.errors import BadArguments, Cancelled, WorkerStopping
 from coord.workers.functions.call import Call, EnqueueHook, Sending
 from coord.workers.functions.hidden_methods import HidesPlumbing
 from coord.workers.functions.lazy import lazy
-from coord.workers.jobs.calls.checks import TIME_MS_MAX, check_whole
+from coord.workers.jobs.calls.checks import check_duration
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.limit_names import limit_name
@@ -45,12 +44,10 @@ class Retry(Exception):
     The attempt counts. If it was the last attempt, the job fails permanently.
     """
 
-    def __init__(
-        self, cause: str = "", *, after: Duration | None = None, after_ms: int | None = None
-    ) -> None:
-        after_ms = to_ms("after", after, after_ms)
+    def __init__(self, cause: str = "", *, after: Duration | None = None) -> None:
+        after_ms = to_ms("after", after)
         if after_ms is not None:
-            check_whole("after_ms", after_ms, 0, TIME_MS_MAX)
+            check_duration("after", after_ms)
         super().__init__(cause or "the job asked for a retry")
         self.cause = cause
         self.after_ms = after_ms
@@ -79,17 +76,11 @@ class Snooze(Exception):
 
     pause = ""
 
-    @warns_of_bare_ms
-    def __init__(
-        self,
-        after_ms: int | timedelta | str | None = None,
-        *,
-        after: Duration | None = None,
-        pause: str = "",
-    ) -> None:
+    @refuses_bare_ms("after")
+    def __init__(self, after: Duration, *, pause: str = "") -> None:
         self.pause = pause and limit_name(pause)
-        after_ms = required("after", to_ms("after", after, after_ms))
-        check_whole("after_ms", after_ms, 0, TIME_MS_MAX)
+        after_ms = milliseconds("after", after)
+        check_duration("after", after_ms)
         super().__init__(f"the job asks to be run again in {after_ms} ms")
         self.after_ms = after_ms
 

@@ -33,7 +33,7 @@ from coord.workers.functions.migration_hints import (
 )
 from coord.workers.jobs.calls.checks import check_whole
 from coord.workers.jobs.calls.option_types import OptionChanges
-from coord.workers.jobs.calls.options import ARGS, JobOptions
+from coord.workers.jobs.calls.options import ARGS, JobOptions, refuse_field_names
 from coord.workers.jobs.fields.bad_arguments import BadArguments
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.queries.queue_patterns import best_match
@@ -149,6 +149,7 @@ class JobType(Generic[P, R]):
                 the function to other queues.
         """
         refuse_foreign_options(changes)
+        refuse_field_names(changes)
         options = self.default_options.changed(changes)
         self._check_queue(options.queue)
         if "limits" in changes and (warn := getattr(self._app, "_warn_of_limits", None)):

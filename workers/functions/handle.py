@@ -12,7 +12,6 @@ from collections.abc import (
     Sequence,
 )
 from contextlib import aclosing, contextmanager
-from datetime import timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
@@ -94,9 +93,7 @@ class AsyncJobHandle(Generic[R]):
 
         return await find_moved((await self._get_store()).job_space, self.id)
 
-    async def wait(
-        self, timeout_s: float | timedelta | str | None = None, *, timeout: Duration | None = None
-    ) -> JobOutcome:
+    async def wait(self, timeout: Duration | None = None) -> JobOutcome:
         """Wait at most `timeout` for the job to end, and return its outcome.
 
         Always set a timeout when you call this inside a job, because the waiting job occupies a
@@ -109,7 +106,7 @@ class AsyncJobHandle(Generic[R]):
             UnknownJob: the job does not exist, or its result has expired.
             NotKept: this job does not store its outcome.
         """
-        timeout_s = to_seconds("timeout", timeout, timeout_s)
+        timeout_s = to_seconds("timeout", timeout)
         if (body := body_here.get()) is not None:
             return _get_single_outcome(
                 [batch async for batch in body.endings_recorded_async([self.id], timeout_s)]
@@ -128,9 +125,7 @@ class AsyncJobHandle(Generic[R]):
                     raise
                 raise await explain_timeout(error, store, self.id, self.codecs) from None
 
-    async def result(
-        self, timeout_s: float | timedelta | str | None = None, *, timeout: Duration | None = None
-    ) -> R:
+    async def result(self, timeout: Duration | None = None) -> R:
         """Wait for the job to end, and return the return value of its function.
 
         Args:
@@ -144,7 +139,7 @@ class AsyncJobHandle(Generic[R]):
             NotKept: the job does not store its result, as with `result_ttl=0`.
             Undecodable, StorageUnavailable: the codecs cannot read the result.
         """
-        timeout_s = to_seconds("timeout", timeout, timeout_s)
+        timeout_s = to_seconds("timeout", timeout)
         outcome = await self.wait(timeout_s)
         noted = await run_without_blocking(
             self.codecs, partial(_decode_result, self.id, outcome, self.codecs)
@@ -246,7 +241,7 @@ class AsyncJobHandle(Generic[R]):
         last_value_text = "not set"
         timeout_message = f"state {name!r} of job {self.id} has not reached the expected value"
         async with (
-            time_limit(to_seconds("timeout", timeout, None), timeout_message),
+            time_limit(to_seconds("timeout", timeout), timeout_message),
             aclosing(values),
         ):
             async for stored in values:
@@ -409,9 +404,7 @@ class JobHandle(Generic[R]):
         status: JobStatus = self._wait(self._handle.status())
         return status
 
-    def wait(
-        self, timeout_s: float | timedelta | str | None = None, *, timeout: Duration | None = None
-    ) -> JobOutcome:
+    def wait(self, timeout: Duration | None = None) -> JobOutcome:
         """Wait at most `timeout` for the job to end, and return its outcome.
 
         Always set a timeout when you call this inside a job, because the waiting job occupies a
@@ -425,16 +418,14 @@ class JobHandle(Generic[R]):
             NotKept: this job does not store its outcome.
             Misuse: this call would block the event loop that is running in this thread.
         """
-        timeout_s = to_seconds("timeout", timeout, timeout_s)
+        timeout_s = to_seconds("timeout", timeout)
         self._refuse_to_block_loop("wait")
         if (body := body_here.get()) is not None:
             return _get_single_outcome(list(body.endings_recorded([self.id], timeout_s)))
         outcome: JobOutcome = self._wait(self._handle.wait(timeout_s))
         return outcome
 
-    def result(
-        self, timeout_s: float | timedelta | str | None = None, *, timeout: Duration | None = None
-    ) -> R:
+    def result(self, timeout: Duration | None = None) -> R:
         """Wait for the job to end, and return the return value of its function.
 
         Args:
@@ -449,7 +440,7 @@ class JobHandle(Generic[R]):
             Undecodable, StorageUnavailable: the codecs cannot read the result.
             Misuse: this call would block the event loop that is running in this thread.
         """
-        timeout_s = to_seconds("timeout", timeout, timeout_s)
+        timeout_s = to_seconds("timeout", timeout)
         self._refuse_to_block_loop("result")
         result: R = result_of(self.id, self.wait(timeout_s), self.returns, self.codecs)
         return result

@@ -157,7 +157,9 @@ class PipelineBuilder:
                     f"stage {name!r} was never given its arguments: write stage(...)()"
                 )
         stages = tuple(self._stages.values())
-        pipeline = Pipeline(self._name, stages, self._keep_ms, False, self._timeout)
+        pipeline = Pipeline(
+            self._name, stages, keep_ms=self._keep_ms, fail_fast=False, timeout=self._timeout
+        )
         check(pipeline)
         return pipeline
 

@@ -470,7 +470,7 @@ def _snooze_if_storage_unavailable() -> Iterator[None]:
         raise
     except StorageUnavailable as error:
         logging.getLogger(LOGGER).warning("%s; the job runs again later", error)
-        raise Snooze(STORAGE_AGAIN_MS) from None
+        raise Snooze(after=STORAGE_AGAIN_MS / 1000) from None
 
 
 def wrap_durable_function(

@@ -58,7 +58,7 @@ def listed(*calls: AppCall[Any]) -> tuple[JobTemplate, ...]:
         (call, stage_call(call.name, call.options, call.args, call.declared)) for call in calls
     )
     return tuple(
-        CheckedCall(*msgspec.structs.astuple(job_template)) if call.checked else job_template
+        CheckedCall(**msgspec.structs.asdict(job_template)) if call.checked else job_template
         for call, job_template in templates
     )
 

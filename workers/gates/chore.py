@@ -376,7 +376,7 @@ class GateUpdater:
         client = self.tenure.client
         key = CallKeys(self.tenure.places, self.gate.queue).turn
         if is_waiting and now_unix_ms >= self.turn.renew_unix_ms:
-            lease = await client.grant(MARK_MS)
+            lease = await client.grant(ttl=MARK_MS / 1000)
             await client.txn([self.tenure.guard()], [ops.put(key, lease=lease.lease)])
             self.turn.renew_unix_ms = now_unix_ms + RENEW_MS
         elif self.turn.renew_unix_ms and not is_waiting:

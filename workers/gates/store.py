@@ -5,7 +5,6 @@ is safe, with two exceptions. `open` and `shut` are recorded twice. And if a bat
 signal or a one-batch opening in between, the repeated call applies to the next batch.
 """
 
-from datetime import timedelta
 from functools import partial
 
 from attrs import frozen
@@ -214,13 +213,7 @@ class GateStore:
         """
         await self._replace(name, None, "", keep=False)
 
-    async def wait(
-        self,
-        name: str,
-        timeout_s: float | timedelta | str | None = None,
-        *,
-        timeout: Duration | None = None,
-    ) -> GateState:
+    async def wait(self, name: str, timeout: Duration | None = None) -> GateState:
         """Wait until a gate is open, with a watch, and return its state.
 
         Args:
@@ -232,7 +225,7 @@ class GateStore:
             GateFailed: the gate's own timeout has expired.
             UnknownGate: there is no such gate, or it was deleted.
         """
-        timeout_s = to_seconds("timeout", timeout, timeout_s)
+        timeout_s = to_seconds("timeout", timeout)
         async with time_limit(timeout_s, f"gate {name} has not opened"):
             return await self._wait_until_open(name)
 

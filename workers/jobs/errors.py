@@ -126,4 +126,4 @@ class NotKept(NotDone):
     @classmethod
     def of(cls, job_id: JobId) -> Self:
         """Build the error for a job whose `result_ttl` is 0."""
-        return cls(f"the result of job {job_id} is not kept: its result_ttl_ms is 0")
+        return cls(f"the result of job {job_id} is not kept: its result_ttl is 0")

@@ -43,7 +43,7 @@ async def permissions_of(client: object) -> tuple["Permission", ...]:
 class JobClient(SessionStore, Protocol):
     """The requests that the job framework sends; each is defined by coord.client.Client."""
 
-    async def grant(self, ttl_ms: int, lease: int = 0) -> LeaseGrantReply:
+    async def grant(self, *, ttl: float, lease: int = 0) -> LeaseGrantReply:
         """Create a lease that is not renewed."""
         ...
 

@@ -8,10 +8,9 @@ key: with `WhenTaken.KEEP`, the second call returns the id of the first job.
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
 from contextlib import aclosing
-from datetime import timedelta
 from functools import cache, partial
 
-from coord.aliases import Duration, to_ms, to_seconds, warns_of_bare_ms
+from coord.aliases import Duration, refuses_bare_ms, to_ms, to_seconds
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.jobs.activity import ActivityLog, recorded
@@ -73,18 +72,16 @@ class JobStore:
         """The keys of the space."""
         return self.job_space.places
 
-    @warns_of_bare_ms
+    @refuses_bare_ms("max_wait")
     async def enqueue(
         self,
         queue: str,
         job: Job,
         priority: int = PRIORITY_DEFAULT,
         when_taken: WhenTaken = WhenTaken.REJECT,
-        wait_max_ms: int | timedelta | str = 0,
         *,
         max_wait: Duration | None = None,
         quota_wait: Duration | None = None,
-        quota_wait_ms: int = 0,
     ) -> JobId:
         """Enqueue one job in one transaction.
 
@@ -111,12 +108,16 @@ class JobStore:
             Misuse: the name of the queue or the priority is invalid, or the job cannot be encoded.
             MaybeDone: the job may have been enqueued; see the module.
         """
-        wait_max_ms = to_ms("max_wait", max_wait, wait_max_ms, 0)
-        if quota_wait is not None:
-            quota_wait_ms = to_ms("quota_wait", quota_wait, quota_wait_ms, 0)
+        wait_max_ms = to_ms("max_wait", max_wait, 0)
+        quota_wait_ms = to_ms("quota_wait", quota_wait, 0)
         new_job = NewJob(queue, job, priority, when_taken, wait_max_ms, quota_wait_ms=quota_wait_ms)
+        return await self._enqueue(new_job)
+
+    async def _enqueue(self, new_job: NewJob) -> JobId:
+        """Do `enqueue` for a job that is already built."""
         job_id = await enqueue.enqueue(self.job_space, new_job)
-        if when_taken not in (WhenTaken.KEEP, WhenTaken.DEBOUNCE):  # these may return an old job
+        # These policies may return an old job.
+        if new_job.when_taken not in (WhenTaken.KEEP, WhenTaken.DEBOUNCE):
             self._newest = job_id, self.job_space.timer.now_unix_ms()
         return job_id
 
@@ -172,11 +173,7 @@ class JobStore:
             return await waits.wait(self.job_space, job_id)
 
     def endings(
-        self,
-        job_ids: Iterable[JobId | str],
-        timeout_s: float | timedelta | str | None = None,
-        *,
-        timeout: Duration | None = None,
+        self, job_ids: Iterable[JobId | str], timeout: Duration | None = None
     ) -> AsyncGenerator[list[IndexedOutcome], None]:
         """Wait for many jobs, and yield their outcomes in batches as they become available.
 
@@ -195,7 +192,7 @@ class JobStore:
         Raises:
             CoordError: during the iteration, if a request to the cluster fails.
         """
-        timeout_s = to_seconds("timeout", timeout, timeout_s)
+        timeout_s = to_seconds("timeout", timeout)
         checked_ids = [job_id if is_row_id(job_id) else parse_job_id(job_id) for job_id in job_ids]
         if all(isinstance(job_id, JobId) for job_id in checked_ids):
             return collect(self._waits, [*map(parse_job_id, checked_ids)], timeout_s)

@@ -10,7 +10,7 @@ from coord.workers.jobs.keys import Places
 async def pause_limit(client: JobClient, places: Places, limit: str, for_ms: int) -> None:
     """Pause a limit for `for_ms` from now. It resumes when the last of its pauses ends."""
     ttl_ms = min(max(for_ms, LEASE_TTL_MS_MIN), LEASE_TTL_MS_MAX)
-    lease = (await client.grant(ttl_ms=ttl_ms)).lease
+    lease = (await client.grant(ttl=ttl_ms / 1000)).lease
     await client.txn(
         success=[ops.put(places.pauses(limit) + b"%x" % lease, b"%d" % ttl_ms, lease=lease)]
     )

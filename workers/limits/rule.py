@@ -20,7 +20,7 @@ from coord.protocol.model import KeyValue
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.admission.limit_units import NUMBER_MAX as NUMBER_MAX
 from coord.workers.jobs.admission.limit_units import burst_of, units_of
-from coord.workers.jobs.calls.checks import check_whole
+from coord.workers.jobs.calls.checks import check_duration, check_whole
 from coord.workers.jobs.calls.order import width_of
 from coord.workers.jobs.fields.limit_names import (
     HEAD_BYTES_MAX,
@@ -89,7 +89,7 @@ def check_rule(rule: Limit) -> Limit:
     """
     for name in ("concurrency", "rate", "burst"):
         check_whole(name, getattr(rule, name), 0, NUMBER_MAX)
-    check_whole("period_ms", rule.period_ms, 1, NUMBER_MAX)
+    check_duration("period", rule.period_ms, 1, NUMBER_MAX)
     cost: object = rule.cost
     if not isinstance(cost, str) or len(cost) > COST_CHARS_MAX:
         detail = f"cost {rule.cost!r:.100}: must be the name of an argument or a header"
@@ -174,11 +174,9 @@ _signed_decoder = msgspec.json.Decoder(SignedLimit)
 
 def encode_rule(rule: Limit, user: str = "") -> bytes:
     """Return a rule as stored, with the user who sets it, if any."""
-    return _encoder.encode(
-        SignedLimit(
-            rule.concurrency, rule.rate, rule.period_ms, rule.burst, rule.cost, set_user=user
-        )
-    )
+    fields = msgspec.structs.asdict(rule)
+    fields["set_user"] = user
+    return _encoder.encode(SignedLimit(**fields))
 
 
 def decode_rule(value: bytes) -> Limit | None:

@@ -85,9 +85,7 @@ class Relay:
         database: Any = None,
         *,
         every: Duration | None = None,
-        every_s: float = 1.0,
         receipts: Duration | None = None,
-        receipts_ms: int = DAY_MS,
         timeout: Duration | None = None,
     ) -> None:
         """Create the relay. This does not open a connection.
@@ -108,9 +106,9 @@ class Relay:
             Misuse: `database` is none of these, its library is not installed, or `timeout` is not
                 above 0.
         """
-        every_s = to_seconds("every", every, every_s, 1.0)
-        receipts_ms = to_ms("receipts", receipts, receipts_ms, DAY_MS)
-        self._timeout_s: float = to_seconds("timeout", timeout, TIMEOUT_S, TIMEOUT_S)
+        every_s = to_seconds("every", every, 1.0)
+        receipts_ms = to_ms("receipts", receipts, DAY_MS)
+        self._timeout_s: float = to_seconds("timeout", timeout, TIMEOUT_S)
         if not 0 < self._timeout_s <= DAY_MS / 1000:
             raise Misuse("timeout must be more than 0, and at most a day", ErrorCode.INVALID_OPTION)
         self.relayed = 0

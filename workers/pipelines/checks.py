@@ -32,6 +32,7 @@ from coord.workers.gates.conditions import check as check_condition
 from coord.workers.gates.partitions import DAYS_AGO_MAX, partition_leaves
 from coord.workers.jobs.calls.checks import (
     TIME_MS_MAX,
+    check_duration,
     check_job,
     check_latest_wins,
     check_types,
@@ -114,8 +115,8 @@ def check_call(what: str, call: JobTemplate, awaited: Collection[str] = ()) -> N
         raise _build_error(f"{what}: name {call.name!r} begins or ends with whitespace")
     check_name(f"{what}: queue", call.queue)
     rank(call.priority)
-    check_whole(f"{what}: expires_after_ms", call.expires_after_ms, 0, TIME_MS_MAX)
-    check_whole(f"{what}: retry_for_ms", call.retry_for_ms, 0, TIME_MS_MAX)
+    check_duration(f"{what}: expires_after", call.expires_after_ms)
+    check_duration(f"{what}: retry_for", call.retry_for_ms)
     if call.latest_wins:
         check_latest_wins(call.partition, has_own_order=call.order is not None)
     call = call.with_all_limits(templates_not_using(call.all_limits, awaited))

@@ -13,7 +13,7 @@ from itertools import chain
 from typing import TYPE_CHECKING, Any, Literal, Self
 
 import msgspec
-from msgspec.structs import astuple, replace
+from msgspec.structs import asdict, astuple, replace
 
 from coord.aliases import ALIAS, AliasedMeta, Duration
 from coord.workers.gates.conditions import (
@@ -186,7 +186,7 @@ class DeclaredCall(JobTemplate, frozen=True, dict=True):
     @classmethod
     def checking(cls, call: JobTemplate, check: Callable[[Collection[str]], None]) -> Self:
         """Copy a call and attach `check`, which validates the argument names a stage adds."""
-        declared_call = cls(*astuple(call))
+        declared_call = cls(**asdict(call))
         vars(declared_call)["check"] = check  # not a field, so that it is never encoded
         return declared_call
 

@@ -84,7 +84,7 @@ async def start(
     encoded = encode(pipeline)
     if len(encoded) <= SPEC_BYTES_MAX:
         return await _start_small(site, places, encoded, run)
-    async with site.client.session(ttl_ms=DRAFT_TTL_MS) as session:
+    async with site.client.session(ttl=DRAFT_TTL_MS / 1000) as session:
         return await _start_large(site, places, pipeline, run, session)
 
 

@@ -7,7 +7,7 @@ has a key, and for `retry` with `again`, which restarts its stages a second time
 """
 
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
-from datetime import date, timedelta
+from datetime import date
 
 from attrs import evolve
 
@@ -194,13 +194,7 @@ class PipelineStore:
                     pipelines.append((name, run))
         return pipelines[:limit]
 
-    async def wait(
-        self,
-        pipeline: str,
-        timeout_s: float | timedelta | str | None = None,
-        *,
-        timeout: Duration | None = None,
-    ) -> Run:
+    async def wait(self, pipeline: str, timeout: Duration | None = None) -> Run:
         """Wait until a pipeline has ended, with a watch, and return its final progress.
 
         Args:
@@ -211,7 +205,7 @@ class PipelineStore:
             TimeoutError: the pipeline has not ended; it continues.
             UnknownPipeline: there is no such pipeline, or it was deleted.
         """
-        timeout_s = to_seconds("timeout", timeout, timeout_s)
+        timeout_s = to_seconds("timeout", timeout)
         async with time_limit(timeout_s, f"pipeline {pipeline} has not ended"):
             return await self._wait_until_ended(pipeline)
 

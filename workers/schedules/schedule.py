@@ -15,10 +15,9 @@ from typing import TYPE_CHECKING, Any, Literal, Self, TypeAlias, TypeVar
 import msgspec
 
 from coord.aliases import ALIAS, AliasedMeta, Aliases, Duration
-from coord.durations import parse_ms
+from coord.durations import looks_like_months, parse_ms
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
-from coord.unit_warning import looks_like_months
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.fields.type_notes import (
     add_note_headers,
@@ -74,7 +73,7 @@ def rule_of(when: object, zone: str = "UTC") -> Rule:
         case str():
             return Cron(when, zone)
         case timedelta():
-            return Every(when // timedelta(milliseconds=1), zone=zone)
+            return Every(interval_ms=when // timedelta(milliseconds=1), zone=zone)
         case datetime(tzinfo=None):
             raise Misuse(f"at {when}: the time zone is missing", ErrorCode.INVALID_OPTION)
         case datetime():

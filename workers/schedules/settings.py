@@ -301,7 +301,8 @@ def _build_rule(old: Schedule | None, settings: Mapping[str, Any]) -> Rule:
         new_rule: Rule = Cron(line.lower() if line.startswith("@") else line)
     elif "every_ms" in settings:
         new_rule = Every(
-            settings["every_ms"], old_rule.anchor_unix_ms if isinstance(old_rule, Every) else 0
+            interval_ms=settings["every_ms"],
+            anchor_unix_ms=old_rule.anchor_unix_ms if isinstance(old_rule, Every) else 0,
         )
     elif "repeat" in settings:
         new_rule = _build_recurring_rule(settings, old_rule)

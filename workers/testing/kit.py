@@ -74,7 +74,6 @@ class _Common:
         *,
         start: str | datetime = START,
         patience: Duration | None = None,
-        patience_s: float = PATIENCE_S,
         check_flows: bool = True,
         check_failures: bool = False,
         eager: bool = False,
@@ -100,7 +99,7 @@ class _Common:
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
         self._app = app
         self._start = start if isinstance(start, str) else start.isoformat()
-        self._patience_s = to_seconds("patience", patience, patience_s, PATIENCE_S)
+        self._patience_s = to_seconds("patience", patience, PATIENCE_S)
         self._check_flows = check_flows
         self._check_failures = check_failures
         self._is_eager = eager

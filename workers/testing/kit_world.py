@@ -143,7 +143,7 @@ class KitWorld:
             end_unix_ms = self.timer.now_unix_ms() + by_ms
             while (remaining_ms := end_unix_ms - self.timer.now_unix_ms()) > 0:
                 step_ms = min(remaining_ms, self._compute_next_step_ms(remaining_ms))
-                self.cluster.advance(step_ms)
+                self.cluster.advance(by=step_ms / 1000)
                 self.timer.advance(step_ms)
                 await self._run_until_idle(depth)
             if await self.outboxes.take():  # rows that were set aside

@@ -6,5 +6,5 @@ from coord.workers.app.app import App
 app = App()
 argument = int
 
-noop = app.job(name="noop", result_ttl_ms=3_600_000)(small_jobs.noop)
-small_io = app.job(name="small_io", result_ttl_ms=3_600_000)(small_jobs.small_io)
+noop = app.job(name="noop", result_ttl=3600)(small_jobs.noop)
+small_io = app.job(name="small_io", result_ttl=3600)(small_jobs.small_io)

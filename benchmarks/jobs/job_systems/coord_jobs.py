@@ -78,7 +78,7 @@ class CoordJobs:
 
     def result(self, handle: Any) -> object:
         """See JobSystem."""
-        return handle.result(timeout_s=60)
+        return handle.result(timeout=60)
 
     def results(self, wanted: int) -> int:
         """See JobSystem."""

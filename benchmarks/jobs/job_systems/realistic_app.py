@@ -22,11 +22,11 @@ def argument(number: int) -> Order:
     return Order(number=number, customer="ann", items=["tea", "cups"])
 
 
-@app.job(name="noop", result_ttl_ms=3_600_000)
+@app.job(name="noop", result_ttl=3600)
 def noop(order: Order) -> int:
     return small_jobs.noop(order.number)
 
 
-@app.job(name="small_io", result_ttl_ms=3_600_000)
+@app.job(name="small_io", result_ttl=3600)
 def small_io(order: Order) -> int:
     return small_jobs.small_io(order.number)

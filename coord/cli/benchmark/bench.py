@@ -123,7 +123,7 @@ def run_load(plan: LoadPlan, processes: int) -> Report:
 
 
 async def _fill(plan: LoadPlan) -> None:
-    async with aio.connect(plan.endpoints or None, timeout_ms=plan.timeout_ms) as client:
+    async with aio.connect(plan.endpoints or None, timeout=plan.timeout_ms / 1000) as client:
         await fill(client, plan)
 
 

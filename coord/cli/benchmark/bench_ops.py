@@ -91,7 +91,7 @@ def _mixed(client: aio.Client, plan: LoadPlan) -> Operation:
 
 
 async def _keepalive(client: aio.Client, plan: LoadPlan) -> Operation:
-    leases = [(await client.grant(LEASE_TTL_MS)).lease for _ in range(plan.clients)]
+    leases = [(await client.grant(ttl=LEASE_TTL_MS / 1000)).lease for _ in range(plan.clients)]
     return lambda _, place: client.keep_alive(leases[place])
 
 

@@ -88,7 +88,7 @@ async def one_watcher(watch: aio.Watch, plan: LoadPlan, run: Run) -> None:
 async def work(plan: LoadPlan) -> None:
     """Run one plan, communicating over the standard streams."""
     run = Run()
-    async with aio.connect(plan.endpoints or None, timeout_ms=plan.timeout_ms) as client:
+    async with aio.connect(plan.endpoints or None, timeout=plan.timeout_ms / 1000) as client:
         if plan.watch_total:
             watches = [await client.watch(WATCHED, prefix=True) for _ in range(plan.clients)]
             waiting = [one_watcher(watch, plan, run) for watch in watches]

@@ -154,7 +154,7 @@ def console(
     ) -> AsyncIterator[JobStore]:
         as_user = Access(**{**own_access, "user": user, "password": password, "token": token})
         async with aio.connect(
-            endpoints, timeout_ms=timeout_ms, use_reserve=True, **as_user
+            endpoints, timeout=timeout_ms / 1000, use_reserve=True, **as_user
         ) as client:
             yield JobStore(
                 client, places, seal=make_sealer(application.codecs if application else None)

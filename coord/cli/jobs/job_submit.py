@@ -81,8 +81,8 @@ async def submit(
             job,
             new.priority,
             new.when_taken,
-            new.wait_max_ms,
-            quota_wait_ms=new.quota_wait_ms,
+            max_wait=new.wait_max_ms / 1000,
+            quota_wait=new.quota_wait_ms / 1000,
         )
         await store.activity.record("start", "job", job_id, name)
     else:

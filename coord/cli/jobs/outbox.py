@@ -78,7 +78,7 @@ def _with_relay(command: Callable[..., int]) -> Callable[..., int]:
             timeout = given.pop("database_timeout")
             database = given.pop("database")
             relays = [
-                Relay(outbox, database, every_s=every_s, timeout=timeout)
+                Relay(outbox, database, every=every_s, timeout=timeout)
                 for outbox in _outboxes(loaded, database, given.pop("table"))
             ]
             try:

@@ -50,7 +50,7 @@ def grant(client: coord.Client, form: Format, ttl: int, wanted: int) -> None:
         coord lease grant 30
         coord lease grant 0.5
     """
-    reply = client.grant(ttl, wanted)
+    reply = client.grant(ttl=ttl / 1000, lease=wanted)
     if form is Format.JSON:
         print_json({"ID": reply.lease, "TTL": _seconds(reply.ttl_ms), "TTL_ms": reply.ttl_ms})
     elif form is Format.TABLE:

@@ -138,7 +138,7 @@ def deposit(
     invitation = Invitation(parcel.others, secrets.token_bytes(_KEY_BYTES))
     sealed = AESGCM(invitation.key).encrypt(_NONCE, msgspec.msgpack.encode(parcel), None)
     withdraw(client, parcel.name)
-    lease = client.grant(ttl_ms).lease
+    lease = client.grant(ttl=ttl_ms / 1000).lease
     index = _INVITED + parcel.name.encode()
     client.txn(
         success=[
@@ -151,7 +151,7 @@ def deposit(
         client.auth.add_role(invitation.name, [permission("readwrite", invitation.name)])
         client.auth.add_user(invitation.name, password, [invitation.name])
         with log_in(invitation.name, password) as guest:
-            invitation = msgspec.structs.replace(invitation, token=guest.token(ttl_ms))
+            invitation = msgspec.structs.replace(invitation, token=guest.token(ttl=ttl_ms / 1000))
     if certify is not None:
         # Another name than the user's, whom it would log in beyond the token's time.
         pair = certify(f"holder of {invitation.name}")
@@ -169,7 +169,7 @@ def opened(invitation: Invitation, timeout_ms: float) -> Iterator[tuple[JoinBund
     """
     with (
         _access(invitation) as access,
-        connect(invitation.addresses, timeout_ms=timeout_ms, **access) as client,
+        connect(invitation.addresses, timeout=timeout_ms / 1000, **access) as client,
     ):
         try:
             kvs = client.get(invitation.name).kvs

@@ -62,7 +62,7 @@ def list_members(client: coord.Client, form: Format) -> int:
     """
     client.status()  # the login gets the whole timeout, and the leader only a short one
     try:
-        _show(client.members(timeout_ms=_patience_ms()), form)
+        _show(client.members(timeout=_patience_ms() / 1000), form)
     except Unavailable as error:
         answers = client.statuses()
         statuses = {at: answer for at, answer in answers.items() if isinstance(answer, StatusReply)}

@@ -63,7 +63,7 @@ class Operator:
             access_options = Access(**{**access_options, **access_to_members(config)})
         named = addresses or self.addresses or (config.advertise_client,)
         reached = [config.client_tls.reached(address) for address in named]
-        return coord.connect(reached, **{"timeout_ms": self.timeout_ms, **access_options, **other})
+        return coord.connect(reached, timeout=self.timeout_ms / 1000, **{**access_options, **other})
 
     def refuse_plain(self, config: NodeConfig, *addresses: str) -> None:
         """Refuse a member without TLS in a cluster that has it at these or the usual addresses."""
@@ -178,16 +178,16 @@ def replace_stopped(client: coord.Client, name: str, peer: str) -> None:
 def _what_it_lacks(client: coord.Client, config: NodeConfig) -> str:
     at = config.advertise_client
     try:
-        client.get("health", endpoint=at, timeout_ms=ASK_MS)
+        client.get("health", endpoint=at, timeout=ASK_MS / 1000)
     except Refused as error:
         if error.code is not ErrorCode.PERMISSION_DENIED:  # that also takes a current member
             raise
-    status = client.status(at, timeout_ms=ASK_MS)
+    status = client.status(at, timeout=ASK_MS / 1000)
     if status.alarms:
         return ", ".join(status.alarms)
     if any(member.voter and member.node == status.node for member in status.members):
         return ""
-    listed = client.members(timeout_ms=ASK_MS).members
+    listed = client.members(timeout=ASK_MS / 1000).members
     return (
         ""
         if any(e.observer and e.node == status.node for e in listed)

@@ -197,7 +197,7 @@ def _stop_for_new_data(
 def _refuse_running_cluster(operator: Operator, config: NodeConfig) -> None:
     """Refuse while other members could go on without this one, as a second cluster."""
     with operator.connect(config) as client:
-        answers = client.statuses(timeout_ms=min(operator.timeout_ms, ASK_MS)).values()
+        answers = client.statuses(timeout=min(operator.timeout_ms, ASK_MS) / 1000).values()
     own = (config.name, secured(config.advertise_peer))
     running = sorted(
         answer.name

@@ -92,7 +92,7 @@ def _check(client: coord.Client, endpoint: str) -> Health:
 def _causes(client: coord.Client, endpoint: str | None) -> str:
     """Return what a member that fails reads says about its machine and its leader."""
     try:
-        status = client.status(endpoint, timeout_ms=_EXPLAIN_MS)
+        status = client.status(endpoint, timeout=_EXPLAIN_MS / 1000)
     except CoordError:
         return ""
     warnings = "".join(f"; {status.name} {warning}" for warning in member_warnings(status))

@@ -159,7 +159,7 @@ def _members_at(typed: tuple[str, ...], config: NodeConfig) -> tuple[str, ...]:
     if (config.data_dir / IDENTITY_NAME).exists():
         return typed  # already a member: its data folder has the addresses
     addresses = [config.client_tls.reached(address) for address in typed]
-    with coord.connect(addresses, timeout_ms=_ASK_MS, **access_to_members(config)) as client:
+    with coord.connect(addresses, timeout=_ASK_MS / 1000, **access_to_members(config)) as client:
         try:
             members = client.status().members
         except CoordError as error:

@@ -39,7 +39,7 @@ def status(client: coord.Client, form: Format) -> int:
     """
     context = click.get_current_context()
     is_chosen = context.get_parameter_source("timeout_ms") is not ParameterSource.DEFAULT
-    answers = client.statuses(timeout_ms=context.params["timeout_ms"] if is_chosen else None)
+    answers = client.statuses(timeout=context.params["timeout_ms"] / 1000 if is_chosen else None)
     if form is Format.JSON:
         print_json([_as_json(endpoint, answer) for endpoint, answer in sorted(answers.items())])
     elif form is Format.TABLE:

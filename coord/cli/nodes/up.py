@@ -161,7 +161,7 @@ class _Cluster:
     async def _follow_leader(self) -> None:
         """Keep the ready file up to date by asking for the leader regularly, until the end."""
         addresses = [plan.client for plan in self._plans]
-        async with aio.connect(addresses, timeout_ms=ATTEMPT_MS, **self._access) as client:
+        async with aio.connect(addresses, timeout=ATTEMPT_MS / 1000, **self._access) as client:
             while True:
                 leader = ""
                 # Without a leader, the file stays unchanged.
@@ -205,7 +205,7 @@ class _Cluster:
 
     async def _who_greets(self, addresses: list[str]) -> str:
         """Find the leader of a cluster that requires log-ins: the greeting names it without one."""
-        async with aio.connect(addresses, timeout_ms=ATTEMPT_MS, **self._access) as client:
+        async with aio.connect(addresses, timeout=ATTEMPT_MS / 1000, **self._access) as client:
             with contextlib.suppress(Refused):
                 await client.status()
             return client.leader

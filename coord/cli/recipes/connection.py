@@ -32,7 +32,7 @@ _ENDED_BY = {signal.SIGINT: ExitCode.INTERRUPTED, signal.SIGTERM: ExitCode.TERMI
 def _connect(endpoints: str | None, timeout_ms: int) -> AbstractAsyncContextManager[SessionStore]:
     warn_own_store(endpoints)
     use_reserve = click.get_current_context().command.name not in _ADDS_WORK
-    return aio.connect(endpoints, timeout_ms=timeout_ms, use_reserve=use_reserve, **access())
+    return aio.connect(endpoints, timeout=timeout_ms / 1000, use_reserve=use_reserve, **access())
 
 
 @attrs.frozen

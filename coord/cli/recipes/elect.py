@@ -63,7 +63,7 @@ def elect(
             election = Election(client, name + b"/")
             if listen:
                 return await _follow(election)
-            async with client.session(ttl_ms) as session:
+            async with client.session(ttl=ttl_ms / 1000) as session:
                 leadership = await election.campaign(session, value or b"")
                 return await _while_leading(stage, leadership, value or b"", command)
 

@@ -68,13 +68,15 @@ def lock(
         patience_ms = TRY_MS if only_try else wait_ms
         async with aio.connect(endpoints, **access()) as client:
             until = _Until(patience_ms)
-            async with await until.reached(client.session(ttl_ms)) as session:
+            async with await until.reached(client.session(ttl=ttl_ms / 1000)) as session:
                 place = Lock(client, name)
                 try:
                     if only_try:
                         hold = await until.reached(place.try_acquire(session))
                     else:
-                        hold = await place.acquire(session, until.left_ms())
+                        left_ms = until.left_ms()
+                        timeout = None if left_ms is None else left_ms / 1000
+                        hold = await place.acquire(session, timeout=timeout)
                 except Unavailable as error:
                     if not isinstance(error, StillHeld):
                         session.suspend()  # do not wait for an answer when it is closed

@@ -193,7 +193,7 @@ def take(
     connection = connecting(endpoints, timeout_ms)
 
     async def work() -> int:
-        async with connection as client, client.session(ttl_ms) as session:
+        async with connection as client, client.session(ttl=ttl_ms / 1000) as session:
             queue = Queue(client, start, QueueSettings(attempts))
             gate = QueueGate(client, queue.prefix)
             consumer = Consumer(queue, session, f"command-{session.lease:x}", gate)

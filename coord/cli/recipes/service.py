@@ -80,7 +80,7 @@ async def register(
         coord service register search 10.0.0.7:80 --ttl 3 --weight 2 --meta zone=north
     """
     instance = Instance(address, weight, _metadata(meta))
-    async with Registry(client, prefix).register(name, instance, ttl_ms=ttl_ms) as presence:
+    async with Registry(client, prefix).register(name, instance, ttl=ttl_ms / 1000) as presence:
         if form is Format.JSON:
             print_json({"service": name, "lease": presence.lease, **_builtins(instance)})
         elif form is Format.TABLE:

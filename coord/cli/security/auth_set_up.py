@@ -67,7 +67,7 @@ def set_up(
     """
     passwords = _read_passwords(users_folder or folder)
     given: dict[str, Any] = {**access(), "user": "", "password": None}
-    connect: Connect = partial(coord.connect, endpoints, timeout_ms=timeout_ms, **given)
+    connect: Connect = partial(coord.connect, endpoints, timeout=timeout_ms / 1000, **given)
     with _connect_root(connect, passwords[ROOT]) as root:
         unmanaged = {name for name in passwords if not root.get(MANAGED + name).kvs}
         existing = unmanaged & {user.name for user in root.auth.users()}

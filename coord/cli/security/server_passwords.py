@@ -73,7 +73,7 @@ class ServerPasswords:
         """Connect to its cluster."""
         url = read_connection(str(self.machine.connection("root")))
         access: dict[str, Any] = {**url.access, "user": user, "password": password}
-        return coord.connect(url.addresses, timeout_ms=self.timeout_ms, **access)
+        return coord.connect(url.addresses, timeout=self.timeout_ms / 1000, **access)
 
     @contextmanager
     def reader(self, root: coord.Client | None = None) -> Iterator[coord.Client]:
@@ -224,7 +224,7 @@ def _late(client: coord.Client, names: set[str], revision: int) -> list[str]:
     until_s = time.monotonic() + _FOLLOW_S
     with client.watch(_SEEN, prefix=True, start_revision=revision) as changes:
         while names and (left_s := until_s - time.monotonic()) > 0:
-            batch = changes.take(timeout_ms=1000 * left_s)
+            batch = changes.take(timeout=left_s)
             for kv in (event.kv for event in batch.events) if batch else ():
                 if kv.value.isdigit() and int(kv.value) >= revision:
                     names = names - {kv.key.removeprefix(_SEEN).decode(errors="replace")}

@@ -214,7 +214,7 @@ def _sync(server: ServerPasswords, *, follow: bool) -> None:
             if not follow:
                 return
             with client.watch(NOW, prefix=True, start_revision=revision + 1) as changes:
-                changes.take(timeout_ms=_AGAIN_MS)
+                changes.take(timeout=_AGAIN_MS / 1000)
 
 
 @user.command(name="remove")

@@ -52,7 +52,7 @@ def add_users(
     """
     passwords = changes.passwords if changes else machine.passwords()
     with _private_member(machine, name, peer, folder) as address:
-        connect = partial(coord.connect, address, timeout_ms=_TIMEOUT_MS, user="", password="")
+        connect = partial(coord.connect, address, timeout=_TIMEOUT_MS / 1000, user="", password="")
         require_log_ins(connect, passwords, space)
         if changes is None:
             return
@@ -100,7 +100,7 @@ def _private_member(machine: Machine, name: str, peer: str, folder: Path) -> Ite
 
 
 def _wait_until_started(member: subprocess.Popen[bytes], address: str) -> bool:
-    with coord.connect(address, timeout_ms=_PROBE_MS, user="", password="") as client:
+    with coord.connect(address, timeout=_PROBE_MS / 1000, user="", password="") as client:
         for _ in range(_PROBES_MAX):
             try:
                 client.status()

@@ -51,7 +51,7 @@ def wait_until_working(machine: Machine, wanted: Server, started: list[str]) -> 
         NotDone: one of the started services does not work; they all stay as they are.
     """
     root = str(machine.connection("root"))
-    with coord.connect(root, timeout_ms=_MEMBER_MS) as client:
+    with coord.connect(root, timeout=_MEMBER_MS / 1000) as client:
         with _work_of(machine, wanted.services[0]):
             _list_address(client, wanted)
             client.get("health", endpoint=wanted.client)
@@ -108,7 +108,7 @@ async def _wait_for_worker(root: str, space: str) -> None:
     try:
         async with (
             asyncio.timeout(_WORKER_S),
-            aio.connect(root, timeout_ms=_MEMBER_MS) as client,
+            aio.connect(root, timeout=_MEMBER_MS / 1000) as client,
             client.watch(places.workers, prefix=True) as watch,
         ):
             if await read_holds(client, places):

@@ -84,7 +84,7 @@ def connection(
 def _copy_user(machine: Machine, user: str, name: str) -> str:
     """Create a user with the roles of another or of its latest generation; return the password."""
     password = generate_password()
-    with coord.connect(str(machine.connection("root")), timeout_ms=_TIMEOUT_MS) as root:
+    with coord.connect(str(machine.connection("root")), timeout=_TIMEOUT_MS / 1000) as root:
         existing = {account.name: account.roles for account in root.auth.users()}
         is_generation = split_generation(name)[0] == user
         roles = choose_roles(name, existing) if is_generation else root.auth.user(user).roles
@@ -119,7 +119,7 @@ def _client_addresses(machine: Machine, user: str) -> tuple[str, ...]:
 
     def ask() -> tuple[str, ...] | None:
         try:
-            with coord.connect(str(file), timeout_ms=_TIMEOUT_MS) as client:
+            with coord.connect(str(file), timeout=_TIMEOUT_MS / 1000) as client:
                 members = client.status().members
         except Refused as error:
             if error.code is not ErrorCode.LOG_IN_FAILED:

@@ -29,28 +29,17 @@ BLOCKED_MS_MAX = 600_000.0
 """How long sessions survive a blocked event loop by default; a loop that hangs must lose them."""
 
 
-def check_blocked(blocked_ms_max: object) -> None:
-    """Check a limit for a blocked event loop.
-
-    Raises:
-        Misuse: `blocked_ms_max` is not a number of 0 or more.
-    """
-    if not isinstance(blocked_ms_max, int | float) or not blocked_ms_max >= 0:
-        detail = (
-            "blocked_ms_max must be a number of milliseconds, 0 or more; got "
-            f"{blocked_ms_max!r:.100}"
-        )
+def check_blocked(blocked_ms_max: float) -> None:
+    """Raise Misuse if the limit for a blocked event loop is negative."""
+    if blocked_ms_max < 0:
+        detail = f"max_blocked must be 0 or more; got {blocked_ms_max / 1000:g} s"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
 
 
-def check_timeout(timeout_ms: object) -> None:
-    """Check a timeout.
-
-    Raises:
-        Misuse: `timeout_ms` is not a number above 0.
-    """
-    if not isinstance(timeout_ms, int | float) or not timeout_ms > 0:
-        detail = f"timeout_ms must be a number of milliseconds above 0; got {timeout_ms!r:.100}"
+def check_timeout(timeout_ms: float) -> None:
+    """Raise Misuse if a timeout is not above 0."""
+    if not timeout_ms > 0:
+        detail = f"timeout must be more than 0; got {timeout_ms / 1000:g} s"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
 
 

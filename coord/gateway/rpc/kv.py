@@ -102,7 +102,7 @@ async def read_all(request: Message, client: Client, seen: int = 0) -> RangeRepl
         if reply.revision >= seen:
             return reply
         try:
-            return await client.get(wanted.key, timeout_ms=CATCH_UP_MS, **options)
+            return await client.get(wanted.key, timeout=CATCH_UP_MS / 1000, **options)
         except Unavailable:
             return reply
 

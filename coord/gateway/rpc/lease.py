@@ -27,7 +27,7 @@ class Lease:
         """Create a lease; the answer has the granted time to live."""
         ttl_s = max(min(request.TTL, _TTL_S_MAX + 1), TTL_S_MIN)
         granted, revision = await asyncio.gather(
-            caller.client.grant(ttl_ms=ttl_s * 1000, lease=request.ID), caller.revision()
+            caller.client.grant(ttl=ttl_s, lease=request.ID), caller.revision()
         )
         header = caller.member.header(revision)
         return _Grant(header=header, ID=granted.lease, TTL=granted.ttl_ms // 1000)

@@ -66,7 +66,7 @@ async def _left_on_failure(client: Client, name: bytes, place: Place) -> AsyncIt
 async def enter(client: Client, name: bytes, lease: int, value: bytes = b"") -> Place:
     """Join a line at the end; an existing key with the same lease keeps its place."""
     if not lease:
-        lease = (await client.grant(LEASE_MS)).lease
+        lease = (await client.grant(ttl=LEASE_MS / 1000)).lease
     key = prefix_of(name) + f"{lease:x}".encode()
     join = client.txn([ops.missing(key)], [ops.put(key, value, lease=lease)], [ops.get(key)])
     joining = asyncio.ensure_future(join)

@@ -90,14 +90,18 @@ class Campaign:
         await self._disturb()
         self._over = True
         await asyncio.gather(*writing)
-        async with aio.connect(self._cluster.endpoints, timeout_ms=_REQUEST_TIMEOUT_MS) as client:
+        async with aio.connect(
+            self._cluster.endpoints, timeout=_REQUEST_TIMEOUT_MS / 1000
+        ) as client:
             store = await _read_all(client)
         await self._let_watchers_finish(watching, len(store))
         return self._report(store)
 
     async def _write(self, number: int, record: WriterRecord) -> None:
         count = 0
-        async with aio.connect(self._cluster.endpoints, timeout_ms=_REQUEST_TIMEOUT_MS) as client:
+        async with aio.connect(
+            self._cluster.endpoints, timeout=_REQUEST_TIMEOUT_MS / 1000
+        ) as client:
             while not self._over:
                 key = _PREFIX + b"%02d/%08d" % (number, count)
                 count += 1

@@ -91,8 +91,8 @@ class Campaign:
         """Enqueue jobs and kill processes for the planned time, wait for the jobs, and check."""
         endpoints = self._cluster.endpoints
         async with (
-            aio.connect(endpoints, timeout_ms=REQUEST_TIMEOUT_MS) as client,
-            aio.connect(endpoints, timeout_ms=REQUEST_TIMEOUT_MS) as watch_client,
+            aio.connect(endpoints, timeout=REQUEST_TIMEOUT_MS / 1000) as client,
+            aio.connect(endpoints, timeout=REQUEST_TIMEOUT_MS / 1000) as watch_client,
         ):
             serving = self._observer.serving
             nemesis = Nemesis(self._plan, self._cluster, self._fleet, client, serving, self._say)
@@ -126,7 +126,9 @@ class Campaign:
         await limits.set(jobs.LIMIT, FEW)
         await limits.set(PACED_LIMIT, PACED)
         job = Job("tick", attempts_max=100, backoff=jobs.QUICKLY)
-        tick = Schedule("tick", job, Every(TICK_MS), queue=jobs.QUEUE, overlap=Overlap.ALLOW)
+        tick = Schedule(
+            "tick", job, Every(interval_ms=TICK_MS), queue=jobs.QUEUE, overlap=Overlap.ALLOW
+        )
         await ScheduleStore(client).set(tick)
         for _ in range(self._plan.workers):
             self._fleet.start()

@@ -175,7 +175,7 @@ def _pipeline(rng: Random, *, fails: bool) -> Pipeline:
         for _ in range(PIPELINE_JOBS)
     ]
     if fails:
-        calls[PIPELINE_JOBS // 4] = jobs.hopeless.options(priority=5, attempts_max=1).call(
+        calls[PIPELINE_JOBS // 4] = jobs.hopeless.options(priority=5, max_attempts=1).call(
             jobs.NO_NUMBER
         )
     return Pipeline("stopped", (Stage("work", listed(*calls)),))

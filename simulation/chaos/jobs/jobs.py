@@ -37,7 +37,7 @@ QUICKLY = Backoff(base_ms=50, factor=1.5, max_ms=500)
 app = App()
 
 
-@app.job(queue=QUEUE, attempts_max=100, backoff=QUICKLY)
+@app.job(queue=QUEUE, max_attempts=100, backoff=QUICKLY)
 def work(ctx: Context, number: int, sleep_ms: int = 0, failures: int = 0) -> int:
     """Run for `sleep_ms`, fail in the first `failures` attempts, and return the number."""
     _note("begin", number, ctx)
@@ -48,14 +48,14 @@ def work(ctx: Context, number: int, sleep_ms: int = 0, failures: int = 0) -> int
     return number
 
 
-@app.job(queue=QUEUE, attempts_max=3, backoff=QUICKLY)
+@app.job(queue=QUEUE, max_attempts=3, backoff=QUICKLY)
 def hopeless(ctx: Context, number: int) -> None:
     """Fail in every attempt."""
     _note("begin", number, ctx)
     raise RuntimeError("this job never succeeds")
 
 
-@app.job(queue=QUEUE, attempts_max=100, backoff=QUICKLY)
+@app.job(queue=QUEUE, max_attempts=100, backoff=QUICKLY)
 def crashing(ctx: Context, number: int) -> int:
     """Kill its own process in the first attempt."""
     _note("begin", number, ctx)
@@ -65,7 +65,7 @@ def crashing(ctx: Context, number: int) -> int:
     return number
 
 
-@app.job(queue=QUEUE, attempts_max=3, backoff=QUICKLY)
+@app.job(queue=QUEUE, max_attempts=3, backoff=QUICKLY)
 def poison(ctx: Context, number: int) -> None:
     """Kill the whole worker, as at the memory limit of a container."""
     _note("begin", number, ctx)
@@ -104,7 +104,7 @@ def _ps(column: str, pid: int) -> str:
     return subprocess.check_output(["ps", "-ww", "-o", f"{column}=", "-p", str(pid)], text=True)
 
 
-@app.job(queue=QUEUE, attempts_max=100, backoff=QUICKLY, result_ttl_ms=600_000)
+@app.job(queue=QUEUE, max_attempts=100, backoff=QUICKLY, result_ttl=600)
 def tick(ctx: Context) -> None:
     """The job of the schedule."""
     _note("begin", NO_NUMBER, ctx)
@@ -160,13 +160,13 @@ def settle() -> None:
     """A last step: it starts only when all results are recorded. A sleep that is over would not."""
 
 
-@durable_app.job(queue=QUEUE, attempts_max=100, backoff=QUICKLY)
+@durable_app.job(queue=QUEUE, max_attempts=100, backoff=QUICKLY)
 def part(parent: str, index: int) -> int:
     """A child of a durable function."""
     return index
 
 
-@durable_app.job(queue=QUEUE, attempts_max=100, backoff=QUICKLY)
+@durable_app.job(queue=QUEUE, max_attempts=100, backoff=QUICKLY)
 def durable(flow: Flow, number: int) -> tuple[int, list[str]]:
     """Return the number, by way of a signal and children, and the results of four steps."""
     results = [flow.step(act, flow, number), flow.step(act, flow, number)]
@@ -184,7 +184,7 @@ def durable(flow: Flow, number: int) -> tuple[int, list[str]]:
     return signalled_number, results
 
 
-@durable_app.job(queue=QUEUE, attempts_max=100, backoff=QUICKLY)
+@durable_app.job(queue=QUEUE, max_attempts=100, backoff=QUICKLY)
 async def durable_tasks(flow: AsyncFlow, number: int) -> tuple[int, list[str]]:
     """Like `durable`, with all of it at the same time."""
 

@@ -86,7 +86,7 @@ def make_call(kind: Kind, number: int, luck: Random) -> Call[Any]:
     """Return a job of this kind."""
     match kind:
         case Kind.DELAYED:
-            late = jobs.work.options(delay_ms=luck.randint(20, DELAY_MS_MAX))
+            late = jobs.work.options(delay=luck.randint(20, DELAY_MS_MAX) / 1000)
             return late.call(number)
         case Kind.FAILING:
             return jobs.work.call(number, failures=luck.randint(1, 3))

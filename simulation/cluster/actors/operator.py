@@ -142,7 +142,7 @@ class Operator:
 
     async def _replace(self, client: Client, host: MemberHost, is_to_be_emptied: bool) -> None:
         await self._insist(
-            lambda: client.replace_member(host.name, timeout_ms=_ASK_MS),
+            lambda: client.replace_member(host.name, timeout=_ASK_MS / 1000),
             enough=lambda: host.process is not None,  # it has returned: only the answer was lost
         )
         if is_to_be_emptied and host.has_lost:  # not if it has already rejoined with a new disk
@@ -154,7 +154,7 @@ class Operator:
         options = host.options
         assert options is not None
         await self._insist(
-            lambda: client.add_member(options.name, options.address, timeout_ms=_ASK_MS)
+            lambda: client.add_member(options.name, options.address, timeout=_ASK_MS / 1000)
         )
         host.start()
 
@@ -187,7 +187,7 @@ class Operator:
         if action.announced:
             await self._insist(
                 lambda: client.add_member(
-                    host.name, address, learner=action.observer, timeout_ms=_ASK_MS
+                    host.name, address, learner=action.observer, timeout=_ASK_MS / 1000
                 )
             )
         host.options = JoinOptions(
@@ -210,7 +210,7 @@ class Operator:
         removed_node = host.holds
         self._losses.leaving.add(removed_node)
         self._unwanted.add(host.id)
-        ask = lambda: client.remove_member(host.name, timeout_ms=_ASK_MS)  # noqa: E731
+        ask = lambda: client.remove_member(host.name, timeout=_ASK_MS / 1000)  # noqa: E731
         if not await self._insist(ask, _PATIENCE_S):
             # If it was removed after all, the member will report it.
             self._unwanted.discard(host.id)
@@ -224,7 +224,7 @@ class Operator:
 
     async def _promote(self, client: Client, host: MemberHost) -> None:
         await self._insist(
-            lambda: client.promote_member(host.name, timeout_ms=_ASK_MS), _PATIENCE_S
+            lambda: client.promote_member(host.name, timeout=_ASK_MS / 1000), _PATIENCE_S
         )
 
     async def _move(self, client: Client, host: MemberHost, is_announced: bool) -> None:
@@ -233,7 +233,7 @@ class Operator:
         self._moves[host.id] += 1
         address = peer_address(host.id, self._moves[host.id])
         host.crash()
-        ask = lambda: client.move_member(host.name, address, timeout_ms=_ASK_MS)  # noqa: E731
+        ask = lambda: client.move_member(host.name, address, timeout=_ASK_MS / 1000)  # noqa: E731
         if is_announced:
             await self._insist(ask, _GOES_S)  # fails if too few members are left without it
         if host.options is not None:

@@ -101,7 +101,7 @@ class Program:
     async def _write(self, client: Client) -> None:
         if self.quiet:
             return
-        self.leases.append((await client.grant(ttl_ms=100)).lease)
+        self.leases.append((await client.grant(ttl=0.1)).lease)
         key = _PREFIX + b"%d" % self._rng.randrange(8)
         value = self._rng.randbytes(8)
         is_last = self._stopping

@@ -109,14 +109,16 @@ class Application:
         options: dict[str, Any] = {
             "name": function.name,
             "queue": function.queue,
-            "attempts_max": function.attempts_max,
+            "max_attempts": function.attempts_max,
             "backoff": _BACKOFF,
             "limits": function.limits,
             "unique": function.unique,
             "order": Order("account.{account}", function.on_dead) if function.on_dead else None,
         }
         if function.batch:
-            self.app.batch(_Item, size=function.batch, wait_ms=function.wait_ms, **options)(batch)
+            self.app.batch(_Item, size=function.batch, wait=function.wait_ms / 1000, **options)(
+                batch
+            )
         else:
             self.app.job(**options)(durable if function.is_durable else plain)
 
@@ -168,11 +170,11 @@ class Application:
         job = self.app.job_type(request.function.name).options(
             queue=request.queue,
             priority=request.priority,
-            delay_ms=request.delay_ms,
-            expires_after_ms=request.expires_after_ms,
+            delay=request.delay_ms / 1000,
+            expires_after=request.expires_after_ms / 1000,
         )
         if request.retry_for_ms:
-            job = job.options(retry_for_ms=request.retry_for_ms)
+            job = job.options(retry_for=request.retry_for_ms / 1000)
         return job.call(label=request.label, key=request.key, account=request.account)
 
     # --- what the functions do ------------------------------------------------------------------
@@ -216,7 +218,7 @@ class Application:
         roll = self._rng.random()
         if roll > 0.3 and self._record.requests[start.label].retry_for_ms:
             start.fate = StartOutcome.FAILED
-            raise Retry("on purpose", after_ms=self._rng.choice((None, 1, 20, 300)))
+            raise Retry("on purpose", after=self._rng.choice((None, 0.001, 0.02, 0.3)))
         if roll < 0.12:
             start.fate = StartOutcome.FAILED
             raise Retry("on purpose")
@@ -225,7 +227,7 @@ class Application:
             raise NoRetry("on purpose")
         if roll < 0.19:
             start.fate = StartOutcome.SNOOZED
-            raise Snooze(self._rng.randrange(200))
+            raise Snooze(after=self._rng.randrange(200) / 1000)
 
     def _may_breed(self, start: Start, rng: Random) -> bool:
         """Decide at random whether a job creates another; one created by a job never does."""

@@ -57,7 +57,7 @@ class Deployments:
         store = self._manifests
         name = rng.choice([*_VALUES])
         value = rng.choice(_VALUES[name])
-        change = {"rule": Every(value)} if name == "every_ms" else {name: value}
+        change = {"rule": Every(interval_ms=value)} if name == "every_ms" else {name: value}
         self._declared = replace(self._declared, **change)
         source: list[Definition[Any]] = [store.schedules.definition(self._declared, ())]
         for gate in plan.gates:

@@ -55,12 +55,12 @@ async def _plain(key: str) -> None:
 
 
 def _delay_in_a_pipeline() -> None:
-    listed(App().job(delay_ms=1)(_plain).call("a"))
+    listed(App().job(delay=0.001)(_plain).call("a"))
 
 
 def _delay_in_a_schedule() -> None:
-    call = App().job(delay_ms=1)(_plain).call("a")
-    check_schedule(schedule_for("s", Every(1_000), call.new_job(0)))
+    call = App().job(delay=0.001)(_plain).call("a")
+    check_schedule(schedule_for("s", Every(interval_ms=1_000), call.new_job(0)))
 
 
 def _debounce_with_order() -> None:
@@ -74,7 +74,7 @@ def _durable_batch() -> None:
     def item(key: str) -> str:
         return key
 
-    declare: Callable[..., object] = App().batch(item, size=2, wait_ms=0)
+    declare: Callable[..., object] = App().batch(item, size=2, wait=0)
     declare(durable)
 
 

@@ -48,7 +48,7 @@ class _Machine:
         record.lives[name] = Life(number, frozenset(app.names), is_old)
         crew = PoolSettings("inline:app", slots=seat.slots, cancel_grace_ms=150)
         settings = WorkerSettings(
-            name, crew, seat.queues, seat.fair, seat.ttl_ms,
+            name, crew, seat.queues, seat.fair, ttl_ms=seat.ttl_ms,
             grace_s=0.1, places=Places(), hand_back_s=0.5, cleanup_s=0.1,
         )  # fmt: skip
 

@@ -198,7 +198,7 @@ class GatedNights:
             Schedule.of_pipeline(
                 name,
                 Pipeline(name, stages, fail_fast=self._rng.random() < 0.3),
-                Every(every_ms, START_UNIX_MS + every_ms),
+                Every(interval_ms=every_ms, anchor_unix_ms=START_UNIX_MS + every_ms),
                 overlap=Overlap.QUEUE_ALL,
                 keep_runs=10,
             )

@@ -27,7 +27,6 @@ from coord.protocol.requests import (
     DeleteReply,
     ErrorReply,
     GiveBackReply,
-    LeaseGrant,
     LeaseGrantReply,
     LeaseKeepAlive,
     LeaseKeepAliveReply,
@@ -183,9 +182,9 @@ class LinkedClient:
         """See Client.give_back."""
         return await self._write(ops.give_back(key, create_revision), GiveBackReply)
 
-    async def grant(self, ttl_ms: int, lease: int = 0) -> LeaseGrantReply:
+    async def grant(self, *, ttl: float, lease: int = 0) -> LeaseGrantReply:
         """See Client.grant."""
-        return await self._write(LeaseGrant(ttl_ms, lease), LeaseGrantReply)
+        return await self._write(ops.grant(ttl=ttl, lease=lease), LeaseGrantReply)
 
     async def revoke(self, lease: int) -> LeaseRevokeReply:
         """See Client.revoke."""
@@ -236,28 +235,27 @@ class LinkedClient:
         return self._cluster._carrier(link, (sources, lease, target), sink)
 
     @contextlib.asynccontextmanager
-    async def session(self, ttl_ms: int = 10_000) -> AsyncIterator[LinkedSession]:
+    async def session(self, *, ttl: float = 10) -> AsyncIterator[LinkedSession]:
         """See Client.session; it is lost a time to live after its last renewal was sent."""
         loop = asyncio.get_running_loop()
-        ttl_s = ttl_ms / 1000
-        until_s = loop.time() + ttl_s
+        until_s = loop.time() + ttl
         lost = Lost(lambda: loop.time() >= until_s)
-        lease = (await self.grant(ttl_ms)).lease
+        lease = (await self.grant(ttl=ttl)).lease
 
         async def renew() -> None:
             nonlocal until_s
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout_at(until_s) as trusted:
-                    await asyncio.sleep(ttl_s / _RENEWALS)
+                    await asyncio.sleep(ttl / _RENEWALS)
                     while not lost.is_set():
                         sent_s = loop.time()
                         with contextlib.suppress(MaybeDone):
                             kept = await self._write(LeaseKeepAlive(lease), LeaseKeepAliveReply)
                             if kept.ttl_ms <= 0 or lost.is_set():
                                 break
-                            until_s = sent_s + ttl_s
+                            until_s = sent_s + ttl
                             trusted.reschedule(until_s)
-                            await asyncio.sleep(ttl_s / _RENEWALS)
+                            await asyncio.sleep(ttl / _RENEWALS)
             lost.set()
 
         renewing = asyncio.create_task(renew(), name="renew the lease")

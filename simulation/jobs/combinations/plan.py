@@ -256,7 +256,7 @@ def draw_condition(
             QueueSize(queue, rng.randint(3, 8)),
             QueueSize(queue, rng.randint(3, 8)),
             QueueSize(queue, 1, rng.choice(("later", "dead", "parked", "held", "claimable"))),
-            Waited(queue, rng.choice((100, 700))),
+            Waited(queue, for_ms=rng.choice((100, 700))),
             Signal(SIGNAL),
             Time(START_UNIX_MS + rng.randrange(1, FAULTS_END_MS + 1_000)),
         ]

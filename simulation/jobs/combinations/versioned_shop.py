@@ -183,7 +183,7 @@ class _Shop:
         with MortalKit(self._app, start.isoformat(), self._dies, []) as kit:
             cluster = kit._world.cluster
             cluster.number = state.cluster
-            cluster.advance(by_ms=state.elapsed_ms)
+            cluster.advance(by=state.elapsed_ms / 1000)
             if state.snapshot:
                 loader = SnapshotLoader()
                 loader.feed(state.snapshot)

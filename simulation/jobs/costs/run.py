@@ -55,11 +55,11 @@ class _PatientClient(LinkedClient):
 
     _sure_until_ms = 0.0
 
-    def session(self, ttl_ms: int = 10_000) -> Any:
+    def session(self, *, ttl: float = 10) -> Any:
         """See Client.session."""
-        return Session(cast(LeaseClient, self), ttl_ms, 0, None, patient=True)
+        return Session(cast(LeaseClient, self), round(ttl * 1000), 0, None, patient=True)
 
-    async def revoke(self, lease: int, timeout_ms: float | None = None) -> LeaseRevokeReply:
+    async def revoke(self, lease: int, timeout: float | None = None) -> LeaseRevokeReply:
         """See Client.revoke."""
         return await self._write(LeaseRevoke(lease), LeaseRevokeReply)
 

@@ -134,7 +134,7 @@ async def passing_slots(
 ) -> AsyncIterator[HandWorker]:
     """Yield a worker that follows the steward's permits, as `complete_all` requires."""
     places = Places()
-    lease = (await client.grant(LEASE_MS)).lease
+    lease = (await client.grant(ttl=LEASE_MS / 1000)).lease
     async with Requests(client, places.permits) as permits:
         following = asyncio.create_task(permits.run())
         try:

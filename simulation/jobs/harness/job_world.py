@@ -73,7 +73,7 @@ class JobWorld:
     async def claim(self, worker: str = "w", queue: str = "q") -> KeyValue | None:
         """Let a worker claim one job."""
         if worker not in self.sessions:
-            self.sessions[worker] = await self.client.session(TTL_MS)
+            self.sessions[worker] = await self.client.session(ttl=TTL_MS / 1000)
         at = self.places.queue(queue)
         lease = self.sessions[worker].lease
         claimed = await self.client.claim(at.ready, at.held_by(worker), lease)

@@ -55,7 +55,7 @@ class PipelineWorld:
 
     async def worker(self) -> HandWorker:
         """Return a new worker, with a session that does not end."""
-        session = await self.client.session(ttl_ms=1_000_000)
+        session = await self.client.session(ttl=1000)
         return HandWorker(self.client, session.lease, self.places)
 
     async def advance(self, by_ms: int) -> None:

@@ -136,7 +136,7 @@ class ScheduleWorld:
     async def hold(self, queue: str = "default", worker: str = "w") -> JobId:
         """Claim the first job of a queue."""
         at = PLACES.queue(queue)
-        session = await self.cluster.client().session(ttl_ms=3_600_000)
+        session = await self.cluster.client().session(ttl=3600)
         claimed = await self.client.claim(at.ready, at.held_by(worker), session.lease)
         return JobId(queue, claimed.kvs[0].key.rpartition(b"/")[2].decode())
 

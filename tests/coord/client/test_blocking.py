@@ -82,7 +82,7 @@ def test_a_watch_is_an_iterator() -> None:
 def test_take_gives_up_when_the_time_has_passed() -> None:
     client, _ = connected()
     with client, client.watch("k") as watch:
-        assert watch.take(timeout_ms=1) is None
+        assert watch.take(timeout=0.001) is None
 
 
 def test_canceling_ends_the_iteration_of_another_thread() -> None:
@@ -110,7 +110,7 @@ def test_the_error_that_ends_a_watch_is_raised() -> None:
 def test_a_session_is_kept_and_revoked_at_the_end() -> None:
     client, node = connected()
     with client:
-        with client.session(5_000) as session:
+        with client.session(ttl=5) as session:
             client.put("me", lease=session.lease)
             assert node.store.lease_count == 1
         assert node.store.lease_count == 0
@@ -121,7 +121,7 @@ def test_session_loss_wakes_its_waiters() -> None:
     client, node = connected()
     told = threading.Event()
     with client:
-        session = client.session(300, on_lost=told.set)
+        session = client.session(ttl=0.3, on_lost=told.set)
         node.apply(WriteFrame(1, 0, 1, (LeaseRevoke(session.lease),)))
         assert session.lost.wait(TIMEOUT_S)
         assert told.wait(TIMEOUT_S)
@@ -166,7 +166,7 @@ def test_a_callback_that_waits_for_the_client_is_refused_instead_of_hanging() ->
         told.set()
 
     with client:
-        session = client.session(300, on_lost=on_lost)
+        session = client.session(ttl=0.3, on_lost=on_lost)
         node.apply(WriteFrame(1, 0, 1, (LeaseRevoke(session.lease),)))
         assert told.wait(TIMEOUT_S)
     assert len(found) == 1

@@ -66,7 +66,7 @@ def test_a_thousand_puts_at_once_share_few_frames() -> None:
 
 def test_deletes_transactions_claims_and_leases_reach_the_store() -> None:
     async def script(client: Client, _: InstantNode) -> None:
-        lease = (await client.grant(60_000)).lease
+        lease = (await client.grant(ttl=60)).lease
         await client.txn(
             compare=[ops.missing("jobs/1")],
             success=[ops.put("jobs/1", "a"), ops.put("jobs/2", "b")],
@@ -143,7 +143,7 @@ def test_watch_survives_a_broken_connection() -> None:
             if at % 3 == 0:
                 node.channels[0].cut()
         while len(seen) < 20:
-            batch = await watch.take(2_000)
+            batch = await watch.take(timeout=2)
             assert batch is not None
             seen += [e.kv.value for e in batch.events]
         assert seen == [b"%d" % at for at in range(20)]
@@ -214,7 +214,7 @@ def test_abandoning_watch_creation_leaves_no_watch_behind() -> None:
 def test_take_returns_nothing_when_the_time_passes() -> None:
     async def script(client: Client, _: InstantNode) -> None:
         watch = await client.watch("k")
-        assert await watch.take(1) is None
+        assert await watch.take(timeout=0.001) is None
         assert not watch.ended
 
     run(script)
@@ -222,7 +222,7 @@ def test_take_returns_nothing_when_the_time_passes() -> None:
 
 def test_a_session_holds_its_keys_until_closed() -> None:
     async def script(client: Client, _: InstantNode) -> None:
-        async with client.session(5_000) as session:
+        async with client.session(ttl=5) as session:
             await client.put("me", "here", lease=session.lease)
             assert not session.lost.is_set()
         assert (await client.get("me")).kvs == ()
@@ -233,7 +233,7 @@ def test_a_session_holds_its_keys_until_closed() -> None:
 
 def test_a_session_outlives_its_time_to_live_while_it_is_kept() -> None:
     async def script(client: Client, node: InstantNode) -> None:
-        async with client.session(150) as session:
+        async with client.session(ttl=0.15) as session:
             try:
                 async with asyncio.timeout(0.5):
                     await session.lost.wait()
@@ -250,7 +250,7 @@ def test_a_session_outlives_its_time_to_live_while_it_is_kept() -> None:
 def test_a_revoked_session_is_lost_at_the_next_renewal() -> None:
     async def script(client: Client, node: InstantNode) -> None:
         told: list[str] = []
-        session = await client.session(300, on_lost=lambda: told.append("lost"))
+        session = await client.session(ttl=0.3, on_lost=lambda: told.append("lost"))
         node.apply(WriteFrame(1, 0, 1, (LeaseRevoke(session.lease),)))
         async with asyncio.timeout(2):
             await session.lost.wait()
@@ -265,7 +265,7 @@ def test_closing_the_client_closes_its_sessions_and_watches() -> None:
 
     async def script(client: Client, node: InstantNode) -> None:
         nodes.append(node)
-        session = await client.session(5_000)
+        session = await client.session(ttl=5)
         await client.put("me", lease=session.lease)
         watch = await client.watch("other")
         await client.close()
@@ -284,9 +284,9 @@ def test_closing_the_client_closes_its_sessions_and_watches() -> None:
 def test_with_nobody_there_a_request_ends_at_its_deadline_as_unavailable() -> None:
     async def script(client: Client, _: InstantNode) -> None:
         with pytest.raises(Unavailable):
-            await client.put("k", timeout_ms=50)
+            await client.put("k", timeout=0.05)
         with pytest.raises(Unavailable):
-            await client.get("k", timeout_ms=50)
+            await client.get("k", timeout=0.05)
 
     run(script, at=NOBODY)
 
@@ -357,20 +357,20 @@ def test_a_forked_process_cannot_use_the_client_and_disturbs_nobody() -> None:
             told = [loop.run_until_complete(use()), asyncio.run(use())]
             loop.run_until_complete(client.close())
             with pytest.raises(Misuse):
-                loop.run_until_complete(watch.take(5_000))
+                loop.run_until_complete(watch.take(timeout=5))
             ended = all("parent process" in each for each in told)
         finally:
             os._exit(0 if ended else 1)
     assert os.waitpid(child, 0)[1] == 0
     assert loop.run_until_complete(use()) == "done"
-    assert loop.run_until_complete(watch.take(5_000)) is not None
+    assert loop.run_until_complete(watch.take(timeout=5)) is not None
     loop.run_until_complete(client.close())
     loop.close()
 
 
 def test_statuses_tell_which_nodes_do_not_answer() -> None:
     async def script(client: Client, _: InstantNode) -> None:
-        answers = await client.statuses(timeout_ms=50)
+        answers = await client.statuses(timeout=0.05)
         assert list(answers) == [NOBODY]
         assert isinstance(answers[NOBODY], CoordError)
 

@@ -50,8 +50,8 @@ def test_session_loss_after_a_suspend_is_visible_before_the_loop_runs() -> None:
         )
         async with (
             Client(settings) as client,
-            client.session(ttl_ms=60_000) as session,
-            Latch(client, "office/", ttl_ms=60_000) as latch,
+            client.session(ttl=60) as session,
+            Latch(client, "office/", ttl=60) as latch,
         ):
             await latch.wait()
             assert not session.lost.is_set()

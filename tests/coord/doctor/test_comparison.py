@@ -37,7 +37,7 @@ class Members:
             raise error_from(self.failures[endpoint])
         return self.nodes[endpoint].read(request)
 
-    async def hash_state(self, endpoint, revision, timeout_ms):
+    async def hash_state(self, endpoint, revision, timeout):
         self.whole_hashes += 1
         return self.nodes[endpoint].read(HashState(revision))
 

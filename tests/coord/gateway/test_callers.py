@@ -38,7 +38,7 @@ class FakeClient:
     async def status(self, endpoint: str | None = None) -> SimpleNamespace:
         return SimpleNamespace(cluster=1, node=1, term=1, revision=1, cluster_time_ms=0)
 
-    async def token(self, ttl_ms: float) -> str:
+    async def token(self, *, ttl: float) -> str:
         if self.is_old:
             raise Refused("too old", ErrorCode.NOT_SUPPORTED)
         return tokens.issue(self.user, self.password.encode(), _TTL_MS).text

@@ -58,7 +58,7 @@ async def test_a_build_that_blocks_its_loop_is_published(endpoints, block, caplo
         block()
         return "the index"
 
-    async with aio.connect(endpoints) as client, client.session(TTL_MS) as session:
+    async with aio.connect(endpoints) as client, client.session(ttl=TTL_MS / 1000) as session:
         built = await Build(client, f"{block.__name__}/").take_part(session, compute, "n1")
         assert (built.value, session.lost.is_set()) == (b"the index", False)
     assert f" in {block.__name__} (" in caplog.text
@@ -72,7 +72,10 @@ async def test_a_build_survives_its_own_requests_that_time_out_behind_it(endpoin
             await asyncio.sleep(0)
         return "the index"
 
-    async with aio.connect(endpoints, timeout_ms=600) as client, client.session(TTL_MS) as session:
+    async with (
+        aio.connect(endpoints, timeout=0.6) as client,
+        client.session(ttl=TTL_MS / 1000) as session,
+    ):
         assert (await Build(client, "steps/").take_part(session, compute)).value == b"the index"
 
 
@@ -80,7 +83,7 @@ async def test_a_build_survives_its_own_requests_that_time_out_behind_it(endpoin
 async def test_thousands_of_sessions_and_many_clients_survive_with_one_thread(endpoints) -> None:
     before = set(threading.enumerate())
     clients = [await aio.connect(endpoints) for _ in range(20)]
-    await asyncio.gather(*(client.session(2 * TTL_MS) for client in clients * 150))
+    await asyncio.gather(*(client.session(ttl=2 * TTL_MS / 1000) for client in clients * 150))
     assert len(set(threading.enumerate()) - before) <= 1
     wait(2 * BLOCK_S)
     sessions = [session for client in clients for session in client._sessions]
@@ -94,15 +97,18 @@ async def test_thousands_of_sessions_and_many_clients_survive_with_one_thread(en
     ("block", "options", "why"),
     [
         (hold_the_interpreter, {}, "native code held the interpreter lock"),
-        (wait, {"blocked_ms_max": 0}, "or its process was suspended"),
-        (lambda: wait(5), {"blocked_ms_max": 500}, r" in wait \(.*than blocked_ms_max=500 allows"),
+        (wait, {"max_blocked": 0}, "or its process was suspended"),
+        (lambda: wait(5), {"max_blocked": 0.5}, r" in wait \(.*than max_blocked=0.5 allows"),
     ],
 )
 @in_loop
 async def test_a_lock_that_is_lost_all_the_same_names_the_blocked_loop(
     endpoints, block, options, why
 ) -> None:
-    async with aio.connect(endpoints, **options) as client, client.session(TTL_MS) as session:
+    async with (
+        aio.connect(endpoints, **options) as client,
+        client.session(ttl=TTL_MS / 1000) as session,
+    ):
         hold = await Lock(client, "lock").acquire(session)
         block()
         with pytest.raises(SessionLost, match=rf"loop was blocked for at least \d\.\d s.*{why}"):
@@ -111,7 +117,7 @@ async def test_a_lock_that_is_lost_all_the_same_names_the_blocked_loop(
 
 @in_loop
 async def test_a_revoked_session_is_not_blamed_on_the_loop(endpoints) -> None:
-    async with aio.connect(endpoints) as client, client.session(TTL_MS) as session:
+    async with aio.connect(endpoints) as client, client.session(ttl=TTL_MS / 1000) as session:
         await client.revoke(session.lease)
         await session.lost.wait()
         assert session.lost.cause == ""
@@ -134,7 +140,7 @@ async def test_a_presence_ends_with_a_loop_that_hangs(endpoints) -> None:
         with coord.connect(endpoints) as other:
             until(lambda: not other.get("present").count, "still present")
 
-    async with aio.connect(endpoints) as client, Presence(client, "present", ttl_ms=TTL_MS):
+    async with aio.connect(endpoints) as client, Presence(client, "present", ttl=TTL_MS / 1000):
         assert (await client.get("present")).count == 1
         wait_until_gone()
 
@@ -157,7 +163,7 @@ async def test_a_worker_whose_loop_hangs_loses_its_lease(endpoints) -> None:
 
 def test_the_session_of_a_stopped_loop_ends(endpoints) -> None:
     async def begin() -> aio.Session:
-        return await client.session(TTL_MS)
+        return await client.session(ttl=TTL_MS / 1000)
 
     client = aio.connect(endpoints)
     with asyncio.Runner() as runner, coord.connect(endpoints) as other:
@@ -168,10 +174,10 @@ def test_the_session_of_a_stopped_loop_ends(endpoints) -> None:
 
 @pytest.mark.parametrize("limit", [-1, float("nan"), "1"])
 def test_an_invalid_limit_is_refused(limit) -> None:
-    with pytest.raises(Misuse, match="blocked_ms_max"):
-        aio.connect("127.0.0.1:1", blocked_ms_max=limit)
-    with pytest.raises(Misuse, match="blocked_ms_max"):
-        aio.connect("127.0.0.1:1").session(blocked_ms_max=limit)
+    with pytest.raises(Misuse, match="max_blocked"):
+        aio.connect("127.0.0.1:1", max_blocked=limit / 1000)
+    with pytest.raises(Misuse, match="max_blocked"):
+        aio.connect("127.0.0.1:1").session(max_blocked=limit / 1000)
 
 
 PROGRAM = """
@@ -182,7 +188,7 @@ import asyncio, os, time
 import coord
 
 async def survive():
-    async with coord.aio.connect() as client, client.session(2000) as session:
+    async with coord.aio.connect() as client, client.session(ttl=2) as session:
         await client.put("mine", lease=session.lease)
         time.sleep(3.5)
         assert not session.lost.is_set(), session.lost.cause

@@ -23,7 +23,7 @@ pytestmark = pytest.mark.integration
 PROGRAM = """
 import sys
 import coord
-with coord.connect(timeout_ms=30_000) as client:
+with coord.connect(timeout=30) as client:
     client.put("seen/", sys.argv[1], sequence=True)
     print(client.status().cluster)
 """
@@ -61,7 +61,7 @@ def test_next_client_restarts_a_crashed_embedded_store_with_its_data(home: Path)
     pid = node_pid(home)
     os.kill(pid, signal.SIGKILL)
     until(lambda: is_gone(pid), "the node did not end")
-    with coord.connect(timeout_ms=30_000) as client:
+    with coord.connect(timeout=30) as client:
         assert client.get("k").kvs[0].value == b"kept"
     assert node_pid(home) != pid
 
@@ -73,8 +73,8 @@ def test_embedded_store_outlives_the_process_that_started_it(home: Path) -> None
 
 def test_programs_continue_after_the_embedded_store_ends_and_share_a_new_one(home: Path) -> None:
     with (
-        coord.connect(timeout_ms=30_000) as one,
-        coord.connect(timeout_ms=30_000) as other,
+        coord.connect(timeout=30) as one,
+        coord.connect(timeout=30) as other,
         other.watch("k") as changes,
     ):
         one.put("k", "before")
@@ -92,7 +92,7 @@ def test_embedded_store_is_private_in_any_location(home: Path) -> None:
     home.chmod(0o777)
     before = os.umask(0)
     try:
-        with coord.connect(timeout_ms=30_000) as client:
+        with coord.connect(timeout=30) as client:
             client.put("k", "mine")
     finally:
         os.umask(before)

@@ -36,9 +36,9 @@ async def write_under_trouble(
         How often each value stands in the store, the values the watch told in order, and whether
         the session was lost.
     """
-    async with aio.connect(cluster.endpoints, timeout_ms=TIMEOUT_MS) as client:
+    async with aio.connect(cluster.endpoints, timeout=TIMEOUT_MS / 1000) as client:
         watch = await client.watch("seq/", prefix=True)
-        session = await client.session(20_000)
+        session = await client.session(ttl=20)
         warm = asyncio.Event()
         count = 0
 
@@ -65,7 +65,7 @@ async def write_under_trouble(
         await client.put("after", "all")
         told: list[bytes] = []
         while len(told) < WORKERS * PUTS_EACH:
-            batch = await watch.take(TIMEOUT_MS)
+            batch = await watch.take(timeout=TIMEOUT_MS / 1000)
             assert batch is not None, f"the watch told {len(told)} events and fell silent"
             told += [event.kv.value for event in batch.events]
         stored = await client.get("seq/", prefix=True)
@@ -86,7 +86,7 @@ def test_every_write_is_done_once_though_the_leader_goes(
 
 
 def test_leadership_moves_on_request_and_requests_continue(cluster: LocalProcesses) -> None:
-    with coord.connect(cluster.endpoints, timeout_ms=TIMEOUT_MS) as client:
+    with coord.connect(cluster.endpoints, timeout=TIMEOUT_MS / 1000) as client:
         client.put("k", "1")
         before = client.status().leader
         target = next(m.node for m in client.status().members if m.node != before)
@@ -99,7 +99,7 @@ def test_leadership_moves_on_request_and_requests_continue(cluster: LocalProcess
 
 
 def test_a_cluster_without_majority_says_unavailable_or_maybe(cluster: LocalProcesses) -> None:
-    with coord.connect(cluster.endpoints, timeout_ms=1_500) as client:
+    with coord.connect(cluster.endpoints, timeout=1.5) as client:
         client.put("k", "1")
         pids = [cluster.pid(node["name"]) for node in cluster.state["nodes"]]
         for pid in pids[:2]:
@@ -114,5 +114,5 @@ def test_a_cluster_without_majority_says_unavailable_or_maybe(cluster: LocalProc
             for pid in pids[:2]:
                 assert pid is not None
                 os.kill(pid, signal.SIGCONT)
-        client.put("k", "3", timeout_ms=TIMEOUT_MS)
-        assert client.get("k", timeout_ms=TIMEOUT_MS).kvs[0].value == b"3"
+        client.put("k", "3", timeout=TIMEOUT_MS / 1000)
+        assert client.get("k", timeout=TIMEOUT_MS / 1000).kvs[0].value == b"3"

@@ -35,8 +35,8 @@ def cold_file(fleet, name):
 
 
 def fill(fleet, name):
-    with coord.connect(fleet.endpoints(), timeout_ms=30_000) as client:
-        lease = client.grant(3_600_000).lease
+    with coord.connect(fleet.endpoints(), timeout=30) as client:
+        lease = client.grant(ttl=3600).lease
         client.txn(success=[ops.put(f"key/{n:02}", v, lease=lease) for n, v in enumerate(VALUES)])
 
         def is_cold():
@@ -47,7 +47,7 @@ def fill(fleet, name):
 
 
 def values_at(endpoint):
-    with coord.connect(endpoint, timeout_ms=30_000) as client:
+    with coord.connect(endpoint, timeout=30) as client:
         return [kv.value for kv in client.get("key/", prefix=True).kvs]
 
 
@@ -56,7 +56,7 @@ def test_a_member_that_meets_a_damaged_block_stops_and_is_repaired_from_the_othe
         fill(fleet, "n2")
         file = cold_file(fleet, "n2")
         file.write_bytes(bytes(file.stat().st_size))
-        with coord.connect(fleet.endpoints(), timeout_ms=30_000) as client:
+        with coord.connect(fleet.endpoints(), timeout=30) as client:
             read = client.txn(success=[ops.put("a", ""), ops.get("key/", prefix=True)]).replies[1]
         assert isinstance(read, RangeReply)
         assert [kv.value for kv in read.kvs] == VALUES

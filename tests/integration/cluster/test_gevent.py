@@ -52,9 +52,9 @@ with coord.connect(sys.argv[1]) as client:
     gather(*(gevent.spawn(put_and_get, client, number) for number in range(50)))
     with client.watch("never") as watch:
         before = turns
-        assert watch.take(timeout_ms=300) is None
+        assert watch.take(timeout=0.3) is None
         assert turns > before + 10, "nobody else ran"
-    gather(*(gevent.spawn(blocking.transact, client, add_one, tries_max=1000) for _ in range(4)))
+    gather(*(gevent.spawn(blocking.transact, client, add_one, max_attempts=1000) for _ in range(4)))
     assert client.get("sum").kvs[0].value == b"4"
     told = []
     with client.session(on_lost=lambda: told.append(client.get("sum").count)) as session:

@@ -28,7 +28,7 @@ import coord
 from coord import ops
 from coord.recipes import blocking
 
-with coord.connect(timeout_ms=30_000) as client, client.session(ttl_ms=1000) as session:
+with coord.connect(timeout=30) as client, client.session(ttl=1) as session:
     hold = blocking.Lock(client, "frozen").acquire(session)
     print(hold.token, flush=True)
     sys.stdin.readline()
@@ -46,7 +46,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalProcesses
 
 @pytest.fixture
 def client(cluster: LocalProcesses) -> Iterator[coord.Client]:
-    with coord.connect(cluster.endpoints, timeout_ms=30_000) as connected:
+    with coord.connect(cluster.endpoints, timeout=30) as connected:
         yield connected
 
 
@@ -81,9 +81,9 @@ def test_a_killed_holder_is_followed_when_its_lease_ends(
 ) -> None:
     holder = run_coord(cluster, "lock", "killed", "--ttl", str(TTL_S))
     assert read_line(holder).startswith("killed/")
-    with client.session(ttl_ms=5000) as session:
+    with client.session(ttl=5) as session:
         holder.kill()
-        blocking.Lock(client, "killed").acquire(session, timeout_ms=30_000).release()
+        blocking.Lock(client, "killed").acquire(session, timeout=30).release()
     holder.communicate(timeout=15)
 
 
@@ -93,8 +93,8 @@ def test_holder_frozen_past_its_lease_is_notified_and_its_guarded_write_fails(
     holder = start(cluster, "-c", HOLDER, stdin=True)
     old_token = int(read_line(holder))
     holder.send_signal(signal.SIGSTOP)
-    with client.session(ttl_ms=5000) as session:
-        hold = blocking.Lock(client, "frozen").acquire(session, timeout_ms=15_000)
+    with client.session(ttl=5) as session:
+        hold = blocking.Lock(client, "frozen").acquire(session, timeout=15)
         assert hold.token > old_token
         assert client.txn([hold.guard()], [ops.put("frozen-effect", "fresh")]).succeeded
         holder.send_signal(signal.SIGCONT)

@@ -33,7 +33,7 @@ def test_a_write_outlives_a_replaced_disk_whoever_is_back_first(fleet: NodeFleet
     assert fleet.await_end("n2") == 2
     assert "coord member replace n2" in fleet.log("n2")
     with (
-        coord.connect(fleet.endpoints(), timeout_ms=1_500) as client,
+        coord.connect(fleet.endpoints(), timeout=1.5) as client,
         pytest.raises(Unavailable),
     ):
         client.get("precious")

@@ -51,7 +51,7 @@ def fill(endpoints):
 
 
 def count(endpoints):
-    with coord.connect(endpoints, timeout_ms=30_000) as client:
+    with coord.connect(endpoints, timeout=30) as client:
         return len(client.get("k", prefix=True).kvs)
 
 
@@ -164,7 +164,7 @@ def test_clients_cannot_take_the_files_that_the_log_needs(tmp_path, monkeypatch)
     with contextlib.ExitStack() as stack:
         stack.callback(fleet.end)
         fleet.found("n1")
-        client = stack.enter_context(coord.connect(fleet.endpoints(), timeout_ms=30_000))
+        client = stack.enter_context(coord.connect(fleet.endpoints(), timeout=30))
         client.put("a", "b")
         port = int(fleet.client("n1").rpartition(":")[2])
         for _ in range(150):

@@ -16,7 +16,7 @@ app = App({arguments})
 
 @app.job
 def send_mail() -> None:
-    raise Snooze(600_000)
+    raise Snooze(after=600)
 
 if __name__ == "__main__":
     send_mail.enqueue()
@@ -70,12 +70,3 @@ def test_a_project_with_a_space_of_its_own_is_not_warned(tmp_path, run):
     first, second = project(tmp_path / "first"), project(tmp_path / "second", "space='blog/'")
     assert run(second, "shop.py") + run(first, "shop.py") == ""
     assert WARNING not in run(second, *WORKER)
-
-
-def test_a_worker_logs_bare_milliseconds_once(tmp_path, run):
-    folder = project(tmp_path / "first")
-    run(folder, "shop.py")
-    run(folder, "shop.py")
-    logged = run(folder, *WORKER)
-    assert "2 postponed" in logged
-    assert logged.count("shop.py:8: UnitWarning: Snooze takes the bare number 600000") == 1

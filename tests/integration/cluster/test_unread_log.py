@@ -50,7 +50,7 @@ def test_a_cluster_continues_and_ends_though_nobody_reads_its_log(
             with coord.connect(",".join(node["client"] for node in told["nodes"])) as client:
                 client.put("before", "1")
                 os.kill(pids[told["leader"]], signal.SIGKILL)
-                client.put("after", "2", timeout_ms=30_000)
+                client.put("after", "2", timeout=30)
             until(
                 lambda: json.loads(ready.read_text())["leader"] != told["leader"],
                 "no new leader is told",

@@ -55,7 +55,7 @@ def test_the_console_has_tls_and_needs_a_log_in(server):
         opener.open(f"{page}/api/v1/jobs", timeout=60)
     refused.value.close()
     with coord.connect(str(Machine(server.root).connection("console")), timeout=60) as client:
-        token = client.token(60_000)
+        token = client.token(ttl=60)
     request = urllib.request.Request(
         f"{page}/api/v1/jobs", None, {"Authorization": f"Bearer {token}"}
     )

@@ -41,7 +41,7 @@ def where() -> str:
     return f"{own} {'site-packages' in coord.__file__}"
 
 if __name__ == "__main__":
-    print(add.enqueue(1, 2).result(timeout_s=30))
+    print(add.enqueue(1, 2).result(timeout=30))
 """
 
 

@@ -125,7 +125,7 @@ from coord.recipes.partitioner import Partitioner
 
 async def main():
     async with aio.connect() as client:
-        part = Partitioner(client, "parts/", "doomed", ttl_ms=1000)
+        part = Partitioner(client, "parts/", "doomed", ttl=1)
         await part.run(lambda share: asyncio.Event().wait())
 
 asyncio.run(main())
@@ -139,7 +139,7 @@ async def _lose_a_member(cluster: LocalProcesses, doomed: subprocess.Popen[bytes
         await asyncio.Event().wait()
 
     async with aio.connect(cluster.endpoints) as client, Live(client, "parts/claims/") as claims:
-        part = Partitioner(client, "parts/", "survivor", ttl_ms=1000)
+        part = Partitioner(client, "parts/", "survivor", ttl=1)
         for number in range(6):
             await part.add(f"i{number}")
         running = asyncio.create_task(part.run(work))

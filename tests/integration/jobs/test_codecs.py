@@ -17,7 +17,7 @@ from coord.workers import App, Encryption
 
 app = App(codecs=[Encryption({7: bytes(32)}, covers_output=True)])
 
-@app.job(attempts_max=1)
+@app.job(max_attempts=1)
 def charge(card: str) -> None:
     print("charging", card)
     raise ValueError(card)

@@ -48,12 +48,12 @@ def many(n: int) -> list[str]:
 @app.job(queue="mail")
 async def added(n: int) -> int:
     handles = [await add.enqueue_async(i, 10) for i in range(n)]
-    return sum([await handle.result(timeout_s=30) for handle in handles])
+    return sum([await handle.result(timeout=30) for handle in handles])
 
-@app.job(queue="mail", attempts_max=2)
+@app.job(queue="mail", max_attempts=2)
 def bad(word: str) -> None:
     print("about to fail")
-    raise Retry(f"no {word}", after_ms=10)
+    raise Retry(f"no {word}", after=0.01)
 """
 
 

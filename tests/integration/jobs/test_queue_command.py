@@ -26,7 +26,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalProcesses
 
 @pytest.fixture
 def client(cluster: LocalProcesses) -> Iterator[coord.Client]:
-    with coord.connect(cluster.endpoints, timeout_ms=30_000) as connected:
+    with coord.connect(cluster.endpoints, timeout=30) as connected:
         yield connected
 
 
@@ -88,7 +88,7 @@ def test_terminated_consumer_requeues_its_item_and_reports_it(
 def test_progress_is_followed_until_whoever_reports_it_is_gone(
     cluster: LocalProcesses, client: coord.Client
 ) -> None:
-    with client.session(ttl_ms=5000) as session:
+    with client.session(ttl=5) as session:
         with blocking.Reporter(client, session, "progress/", "w7") as reporter:
             reporter.report("parse", 1, 3)
         follower = start(cluster, "progress", "--follow")

@@ -70,14 +70,14 @@ def test_each_scheduled_run_fires_once_while_stewards_and_leader_are_killed(
 ) -> None:
     with (
         started_cluster(tmp_path, nodes=3) as cluster,
-        coord.connect(cluster.endpoints, timeout_ms=20_000) as client,
+        coord.connect(cluster.endpoints, timeout=20) as client,
         _worker(tmp_path, cluster.endpoints, "a") as a,
         _worker(tmp_path, cluster.endpoints, "b") as b,
         _worker(tmp_path, cluster.endpoints, "c") as c,
     ):
         processes = {"a": a, "b": b, "c": c}
         schedules = ScheduleStore(client)
-        every = Every(INTERVAL_MS)
+        every = Every(interval_ms=INTERVAL_MS)
         job = Job("tick", result_ttl_ms=0)
         schedules.set(Schedule("tick", job, every, queue="ticks", overlap=Overlap.ALLOW))
 

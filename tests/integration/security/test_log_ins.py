@@ -69,7 +69,7 @@ def switch_on(cluster: LocalProcesses, cacert: str = "") -> None:
 
 def change_users(endpoints: str, txn: Txn) -> None:
     with coord.connect(
-        endpoints, user="root", password=ROOT_PASSWORD, timeout_ms=TIMEOUT_MS
+        endpoints, user="root", password=ROOT_PASSWORD, timeout=TIMEOUT_MS / 1000
     ) as client:
         apply_change(client, txn)
 
@@ -80,11 +80,11 @@ async def write_while_users_change(endpoints: str) -> tuple[Counter[bytes], list
     Returns:
         How often each value stands in the store, what a watch told, and whether a session was lost.
     """
-    as_root = aio.connect(endpoints, user="root", password=ROOT_PASSWORD, timeout_ms=TIMEOUT_MS)
-    as_ann = aio.connect(endpoints, user="ann", password="anns", timeout_ms=TIMEOUT_MS)
+    as_root = aio.connect(endpoints, user="root", password=ROOT_PASSWORD, timeout=TIMEOUT_MS / 1000)
+    as_ann = aio.connect(endpoints, user="ann", password="anns", timeout=TIMEOUT_MS / 1000)
     async with as_ann as client, as_root as root:
         watch = await client.watch("seq/", prefix=True)
-        session = await client.session(20_000)
+        session = await client.session(ttl=20)
         warm, count = asyncio.Event(), 0
 
         async def work(number: int) -> None:
@@ -107,7 +107,7 @@ async def write_while_users_change(endpoints: str) -> tuple[Counter[bytes], list
         assert client.user == "ann"
         told: list[bytes] = []
         while len(told) < TASKS * PUTS_EACH:
-            batch = await watch.take(TIMEOUT_MS)
+            batch = await watch.take(timeout=TIMEOUT_MS / 1000)
             assert batch is not None, f"the watch told {len(told)} events and fell silent"
             told += [event.kv.value for event in batch.events]
         stored = await client.get("seq/", prefix=True)
@@ -189,9 +189,9 @@ def test_a_worker_its_jobs_and_their_application_log_in_by_tls(
         def spread(n: int) -> list[str]:
             raise AssertionError(f"{n}: this process runs no jobs")
 
-        done = spread.enqueue(3).result(timeout_s=60)
+        done = spread.enqueue(3).result(timeout=60)
         assert len(done) == 3
-        assert [app.handle(each).result(timeout_s=60) for each in done] == [1, 2, 3]
+        assert [app.handle(each).result(timeout=60) for each in done] == [1, 2, 3]
 
 
 def test_a_cluster_with_users_starts_again_and_says_who_leads(tmp_path: Path) -> None:

@@ -49,14 +49,14 @@ def nodes(
 
 
 def change_users(endpoints: list[str], txn: Txn) -> None:
-    with coord.connect(endpoints, timeout_ms=60_000) as client:
+    with coord.connect(endpoints, timeout=60) as client:
         apply_change(client, txn)
 
 
 async def switch_on_while_it_works(endpoints: list[str]) -> None:
     """Ask everybody for a log-in when the first index is there, and the second begins."""
     txn = users_on(0, *user_ops("ann", "anns", ALL))
-    async with aio.connect(endpoints, timeout_ms=60_000) as client:
+    async with aio.connect(endpoints, timeout=60) as client:
         published = await client.watch(PUBLISHED, start_revision=1)
         assert await published.take() is not None
         await published.cancel()

@@ -32,15 +32,15 @@ from coord.workers import App, Backoff
 
 app = App(space="shop/")
 
-@app.job(queue="default", attempts_max=1)
+@app.job(queue="default", max_attempts=1)
 def add(a: int, b: int) -> int:
     return a + b
 
-@app.job(queue="default", attempts_max=1)
+@app.job(queue="default", max_attempts=1)
 def fail() -> None:
     raise ValueError("sold out")
 
-@app.job(queue="default", backoff=Backoff(3_600_000))
+@app.job(queue="default", backoff=Backoff(base_ms=3_600_000))
 def fail_slowly() -> None:
     raise ValueError("sold out")
 
@@ -115,9 +115,9 @@ def test_an_enqueuer_enqueues_and_reads_results_and_edits_no_schedule(run, clust
         raise AssertionError("it runs at the worker")
 
     # The second and later ones meet an idle worker, and may not be put into its hands.
-    assert [add.enqueue(at, 1).result(timeout_s=60) for at in range(4)] == [1, 2, 3, 4]
+    assert [add.enqueue(at, 1).result(timeout=60) for at in range(4)] == [1, 2, 3, 4]
     many = app.enqueue_many([add.call(1, 1), add.call(2, 2)])
-    assert [each.result(timeout_s=60) for each in many] == [2, 4]
+    assert [each.result(timeout=60) for each in many] == [2, 4]
     refused = run("enqueuer", "schedule set report --space shop/ --every 60 --job fail")
     assert refused.exit_code == 1
     assert "permission denied: your role may not change schedule report" in refused.stderr

@@ -63,9 +63,9 @@ def test_a_member_and_its_doctor_tell_no_secret(tmp_path: Path, certs: Certifica
     with log.open("ab") as written:
         process = subprocess.Popen([*COMMAND, "serve"], env=member, stdout=written, stderr=written)
     try:
-        with coord.connect(client_address, timeout_ms=30_000) as client:
+        with coord.connect(client_address, timeout=30) as client:
             client.auth.add_user("root", PASSWORD, ["root"])
-        as_root = coord.connect(client_address, timeout_ms=60_000, user="root", password=PASSWORD)
+        as_root = coord.connect(client_address, timeout=60, user="root", password=PASSWORD)
         with as_root as client:
             client.auth.enable()
         root = os.environ | {"COORD_ENDPOINTS": client_address, "COORD_USER": "root"}

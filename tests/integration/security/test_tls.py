@@ -50,7 +50,7 @@ class Load:
 @contextmanager
 def under_load(endpoints: str) -> Iterator[Load]:
     faults: list[BaseException] = []
-    with coord.connect(endpoints, timeout_ms=10_000) as client:
+    with coord.connect(endpoints, timeout=10) as client:
         load = Load(client)
 
         def run() -> None:
@@ -102,7 +102,7 @@ def test_a_running_cluster_is_switched_over_member_by_member(
             )
         plain = fleet.client("n1").replace("tls://", "tcp://")
         with (
-            coord.connect(plain, timeout_ms=1_500) as client,
+            coord.connect(plain, timeout=1.5) as client,
             pytest.raises(Unavailable, match="use tls:// instead"),
         ):
             client.get("load")
@@ -195,7 +195,7 @@ def test_certificates_are_replaced_under_load_without_an_error(
         os.kill(pid, signal.SIGKILL)
         cluster.wait_until(lambda _: cluster.pid(follower) not in (None, pid))
         at = next(one["client"] for one in cluster.state["nodes"] if one["name"] == follower)
-        with coord.connect(at, timeout_ms=30_000) as client:
+        with coord.connect(at, timeout=30) as client:
             client.get("load", endpoint=at)  # confirmed by a leader that it reached
         load.await_more()
 

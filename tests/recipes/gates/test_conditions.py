@@ -37,7 +37,8 @@ def nested(depth: int) -> Condition:
     [
         Size("a/", 0), Size("a/", -1), Size("a/", 10**9), Size("", 1), Size("x" * 5000, 1),
         AnyOf(()), AllOf(()), AllOf((A, AnyOf(()))), nested(9), AllOf((A,) * 65),
-        Time(), Time(at_unix_ms=-5), Time(1, 1), Time(after_ms=-1), Time(at_unix_ms=5, after_ms=-1),
+        Time(), Time(at_unix_ms=-5), Time(1, after_ms=1), Time(after_ms=-1),
+        Time(at_unix_ms=5, after_ms=-1),
         Signal(""), Opened(""), Present("", "a"), Present("q/", ""), Present("q/", "a/b"),
         AllOf((Present("q/", "a"),) * 5), Signal("\udc80"),
     ],

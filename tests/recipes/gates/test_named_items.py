@@ -16,7 +16,7 @@ pytestmark = pytest.mark.quick
 @in_loop
 async def test_a_waiting_consumer_takes_the_named_item_first() -> None:
     client = LocalCluster().client()
-    async with client.session(ttl_ms=30_000) as session:
+    async with client.session(ttl=30) as session:
         queue, gate = IdQueue(client, "load/"), Gate(client, "gate", Present("load/", "schema"))
         await queue.put("", name="schema-old")
         taking = asyncio.create_task(Consumer(queue, session, "c", gate).take())
@@ -30,7 +30,7 @@ async def test_a_waiting_consumer_takes_the_named_item_first() -> None:
 async def test_a_consumer_at_an_open_gate_takes_the_named_item_first() -> None:
     client = LocalCluster().client()
     for way in ("take", "try_take"):
-        async with client.session(ttl_ms=30_000) as session:
+        async with client.session(ttl=30) as session:
             queue, awaited = IdQueue(client, f"{way}/"), Present(f"{way}/", "schema")
             for name in ("rows", "schema"):
                 await queue.put("", name=name)

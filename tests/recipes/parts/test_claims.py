@@ -187,7 +187,7 @@ async def test_nothing_is_claimed_for_a_session_that_was_lost() -> None:
     cluster = LocalCluster()
     client = cluster.client()
     await client.put("from/a")
-    async with client.session(ttl_ms=1000) as session:
+    async with client.session(ttl=1) as session:
         claimer = claimer_of(client, session)
         await client.revoke(session.lease)
         with pytest.raises(SessionLost):

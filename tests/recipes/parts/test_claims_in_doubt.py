@@ -15,7 +15,7 @@ pytestmark = pytest.mark.quick
 async def claimer_with_one_item():
     client = LocalCluster().client()
     await client.put("ready/1")
-    return client, Claimer(client, await client.session(10_000), b"ready/", b"held/")
+    return client, Claimer(client, await client.session(ttl=10), b"ready/", b"held/")
 
 
 @in_loop

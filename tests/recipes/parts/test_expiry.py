@@ -40,9 +40,9 @@ async def test_concurrent_callers_share_a_lease() -> None:
     client = LocalCluster().client()
 
     class Distant:
-        async def grant(self, ttl_ms: int, lease: int = 0) -> LeaseGrantReply:
+        async def grant(self, *, ttl: float, lease: int = 0) -> LeaseGrantReply:
             await asyncio.sleep(0)  # the others ask meanwhile
-            return await client.grant(ttl_ms, lease)
+            return await client.grant(ttl=ttl, lease=lease)
 
     leases = ExpiryLeases(Distant(), HandTimer())
     assert len(set(await asyncio.gather(*(leases.lease_for(60_000) for _ in range(20))))) == 1

@@ -25,7 +25,7 @@ async def idle_takers(client: LocalClient, count: int, limit: int = 1) -> list[T
     """Return `count` consumers' takes, all of them waiting."""
     queue, takes = Queue(client, "q/"), []
     for number in range(count):
-        consumer = Consumer(queue, await client.session(ttl_ms=1000), f"w{number}")
+        consumer = Consumer(queue, await client.session(ttl=1), f"w{number}")
         takes.append(asyncio.create_task(consumer.take(limit)))
     await settle()
     return takes
@@ -122,7 +122,7 @@ async def test_when_the_first_in_line_dies_the_next_one_listens() -> None:
     client = cluster.client()
     takes = await idle_takers(client, 3)
     cluster.sessions[0].stall()
-    cluster.advance(1100)
+    cluster.advance(by=1.1)
     assert await in_line(client) == 2
     await Queue(client, "q/").put("a")
     await settle()
@@ -219,7 +219,7 @@ async def test_whatever_happens_to_takers_nothing_ready_is_slept_through(seed: i
     for number in range(120):
         if len(workers) < 6:
             client = LateAnswers(cluster, luck)
-            session = await client.session(ttl_ms=1000)
+            session = await client.session(ttl=1)
             consumer = Consumer(Queue(client, "q/", queue.settings), session, f"w{number}")
             workers[asyncio.create_task(_work(consumer, luck, completed))] = session
             clients.append(client)
@@ -236,7 +236,7 @@ async def test_whatever_happens_to_takers_nothing_ready_is_slept_through(seed: i
             case "stall":
                 session = luck.choice(list(workers.values()))
                 session.stall()
-                cluster.advance(1100)
+                cluster.advance(by=1.1)
                 session.wake()
             case "lose":
                 luck.choice(clients[-6:]).lose_answers()

@@ -42,7 +42,7 @@ class Story:
 
     async def work(self, *, finish: bool = True) -> None:
         """Claim everything, and complete it."""
-        session = await self.client.session(TTL_MS)
+        session = await self.client.session(ttl=TTL_MS / 1000)
         worker = HandWorker(self.client, session.lease, PLAY.places)
         for held in await worker.take():
             if finish:
@@ -93,7 +93,7 @@ async def _left_held(story: Story) -> None:
 async def _claimed_while_shut(story: Story) -> None:
     await story.enqueue("b")
     await story.store.pause("default")
-    session = await story.client.session(TTL_MS)
+    session = await story.client.session(ttl=TTL_MS / 1000)
     at = PLAY.places.queue("default")
     await story.client.claim(at.ready, at.held_by("w"), session.lease)
 

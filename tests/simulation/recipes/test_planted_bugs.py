@@ -96,14 +96,14 @@ async def _take_while_others_leave(
     actor: Actor, resource: holders.Resource, session: KeptLease
 ) -> Any:
     """Give up several waits at once, and wait again as soon as the first of them has ended."""
-    waits = [asyncio.ensure_future(resource.acquire(session, None)) for _ in range(8)]
+    waits = [asyncio.ensure_future(resource.acquire(session, timeout=None)) for _ in range(8)]
     try:
         await asyncio.sleep(0)
     finally:
         for wait in waits:
             wait.cancel()
     await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
-    return await resource.acquire(session, None)
+    return await resource.acquire(session, timeout=None)
 
 
 @pytest.mark.campaign

@@ -94,7 +94,9 @@ def test_a_declared_function_can_still_be_called() -> None:
 async def test_a_job_is_enqueued_with_its_options_and_read_back_through_its_handle() -> None:
     app = app_on(LocalCluster())
 
-    @app.job(name="mail.send", queue="mail", attempts_max=3, backoff=Backoff(5), tags=("a",))
+    @app.job(
+        name="mail.send", queue="mail", max_attempts=3, backoff=Backoff(base_ms=5), tags=("a",)
+    )
     def send(to: str, body: str = "") -> int:
         return len(to + body)
 
@@ -108,7 +110,7 @@ async def test_a_job_is_enqueued_with_its_options_and_read_back_through_its_hand
         ("a",),
         created_unix_ms=NOW,
         attempts_max=3,
-        backoff=Backoff(5),
+        backoff=Backoff(base_ms=5),
         checked=True,
     )
 
@@ -128,7 +130,7 @@ async def test_a_result_is_awaited_by_watch_and_comes_as_the_function_is_annotat
         return Sent(to, at)
 
     handle = await send.enqueue_async("ann")
-    waiting = asyncio.create_task(handle.result(timeout_s=60))
+    waiting = asyncio.create_task(handle.result(timeout=60))
     await settle()
     assert not waiting.done()
     await run_next(await app.store(), "mail", {"to": "ann", "at": "2026-01-02T00:00:00Z"})
@@ -176,7 +178,7 @@ def test_a_job_error_is_one_line_with_the_traceback_as_a_note() -> None:
 async def test_waiting_for_a_job_without_a_stored_outcome_raises() -> None:
     app = app_on(LocalCluster())
 
-    @app.job(queue="mail", result_ttl_ms=0)
+    @app.job(queue="mail", result_ttl=0)
     def send() -> None: ...
 
     handle = await send.enqueue_async()
@@ -198,7 +200,7 @@ async def test_a_wait_times_out_without_stopping_the_job() -> None:
 
     handle = await send.enqueue_async()
     with pytest.raises(TimeoutError, match=str(handle.id)):
-        await handle.result(timeout_s=0.001)
+        await handle.result(timeout=0.001)
     assert (await handle.status()).state is State.READY
 
 
@@ -266,9 +268,9 @@ def test_a_program_schedules_a_call_in_one_go_whenever_it_starts() -> None:
     ("when", "rule"),
     [
         ("@daily", Cron("@daily")),
-        (timedelta(minutes=90), Every(5_400_000)),
+        (timedelta(minutes=90), Every(interval_ms=5_400_000)),
         (datetime(2030, 1, 1, tzinfo=UTC), Once(1_893_456_000_000)),
-        (Every(1_000), Every(1_000)),
+        (Every(interval_ms=1_000), Every(interval_ms=1_000)),
     ],
 )
 def test_plain_values_stand_for_rules(when: object, rule: object) -> None:
@@ -289,7 +291,7 @@ def test_schedules_pipelines_gates_and_limits_are_reached_as_jobs_are() -> None:
             return n
 
         call = work.call(3)
-        app.schedules.set(schedule_for("often", Every(1_000), call.new_job(0)))
+        app.schedules.set(schedule_for("often", Every(interval_ms=1_000), call.new_job(0)))
         assert [found.schedule.name for found in app.schedules.list()] == ["often"]
         run = app.pipelines.start(Pipeline("once", (Stage("only", listed(call)),)))
         assert [found for found, _ in app.pipelines.list()] == [run]
@@ -312,7 +314,7 @@ def test_the_blocking_api_works_without_an_event_loop() -> None:
         assert handle.status().state is State.READY
         assert app.jobs.counts("default")[State.READY] == 1
         app.wait(run_end(app))
-        assert handle.result(timeout_s=60) == 9
+        assert handle.result(timeout=60) == 9
         assert handle.wait().state is State.DONE
         assert app.handle(str(handle.id)).result() == 9
         (second,) = app.enqueue_many([work.call(4)])
@@ -336,7 +338,7 @@ def test_a_blocking_wait_on_a_running_loop_is_refused_and_names_the_awaitable_on
             with pytest.raises(Misuse, match=r"event loop.*await handle\.result\(\)"):
                 handle.result()
             with pytest.raises(Misuse, match=r"await handle\.wait\(\)"):
-                handle.wait(timeout_s=1)
+                handle.wait(timeout=1)
             with pytest.raises(Misuse, match="results_async"):
                 list(app.results([handle]))
             for store in (app.jobs, app.pipelines, app.gates):

@@ -29,7 +29,7 @@ from coord.workers.schedules.schedule import rule_of
         lambda duration: App().job(name="f", retry_for=duration)(lambda: None).default_options,
         lambda duration: Unique(window=duration),
         lambda duration: Limit(rate=1, period=duration),
-        lambda duration: Snooze(duration).after_ms,
+        lambda duration: Snooze(after=duration / 1000).after_ms,
         lambda duration: coord.ops.grant(ttl=duration),
         Backoff,
     ],
@@ -37,7 +37,7 @@ from coord.workers.schedules.schedule import rule_of
 def test_a_duration_can_be_a_string(build: Any) -> None:
     assert build("6h") == build("5h 60m") == build(timedelta(hours=6))
     for invalid in ("6", "soon", ""):
-        with pytest.raises(coord.Misuse, match=r"a string with a unit|after_ms"):
+        with pytest.raises(coord.Misuse, match=r"a string with a unit"):
             build(invalid)
     with pytest.raises(coord.Misuse, match="ambiguous"):
         build("1M")

@@ -110,7 +110,7 @@ async def test_an_old_release_waits_while_a_newer_one_starts_or_runs():
     for each in (deploy.old, deploy.new, deploy.old):
         await each.announce()
     assert await deploy.may_store() == [False, False, True]
-    deploy.cluster.advance(STARTING_MS + 1)
+    deploy.cluster.advance(by=(STARTING_MS + 1) / 1000)
     assert await deploy.may_store() == [True, True, True]
     await deploy.register("w", deploy.new)
     assert await deploy.may_store() == [False, False, True]
@@ -127,7 +127,7 @@ async def test_an_applied_release_stays_until_its_first_worker_or_the_next_apply
     for release, may_old_store in ((deploy.new, False), (deploy.old, True)):
         async with release.applying():
             pass
-        deploy.cluster.advance(10 * STARTING_MS)
+        deploy.cluster.advance(by=10 * STARTING_MS / 1000)
         assert (await deploy.may_store())[1] is may_old_store
 
 

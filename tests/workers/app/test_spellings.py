@@ -38,7 +38,7 @@ HOUR_MS = 3_600_000
 def test_a_job_is_delayed_and_retried_by_timedeltas() -> None:
     app, attempts = App(), []
 
-    @app.job(max_attempts=2, delay_ms=1)
+    @app.job(max_attempts=2, delay=0.001)
     def fail(ctx: Context) -> None:
         attempts.append((ctx.attempt, ctx.max_attempts))
         raise Retry(after=HOUR)
@@ -56,12 +56,16 @@ def test_a_job_is_delayed_and_retried_by_timedeltas() -> None:
 
 
 def test_values_are_equal_in_either_spelling() -> None:
-    assert Backoff(base=0.5, max=HOUR) == Backoff(500, max_ms=HOUR_MS)
+    assert Backoff(base=0.5, max=HOUR) == Backoff(base_ms=500, max_ms=HOUR_MS)
     assert Unique(window=HOUR) == Unique(window_ms=HOUR_MS)
     assert Limit(rate=1, period=HOUR) == Limit(rate=1, period_ms=HOUR_MS)
-    assert Snooze(HOUR).after_ms == Snooze(after=3600).after_ms == Snooze(HOUR_MS).after_ms
+    assert (
+        Snooze(after=HOUR / 1000).after_ms
+        == Snooze(after=3600).after_ms
+        == Snooze(after=HOUR_MS / 1000).after_ms
+    )
     written = parse_condition('{"type": "waited", "queue": "q", "duration": 3600}')
-    assert written == Waited("q", HOUR) == Waited("q", HOUR_MS)
+    assert written == Waited("q", for_ms=HOUR) == Waited("q", for_ms=HOUR_MS)
 
 
 @pytest.mark.parametrize(
@@ -87,7 +91,7 @@ def test_options_can_be_written_as_json() -> None:
     data = {"at": "2030-01-01T00:00:00Z", "backoff": {"base": 2}, "unique": {"window": 3600}}
     assert options_from_data(data) == {
         "at": datetime(2030, 1, 1, tzinfo=UTC),
-        "backoff": Backoff(2_000),
+        "backoff": Backoff(base_ms=2_000),
         "unique": Unique(window=HOUR),
     }
 

@@ -83,7 +83,7 @@ def test_a_value_is_the_same_with_and_without_codecs(value, which):
 def test_nothing_stored_shows_a_secret_and_the_program_reads_it_all():
     app = App(codecs=[Compression(), Encryption({3: ONE}, covers_output=True)])
 
-    @app.job(attempts_max=2, unique=Unique(), limits="tenant.{tenant}", tags="billing")
+    @app.job(max_attempts=2, unique=Unique(), limits="tenant.{tenant}", tags="billing")
     def charge(card: str, tenant: int) -> str:
         if tenant:
             raise ValueError(card)
@@ -198,7 +198,7 @@ def test_a_job_with_an_external_large_value_survives_a_storage_outage(tmp_path, 
     async def take_async(ctx: Context, data: bytes) -> bytes:
         return take(ctx, data)
 
-    job: Any = app.job(attempts_max=2)(take_async if is_async else take)
+    job: Any = app.job(max_attempts=2)(take_async if is_async else take)
     with Kit(app) as kit:
         handle = job.enqueue(value)
         assert len(handle.status().kv.value) < 1000

@@ -121,7 +121,7 @@ def reaching(endpoints: str, space: str) -> Callable[..., AbstractAsyncContextMa
 
     @asynccontextmanager
     async def opened(user: str, password: str, token: str | None = None) -> AsyncIterator[JobStore]:
-        at = aio.connect(endpoints, timeout_ms=20_000, user=user, password=password, token=token)
+        at = aio.connect(endpoints, timeout=20, user=user, password=password, token=token)
         async with at as client:
             yield JobStore(client, Places(space.encode()))
 

@@ -47,7 +47,7 @@ class Served:
         """Run a coroutine function with the job store, without the console."""
 
         async def connected() -> Any:
-            async with aio.connect(self.endpoints, timeout_ms=20_000, **self._access) as client:
+            async with aio.connect(self.endpoints, timeout=20, **self._access) as client:
                 return await work(JobStore(client, self._places))
 
         return asyncio.run(connected())

@@ -42,7 +42,7 @@ def send(to: str, subject: str = "Your order") -> str:
     return f"sent to {to}"
 
 
-@app.job(attempts_max=1)
+@app.job(max_attempts=1)
 def charge(order: int, cents: int) -> str:
     logging.getLogger("job").info("charging order %s", order)
     raise ConnectionError(f"payments.example did not answer within 30 s (order {order})")
@@ -83,7 +83,7 @@ async def fill(jobs: JobStore) -> None:
     for schedule in (
         Schedule("nightly-report", Job("report", {"month": "all"}), Cron("0 3 * * *"), "reports"),
         Schedule("newsletter", Job("send", {"to": "all"}), Cron("30 8 * * MON"), "mail"),
-        Schedule("heartbeat", Job("send", {"to": "ops"}), Every(900_000), "mail"),
+        Schedule("heartbeat", Job("send", {"to": "ops"}), Every(interval_ms=900_000), "mail"),
     ):
         await schedules.set(schedule, by="ann", why="as agreed")
     moved = Schedule(
@@ -93,7 +93,9 @@ async def fill(jobs: JobStore) -> None:
     condition = AllOf((Signal("tested"), QueueSize("releases", 1)))
     note = "Nothing is released before somebody has looked at the staging server"
     await GateStore(jobs.client, jobs.places).set(Gate("release", condition, "releases", note=note))
-    await LimitStore(jobs.client, jobs.places).set("payments-api", Limit(4, 100, 60_000, 0))
+    await LimitStore(jobs.client, jobs.places).set(
+        "payments-api", Limit(4, 100, period_ms=60_000, burst=0)
+    )
 
     def stage(name: str, *after: str, gate: Signal | None = None) -> Stage:
         calls = tuple(JobTemplate("send", {"to": f"{name}{n}"}, queue="mail") for n in range(3))

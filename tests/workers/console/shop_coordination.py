@@ -37,7 +37,7 @@ async def fill_coordination(jobs: JobStore) -> None:
     client = cast("Client", jobs.client)
     leases = {host: FIRST_LEASE + 0x1D3 * number for number, host in enumerate(HOSTS)}
     for number, (host, lease) in enumerate(leases.items()):
-        await client.grant(1_800_000, lease)
+        await client.grant(ttl=1800, lease=lease)
         instance = Instance(f"10.0.4.{11 + number}:8080", 1, {"host": host, "release": "1.4"})
         key = f"services/{host.partition('-')[0]}/{instance.address}"
         await client.put(key, msgspec.json.encode(instance), lease=lease)

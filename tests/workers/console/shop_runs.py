@@ -20,7 +20,7 @@ from tests.workers.console.served import Served
 
 app = App(space="shop/")
 APP, QUEUE, ZONE = f"{__name__}:app", "sales", "Europe/Berlin"
-SOON = Backoff(600)
+SOON = Backoff(base_ms=600)
 _refused: set[int] = set()
 
 
@@ -122,7 +122,7 @@ def fill_runs(served: Served) -> dict[str, str]:
                 await pipelines.signal(run, "numbers-ok", by="ann")
                 await pipelines.wait(run, 60)
         now = jobs.job_space.timer.now_unix_ms()
-        full = AnyOf((QueueSize("parcels", 40), Waited("parcels", 900_000)))
+        full = AnyOf((QueueSize("parcels", 40), Waited("parcels", for_ms=900_000)))
         gate = Gate("truck", full, "parcels", note="The truck leaves when it is full")
         await GateStore(jobs.client, jobs.places).set(gate)
         await jobs.enqueue_many(

@@ -80,7 +80,7 @@ def test_the_demand_counts_running_jobs_and_those_that_could_start(browser: Brow
     jobs = browser.jobs
 
     async def take_one() -> None:
-        lease = await jobs.client.grant(60_000)
+        lease = await jobs.client.grant(ttl=60)
         await HandWorker(jobs.client, lease.lease, jobs.places).take("mail", 1)
 
     browser.call(take_one)

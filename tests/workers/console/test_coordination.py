@@ -104,7 +104,7 @@ def test_changes_continue_without_gaps_or_repeats(browser, client):
 
 
 def test_leases_and_their_keys_are_paged(browser, client):
-    leases = [client.grant(600_000).lease for _ in range(52)]
+    leases = [client.grant(ttl=600).lease for _ in range(52)]
     keys = [f"leased/{n:02}" for n in range(60)]
     client.txn(success=[ops.put(key, "", lease=leases[0]) for key in keys])
     listed = [int(each["id"], 16) for each in all_pages(browser, "leases", "leases")]
@@ -154,7 +154,7 @@ def read_or_write(client, writes):
 
 def test_locks_are_found_among_many_keys_and_no_holder_is_guessed(browser, client, monkeypatch):
     monkeypatch.setattr(locks, "SCANNED_MAX", 40)
-    lease = client.grant(600_000).lease
+    lease = client.grant(ttl=600).lease
     client.txn(success=[ops.put(f"many/00/row{n}", "") for n in range(100)])
     client.txn(success=[ops.put(f"many/{n:02}/{lease:x}", "", lease=lease) for n in range(70)])
     found = all_pages(browser, "locks", "locks", prefix="many/")
@@ -172,7 +172,7 @@ def test_services_are_listed_without_secrets(browser):
 def test_a_user_sees_only_what_its_roles_may_read(tmp_path):
     with started_cluster(tmp_path, nodes=1) as cluster:
         with coord.connect(cluster.endpoints) as client:
-            lease = client.grant(600_000).lease
+            lease = client.grant(ttl=600).lease
             own, other = (f"teams/{team}/{lease:x}" for team in "ab")
             client.txn(success=[ops.put(key, "", lease=lease) for key in (own, other)])
             request = users_on(

@@ -80,7 +80,7 @@ class User:
         return self.served.do(lambda jobs: jobs.counts(queue))[state]
 
     def enqueue(self, name, attempts=1, **args):
-        job = Job(name, args, attempts_max=attempts, backoff=Backoff(1))
+        job = Job(name, args, attempts_max=attempts, backoff=Backoff(base_ms=1))
         return self.served.do(lambda jobs: jobs.enqueue("ops", job))
 
 

@@ -75,7 +75,7 @@ class World:
 
     def running(self, queue: str) -> str:
         job_id, at = self.app.jobs.enqueue(queue, Job("f"), priority=9), AT.queue(queue)
-        self.root.claim(at.ready, at.held_by("w"), self.root.grant(600_000).lease)
+        self.root.claim(at.ready, at.held_by("w"), self.root.grant(ttl=600).lease)
         return job_id
 
     def done(self, queue: str, state: State = State.DONE) -> str:
@@ -99,7 +99,7 @@ class World:
 
     def worker(self, queue: str) -> str:
         entry = WorkerEntry(self.name(queue), "host", 1, "0", (), 1)
-        lease = self.root.grant(600_000).lease
+        lease = self.root.grant(ttl=600).lease
         self.root.put(AT.workers + entry.name.encode(), msgspec.json.encode(entry), lease=lease)
         self.root.txn(success=announcing(AT, entry.name, lease))  # or it passes for an old one
         return entry.name

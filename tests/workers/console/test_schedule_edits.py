@@ -67,13 +67,19 @@ def _draw(luck: Random, edit: Edit) -> Schedule:
     days = luck.choice((None, Calendar(date(2020, 1, 1), exclude=(date(2031, 5, 6),))))
     rules = {
         "cron": Cron(luck.choice(("@daily", "30  2 * * FRI-MON", "7 0 9 * * *")), zone, days),
-        "every": Every(luck.randrange(100, 10**9), luck.choice((0, 1_700_000_000_123)), zone, days),
+        "every": Every(
+            interval_ms=luck.randrange(100, 10**9),
+            anchor_unix_ms=luck.choice((0, 1_700_000_000_123)),
+            zone=zone,
+            calendar=days,
+        ),
         "at": Once(4_102_444_800_000 + luck.choice((0, 1_234)), zone, days),
     }
     rule: Any = rules.get(edit.setting) or luck.choice([*rules.values()])
     args: Any = {"text": "old", **dict(luck.sample([*ARGS.items()], luck.randint(5, len(ARGS))))}
     job = Job(
-        "push", args, ("a",), attempts_max=luck.randint(1, 5), backoff=Backoff(luck.randrange(99)),
+        "push", args, ("a",), attempts_max=luck.randint(1, 5),
+        backoff=Backoff(base_ms=luck.randrange(99)),
         limits=("provider", "@order.k"), skip_if_dead=luck.random() < 0.5, headers={"h": "1"},
         hard_limit_ms=luck.randrange(10**6), group=luck.choice(("", "g")),
     )  # fmt: skip

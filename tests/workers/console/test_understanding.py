@@ -33,7 +33,7 @@ async def fail_orders(jobs, timeouts=300, expired=40):
     await jobs.enqueue_many(
         NewJob("mail", Job("pay", {"order": n})) for n in range(timeouts + expired)
     )
-    worker = HandWorker(jobs.client, (await jobs.client.grant(60_000)).lease, jobs.places)
+    worker = HandWorker(jobs.client, (await jobs.client.grant(ttl=60)).lease, jobs.places)
     causes = [f"TimeoutError: order {n}" for n in range(timeouts)] + [
         f"Expired: card {n}" for n in range(expired)
     ]
@@ -93,7 +93,7 @@ def test_an_ended_job_is_found_by_its_argument(browser, text):
             {"who": "c-1"},
         ]
         ids = await jobs.enqueue_many(NewJob("mail", Job("charge", each)) for each in args)
-        worker = HandWorker(jobs.client, (await jobs.client.grant(60_000)).lease, jobs.places)
+        worker = HandWorker(jobs.client, (await jobs.client.grant(ttl=60)).lease, jobs.places)
         await asyncio.gather(*map(worker.complete, await worker.take("mail")))
         return ids[0]
 
@@ -110,7 +110,7 @@ def test_an_unknown_state_is_explained(browser):
 def test_a_copy_is_checked_by_the_application_and_keeps_hidden_values(browser):
     app = App()
 
-    @app.job(attempts_max=9)
+    @app.job(max_attempts=9)
     def send(to: str, times: int, password: str) -> None: ...
 
     args = {"to": "ann", "times": 1, "password": "1234"}

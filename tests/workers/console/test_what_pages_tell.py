@@ -41,7 +41,7 @@ def test_a_rule_with_seconds_is_described_correctly(shop, page):
 
 def test_an_edit_keeps_scheduled_times_and_large_ids_and_shows_no_secret(shop, page):
     args = {"id": 1234567890123456789, "title": "old", "api_key": "s3same"}
-    rule = Every(14 * 86_400_000, 1_578_416_400_000)
+    rule = Every(interval_ms=14 * 86_400_000, anchor_unix_ms=1_578_416_400_000)
     schedules(shop, lambda store: store.set(Schedule("s", Job("send", args), rule, paused=True)))
     page.open(f"{shop.address}/schedules/s")
     page.type("[name='args.title']", "new")
@@ -78,7 +78,7 @@ def test_a_waiting_run_names_its_day_on_every_page(shop, page):
 
 def test_skipped_scheduled_times_are_on_the_page_of_the_schedule(shop, page):
     stage = Stage("load", GATED.stages[0].jobs, gate=Signal("never"))
-    schedule = Schedule.of_pipeline("often", Pipeline("stuck", (stage,)), Every(1_000))
+    schedule = Schedule.of_pipeline("often", Pipeline("stuck", (stage,)), Every(interval_ms=1_000))
     schedules(shop, lambda store: store.set(schedule))
     page.open(f"{shop.address}/schedules/often")
     page.wait_for(".bad", "has skipped")

@@ -290,7 +290,7 @@ async def test_a_schedule_that_is_settled_far_beyond_now_is_reported() -> None:
     patient = await _well()
     ahead = SkewedTimer(patient.timer, 8 * 3_600_000)
     await ScheduleStore(patient.client, Places(), ahead).set(
-        Schedule("tick", Job("f"), Every(60_000))
+        Schedule("tick", Job("f"), Every(interval_ms=60_000))
     )
     (told,) = await patient.told()
     assert told.startswith("error schedule tick: will not run for the next 8 h")
@@ -300,7 +300,7 @@ async def test_a_schedule_that_is_settled_far_beyond_now_is_reported() -> None:
 async def test_a_schedule_that_did_not_fire_is_reported() -> None:
     patient = await _well()
     schedules = ScheduleStore(patient.client, Places(), patient.timer)
-    await schedules.set(Schedule("tick", Job("f"), Every(60_000)))
+    await schedules.set(Schedule("tick", Job("f"), Every(interval_ms=60_000)))
     assert await patient.told() == []
     patient.timer.advance(720_000)
     (told,) = await patient.told()

@@ -32,22 +32,22 @@ def hang_once(path: Path) -> None:
         threading.Event().wait()
 
 
-@app.job(backoff=AT_ONCE, attempts_max=2)
+@app.job(backoff=AT_ONCE, max_attempts=2)
 def plain(flow: Flow, path: Path) -> int:
     sys.stdout.write("body\n")
     flow.step(note, path, "first")
     data = flow.step(die_once, path)
-    flow.options(hard_limit_ms=200, attempts_max=100).step(hang_once, path)
+    flow.options(hard_limit=0.2, max_attempts=100).step(hang_once, path)
     flow.step(note, path, flow.wait("word", str))
     return len(data)
 
 
-@app.job(backoff=AT_ONCE, attempts_max=2)
+@app.job(backoff=AT_ONCE, max_attempts=2)
 async def awaited(flow: AsyncFlow, path: Path) -> int:
     sys.stdout.write("body\n")
     await flow.step(note, path, "first")
     data = await flow.step(die_once, path)
-    await flow.options(hard_limit_ms=200, attempts_max=100).step(hang_once, path)
+    await flow.options(hard_limit=0.2, max_attempts=100).step(hang_once, path)
     await flow.step(note, path, await flow.wait("word", str))
     return len(data)
 
@@ -100,6 +100,6 @@ def copy_pages(flow: Flow, path: Path) -> None:
             threading.Event().wait()
 
 
-@app.job(backoff=AT_ONCE, attempts_max=2)
+@app.job(backoff=AT_ONCE, max_attempts=2)
 def copying(flow: Flow, path: Path) -> None:
     flow.options(hard_limit=1).step(copy_pages, flow, path)

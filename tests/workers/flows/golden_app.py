@@ -51,7 +51,7 @@ def do(what: str) -> str:
 
 def poll() -> str:
     if "poll" in outages:
-        raise Snooze(3_600_000)
+        raise Snooze(after=3600)
     return do("poll")
 
 
@@ -60,7 +60,7 @@ def tell_key(flow: Flow) -> str:
     return flow.key
 
 
-@app.job(delay_ms=3_600_000)
+@app.job(delay=3600)
 def double(number: int) -> int:
     effects.append(f"double {number}")
     return 2 * number
@@ -106,14 +106,14 @@ def retrying_body(flow: Flow) -> Any:
 
 @app.job
 def awaiting_children(flow: Flow) -> Any:
-    first = double.options(delay_ms=0).enqueue(1).result()
-    handles = app.enqueue_many([double.call(2), double.options(delay_ms=0).call(3)])
+    first = double.options(delay=0).enqueue(1).result()
+    handles = app.enqueue_many([double.call(2), double.options(delay=0).call(3)])
     return [first, *(each.result() for each in app.results(handles))]
 
 
 @app.job
 def awaiting_any_child(flow: Flow) -> Any:
-    handles = app.enqueue_many([double.call(2), double.options(delay_ms=0).call(3)])
+    handles = app.enqueue_many([double.call(2), double.options(delay=0).call(3)])
     return [flow.step(do, str(each.result())) for each in app.results(handles, as_ended=True)]
 
 
@@ -158,7 +158,7 @@ def cancelling(flow: Flow) -> None:
         flow.step(do, "clean up")
 
 
-@app.job(attempts_max=1)
+@app.job(max_attempts=1)
 def dead(flow: Flow) -> Any:
     return [flow.step(do, "first"), flow.step(do, "flaky")]
 

@@ -340,7 +340,7 @@ async def test_a_function_that_loses_its_last_worker_can_be_undone(shop: Shop) -
             await do(flow.step(shop.note, name))
 
     world.crash_before(b"/note#2")
-    job_id = await world.start(trip, attempts_max=1)
+    job_id = await world.start(trip, max_attempts=1)
     async with world.working():
         outcome = await world.store.wait(job_id)
         assert (outcome.state, shop.effects) == (State.DEAD, ["a", "b"])
@@ -378,7 +378,7 @@ async def tasks_killed_at_random(seed: int) -> None:
         await settle(luck.randrange(8))
         return "".join([await flow.step(work, flow, f"{name}{n}") for n in range(2)])
 
-    @shop.app.job(attempts_max=100)
+    @shop.app.job(max_attempts=100)
     async def tasks(flow: AsyncFlow) -> list[str]:
         found = list(await asyncio.gather(chain(flow, "a"), chain(flow, "b")))
         async with asyncio.timeout(TIMEOUT_S), asyncio.TaskGroup() as group:

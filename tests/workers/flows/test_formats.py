@@ -79,7 +79,7 @@ def test_arguments_without_a_sorted_form_are_compared_too() -> None:
 def test_a_strict_step_refuses_arguments_that_it_cannot_compare() -> None:
     app = App()
 
-    @app.job(attempts_max=1)
+    @app.job(max_attempts=1)
     def order(flow: Flow) -> int:
         endless: list[object] = []
         endless.append(endless)

@@ -54,7 +54,7 @@ def test_a_set_from_a_step_can_be_passed_on_and_returned(releases: Releases) -> 
 
 
 def test_a_cancellation_by_the_body_is_recorded(shop: Shop, kit: Kit) -> None:
-    child = shop.app.job(name="child", delay_ms=60_000, result_ttl_ms=1_000)(lambda: None)
+    child = shop.app.job(name="child", delay=60, result_ttl=1)(lambda: None)
 
     async def parent(flow: Any) -> Any:
         state = await do((await shop.enqueue(child)).cancel())

@@ -154,7 +154,7 @@ async def test_a_short_attempt_that_ends_at_the_soft_limit_is_counted():
         await flow.step(hang, flow)
 
     world = World(shop)
-    job_id = await world.start(body, soft_limit_ms=300, backoff=Backoff(base_ms=0))
+    job_id = await world.start(body, soft_limit=0.3, backoff=Backoff(base_ms=0))
     async with world.working():
         await world.store.wait(job_id)
     assert shop.effects == [1, 2, 3]

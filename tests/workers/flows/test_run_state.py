@@ -17,7 +17,7 @@ pytestmark = pytest.mark.quick
 
 def test_a_refusal_replaces_a_sleep_and_nothing_replaces_the_refusal() -> None:
     outcome = Outcome()
-    outcome.sleep(Sleep(5), Snooze(5))
+    outcome.sleep(Sleep(5), Snooze(after=0.005))
     outcome.refuse("first")
     refusal = outcome.halt
     outcome.refuse("second")
@@ -32,7 +32,7 @@ def test_a_refusal_replaces_a_sleep_and_nothing_replaces_the_refusal() -> None:
 def test_a_sleep_is_revoked_unless_it_waits_for_a_fix(fault: str) -> None:
     outcome = Outcome()
     outcome.note_fault(fault)
-    outcome.sleep(Sleep(5), Snooze(5))
+    outcome.sleep(Sleep(5), Snooze(after=0.005))
     outcome.revoke_sleep()
     assert isinstance(outcome.halt, Snooze) == (outcome.wake_on is not None) == bool(fault)
 

@@ -16,7 +16,7 @@ runs: list[int] = []
 @pytest.fixture
 def kit() -> Iterator[Kit]:
     runs.clear()
-    with Kit(app, check_flows=False, patience_s=600) as entered:
+    with Kit(app, check_flows=False, patience=600) as entered:
         yield entered
 
 

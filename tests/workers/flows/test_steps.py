@@ -149,7 +149,7 @@ def test_errors_of_the_body_are_counted_from_the_last_step(shop: Shop, kit: Kit)
                 failed.add(number)
                 raise ValueError(number)
 
-    handle = shop.durable(order, attempts_max=2).enqueue()
+    handle = shop.durable(order, max_attempts=2).enqueue()
     kit.advance(seconds=7)
     assert (handle.wait().state, handle.wait().attempt) == (State.DEAD, 2)
     assert shop.effects == list(range(7))
@@ -164,7 +164,7 @@ def test_a_failed_step_raises_the_same_at_each_replay(shop: Shop, kit: Kit) -> N
 
     async def order(flow: Any) -> None:
         try:
-            await do(flow.options(attempts_max=2).step(pay))
+            await do(flow.options(max_attempts=2).step(pay))
         except StepFailed as error:
             told.add((str(error).partition(" failed ")[2], error.kind, error.step, error.attempts))
         await do(flow.sleep(seconds=5))
@@ -177,7 +177,7 @@ def test_a_failed_step_raises_the_same_at_each_replay(shop: Shop, kit: Kit) -> N
 
 
 def test_a_step_decides_about_its_next_attempt(shop: Shop, kit: Kit) -> None:
-    errors = [Declined(), Retry(after_ms=60_000), Snooze(5_000)]
+    errors = [Declined(), Retry(after=60), Snooze(after=5)]
 
     def pay() -> None:
         shop.note(kit.now_unix_ms - start_unix_ms)
@@ -209,7 +209,7 @@ def test_a_retry_of_a_dead_job_continues_at_the_step_that_ended_it(shop: Shop, k
             await do(flow.step(optional))
         return await do(flow.step(needed))
 
-    handle = shop.durable(order, attempts_max=1).enqueue()
+    handle = shop.durable(order, max_attempts=1).enqueue()
     with pytest.raises(JobFailed, match=r"step needed#1 at test_steps.py:\d+ failed: KeyError"):
         handle.result()
     is_mended = True
@@ -297,7 +297,7 @@ def test_a_full_journal_ends_the_job_with_advice(
         (lambda flow: flow.step(5), "a step needs a function, not a int"),
         (lambda flow: flow.step(flow.now), "not in a step"),
         (lambda flow: flow.options(retries=1), "no option 'retries'; there are key"),
-        (lambda flow: flow.options(attempts_max=0), "attempts_max"),
+        (lambda flow: flow.options(max_attempts=0), "attempts_max"),
         (lambda flow: flow.key, "inside a step"),
         (lambda flow: flow.sleep(days=1e12), "up to ten years"),
         (lambda flow: flow.sleep(seconds="1"), "up to ten years"),
@@ -309,7 +309,7 @@ def test_a_wrong_call_says_what_is_wrong(shop: Shop, kit: Kit, call: Any, said: 
     async def wrong(flow: Any) -> None:
         await do(call(flow))
 
-    assert said in shop.durable(wrong, attempts_max=1).enqueue().wait().cause
+    assert said in shop.durable(wrong, max_attempts=1).enqueue().wait().cause
 
 
 def test_the_kind_of_flow_must_match_the_function() -> None:

@@ -105,7 +105,7 @@ def test_a_coroutine_is_cancelled_at_the_limit_of_its_step() -> None:
 
     @app.job(backoff=SECOND)
     async def limited(flow: AsyncFlow) -> None:
-        await flow.options(hard_limit_ms=1, attempts_max=2).step(hang)
+        await flow.options(hard_limit=0.001, max_attempts=2).step(hang)
 
     with Kit(app) as kit:
         handle = limited.enqueue()

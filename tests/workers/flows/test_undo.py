@@ -82,7 +82,7 @@ def test_cancelling_at_once_skips_the_undos(shop: Shop, kit: Kit) -> None:
 
 
 def test_clean_up_runs_and_children_are_cancelled(shop: Shop, kit: Kit) -> None:
-    child = shop.app.job(name="child", delay_ms=60_000)(lambda: None)
+    child = shop.app.job(name="child", delay=60)(lambda: None)
 
     async def parent(flow: Any) -> str:
         flow.undo(shop.note, "undo")
@@ -127,7 +127,7 @@ def test_the_last_attempt_of_the_body_undoes(shop: Shop, kit: Kit) -> None:
         flow.undo(shop.note, "undone")
         raise ValueError("a bug")
 
-    handle = shop.durable(order, attempts_max=3).enqueue()
+    handle = shop.durable(order, max_attempts=3).enqueue()
     kit.advance(seconds=1)
     assert shop.effects == []
     kit.advance(seconds=1)
@@ -145,7 +145,7 @@ def test_an_undo_that_fails_spares_no_other_and_is_repeated_by_a_retry(
             raise failures.pop()
         shop.note(name)
 
-    handle = trip(shop, act, attempts_max=2)
+    handle = trip(shop, act, max_attempts=2)
     kit.advance(seconds=2)
     handle.cancel("no time")
     kit.advance(seconds=1)
@@ -162,7 +162,7 @@ def test_a_function_that_ends_at_its_total_limit_says_that_no_undo_ran(
     def act(flow: Any, name: str) -> None:
         shop.note(name)
 
-    handle = trip(shop, act, total_limit_ms=1_500)
+    handle = trip(shop, act, total_limit=1.5)
     kit.advance(seconds=2)
     assert f"they have not run; `coord job retry --undo {handle.id}`" in handle.wait().log
     assert shop.effects == [STEPS[0]]
@@ -180,7 +180,7 @@ def test_a_failed_function_warns_only_of_undos_that_have_not_run(
             flow.undo(shop.note, "undone")
         raise ConnectionError
 
-    handle = shop.durable(fails, attempts_max=2, total_limit_ms=total_limit_ms).enqueue()
+    handle = shop.durable(fails, max_attempts=2, total_limit=total_limit_ms / 1000).enqueue()
     kit.advance(seconds=2)
     assert handle.wait().state is State.DEAD
     assert shop.effects == ["undone"] * (plans and not total_limit_ms)

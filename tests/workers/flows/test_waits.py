@@ -72,7 +72,7 @@ def test_the_total_limit_ends_a_wait_without_limit(shop: Shop, kit: Kit) -> None
     async def listen(flow: Any) -> Any:
         return await do(flow.wait("word"))
 
-    job = shop.durable(listen, total_limit_ms=5_000)
+    job = shop.durable(listen, total_limit=5)
     answered, silent = job.enqueue(), job.enqueue()
     kit.advance(seconds=4)
     answered.signal("word", 1)
@@ -87,7 +87,7 @@ def test_the_total_limit_ends_a_wait_without_limit(shop: Shop, kit: Kit) -> None
 def test_swallowing_the_suspension_of_a_wait_runs_no_later_step_early(
     shop: Shop, kit: Kit, wait: str, around: str
 ) -> None:
-    child = shop.app.job(name="child", delay_ms=5_000)(lambda: 1)
+    child = shop.app.job(name="child", delay=5)(lambda: 1)
 
     async def waiting(flow: Any) -> None:
         if wait == "sleep":
@@ -124,7 +124,7 @@ def test_swallowing_the_suspension_of_a_wait_runs_no_later_step_early(
 
 
 def test_children_are_enqueued_once_and_their_results_come_in_order(shop: Shop, kit: Kit) -> None:
-    @shop.app.job(attempts_max=1)
+    @shop.app.job(max_attempts=1)
     async def square(number: int) -> int:
         shop.note(number)
         return number * number // (number != 7)
@@ -157,8 +157,8 @@ def test_three_levels_finish_in_one_slot(
 
 
 def test_the_ending_of_a_child_is_kept_for_its_parent_alone(shop: Shop, kit: Kit) -> None:
-    child = shop.app.job(name="child", result_ttl_ms=0)(lambda: bytes(700_000))
-    late = shop.app.job(name="late", delay_ms=5 * 86_400_000)(lambda: shop.note("late"))
+    child = shop.app.job(name="child", result_ttl=0)(lambda: bytes(700_000))
+    late = shop.app.job(name="late", delay=5 * 86_400_000 / 1000)(lambda: shop.note("late"))
 
     async def parent(flow: Any) -> Any:
         handle = await shop.enqueue(child)
@@ -166,7 +166,7 @@ def test_the_ending_of_a_child_is_kept_for_its_parent_alone(shop: Shop, kit: Kit
         await do(flow.sleep(days=3))
         return len(await do(handle.result()))
 
-    handle = shop.durable(parent, result_ttl_ms=10 * 86_400_000).enqueue()
+    handle = shop.durable(parent, result_ttl=10 * 86_400_000 / 1000).enqueue()
     kit.advance(days=5)
     assert (handle.result(), shop.effects) == (700_000, ["late"])
     shop.app.jobs.delete(handle.id)
@@ -179,8 +179,8 @@ def test_results_as_they_end_and_within_a_time_limit(shop: Shop, kit: Kit) -> No
         return number
 
     async def parent(flow: Any) -> Any:
-        calls = [same.options(delay_ms=1_000 * n).call(n) for n in (3, 1, 9, 2)]
-        told = await shop.results(await shop.enqueue_many(calls), as_ended=True, timeout_s=5)
+        calls = [same.options(delay=1_000 * n / 1000).call(n) for n in (3, 1, 9, 2)]
+        told = await shop.results(await shop.enqueue_many(calls), as_ended=True, timeout=5)
         await do(flow.sleep(seconds=10))
         return [type(each.error).__name__ if each.error else each.result() for each in told]
 
@@ -224,7 +224,7 @@ def test_a_parent_learns_of_a_failed_child_that_was_purged_since(shop: Shop, kit
 
 
 def test_unique_keys_of_children_and_of_sleeping_functions(shop: Shop, kit: Kit) -> None:
-    only = shop.app.job(name="only", delay_ms=1_000)(lambda: shop.note("only"))
+    only = shop.app.job(name="only", delay=1)(lambda: shop.note("only"))
 
     async def parent(flow: Any) -> Any:
         with pytest.raises(DuplicateJob):

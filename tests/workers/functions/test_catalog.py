@@ -72,7 +72,8 @@ def test_a_published_type_accepts_what_the_real_one_does(hint):
 
 def test_the_catalog_keeps_options_and_warns_of_those_it_cannot_apply():
     app, known = _release(
-        queue="q", backoff=Backoff(7), unique=Unique(key="{x}", policy="keep"), hard_limit=5,
+        queue="q", backoff=Backoff(base_ms=7), unique=Unique(key="{x}", policy="keep"),
+        hard_limit=5,
         order=Order("k.{x}", "skip"), limits=("t.{x}",), headers={"a_ms": "b"},
     )  # fmt: skip
     assert Catalog(None, [known]).options("f") == app.job_type("f").default_options

@@ -12,12 +12,12 @@ from coord.workers.jobs.calls.checks import TIME_MS_MAX
 
 @pytest.mark.parametrize("after_ms", [-1, 1.5, math.nan, 2**70, TIME_MS_MAX + 1, "5", True])
 def test_an_invalid_wait_duration_raises_misuse(after_ms: Any) -> None:
-    with pytest.raises(Misuse, match="after_ms"):
-        Snooze(after_ms)
-    with pytest.raises(Misuse, match="after_ms"):
-        Retry(after_ms=after_ms)
+    with pytest.raises(Misuse, match="after"):
+        Snooze(after=after_ms / 1000)
+    with pytest.raises(Misuse, match="after"):
+        Retry(after=after_ms / 1000)
 
 
 def test_any_wait_up_to_ten_years_will_do() -> None:
-    assert Snooze(TIME_MS_MAX).after_ms == TIME_MS_MAX
-    assert Retry(after_ms=0).after_ms == 0
+    assert Snooze(after=TIME_MS_MAX / 1000).after_ms == TIME_MS_MAX
+    assert Retry(after=0).after_ms == 0

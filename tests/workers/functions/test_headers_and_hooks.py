@@ -123,7 +123,7 @@ class Awaiting(Hooks):
 
 @pytest.mark.parametrize("is_async", [False, True])
 def test_awaitable_hooks_know_which_failure_is_the_last(is_async):
-    hooks, errors = Awaiting(), [Snooze(1), Retry(), ValueError(), NoRetry(), KeyError()]
+    hooks, errors = Awaiting(), [Snooze(after=0.001), Retry(), ValueError(), NoRetry(), KeyError()]
     app = App()
 
     def fail() -> None:
@@ -132,7 +132,7 @@ def test_awaitable_hooks_know_which_failure_is_the_last(is_async):
     async def fail_async() -> None:
         fail()
 
-    declare = app.job(attempts_max=2, backoff=Backoff(1), no_retry_for=[KeyError])
+    declare = app.job(max_attempts=2, backoff=Backoff(base_ms=1), no_retry_for=[KeyError])
     job = declare(fail_async) if is_async else declare(fail)
     app.add_hooks(hooks)
     with Kit(app) as kit:
@@ -160,7 +160,7 @@ def test_the_store_takes_ids_as_text():
     app = App()
     job = app.job(name="f")(lambda: 1)
     with Kit(app):
-        text = "".join(job.options(delay_ms=1000).enqueue().id)
+        text = "".join(job.options(delay=1).enqueue().id)
         assert app.jobs.cancel(text) is State.CANCELLED
         assert app.jobs.wait(text).state is State.CANCELLED
         with pytest.raises(Misuse, match="job id 'nonsense'"):

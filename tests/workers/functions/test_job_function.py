@@ -74,7 +74,7 @@ def test_a_function_declared_twice_gives_two_jobs_with_their_own_options() -> No
     def wrapped(x: int) -> int:
         return -int(work(x))
 
-    slow = app.job(name="slow", queue="slow", attempts_max=1)(work)
+    slow = app.job(name="slow", queue="slow", max_attempts=1)(work)
     other = app.job(name="other", queue="other")(wrapped)
     found = [(each.name, each.default_options.queue, each(1)) for each in (work, slow, other)]
     assert found == [("work", "fast", 1), ("slow", "slow", 1), ("other", "other", -1)]

@@ -34,14 +34,14 @@ async def enqueued(app: App, call: Call[Any]) -> Job:
 @pytest.mark.parametrize(
     ("changes", "field", "expected"),
     [
-        ({"delay_ms": 500}, "due_unix_ms", NOW + 500),
+        ({"delay": 0.5}, "due_unix_ms", NOW + 500),
         ({"at": datetime(2027, 1, 1, tzinfo=UTC)}, "due_unix_ms", 1_798_761_600_000),
-        ({"expires_after_ms": 70}, "expires_unix_ms", NOW + 70),
+        ({"expires_after": 0.07}, "expires_unix_ms", NOW + 70),
         ({"limits": ["tenant.{to}", "tenant.{to}", "all"]}, "limits", ("tenant.ann", "all")),
         ({"limits": "all"}, "limits", ("all",)),
         ({"unique": Unique(window_ms=9)}, "unique_until_unix_ms", NOW + 9),
         ({"group": "g"}, "group", "g"),
-        ({"soft_limit_ms": 1, "hard_limit_ms": 2}, "hard_limit_ms", 2),
+        ({"soft_limit": 0.001, "hard_limit": 0.002}, "hard_limit_ms", 2),
     ],
 )
 @in_loop
@@ -61,12 +61,12 @@ async def test_options_of_one_call_become_times_and_names(
 async def test_a_job_that_would_expire_before_it_is_due_is_refused() -> None:
     app = app_on(LocalCluster())
 
-    @app.job(expires_after_ms=5_000)
+    @app.job(expires_after=5)
     def send(to: str) -> None: ...
 
     with pytest.raises(Misuse, match="expires 4000 ms before it is due"):
-        await app.enqueue_async(send.options(delay_ms=9_000).call("ann"))
-    await app.enqueue_async(send.options(delay_ms=4_999).call("ann"))
+        await app.enqueue_async(send.options(delay=9).call("ann"))
+    await app.enqueue_async(send.options(delay=4.999).call("ann"))
 
 
 @pytest.mark.parametrize(
@@ -74,10 +74,10 @@ async def test_a_job_that_would_expire_before_it_is_due_is_refused() -> None:
     [
         {"priority": 10},
         {"queue": "a b"},
-        {"attempts_max": 0},
-        {"delay_ms": -1},
-        {"soft_limit_ms": 3, "hard_limit_ms": 2},
-        {"delay_ms": 5, "at": datetime(2027, 1, 1, tzinfo=UTC)},
+        {"max_attempts": 0},
+        {"delay": -1},
+        {"soft_limit": 3, "hard_limit": 2},
+        {"delay": 5, "at": datetime(2027, 1, 1, tzinfo=UTC)},
         {"at": datetime(2027, 1, 1)},  # noqa: DTZ001
         {"group": "a/b"},
         {"group": "pipeline.1.s"},

@@ -130,7 +130,7 @@ def test_models_in_unions_and_dataclasses_arrive_and_return_as_they_were() -> No
     given = {"source": "127.0.0.1", "scan": b"YWJjZA==", "extra": "[1]", "account": {"bank": "b"}}
     ways: list[Card | Wire] = [Card(), Card(note=None), Wire.model_validate(given, strict=False)]
 
-    @app.job(attempts_max=1)
+    @app.job(max_attempts=1)
     def pay(
         by: list[Annotated[Card | Wire, Field(discriminator="kind")]],
         basket: Basket,

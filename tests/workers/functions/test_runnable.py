@@ -140,7 +140,7 @@ def test_a_job_logs_to_a_logger_named_after_it(caplog: pytest.LogCaptureFixture)
 def test_spawned_jobs_are_handed_over_for_the_completion_and_count_time_from_then() -> None:
     app = app_with()
 
-    @app.job(queue="kids", priority=9, delay_ms=10)
+    @app.job(queue="kids", priority=9, delay=0.01)
     def kid(n: int) -> None: ...
 
     @app.job

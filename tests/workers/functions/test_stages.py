@@ -13,13 +13,13 @@ from coord.workers.pipelines.spec import CheckedCall, JobTemplate, Pipeline, Sta
 app = App()
 
 
-@app.job(queue="io", priority=7, attempts_max=2, limits=("disk.{disk}",), expires_after_ms=500)
+@app.job(queue="io", priority=7, max_attempts=2, limits=("disk.{disk}",), expires_after=0.5)
 def read(path: str, disk: str) -> int:
     return len(path) + len(disk)
 
 
 def test_a_checked_call_becomes_a_job_with_all_its_options() -> None:
-    assert listed(read.options(tags=("t",), backoff=Backoff(5)).call("x", "a")) == (
+    assert listed(read.options(tags=("t",), backoff=Backoff(base_ms=5)).call("x", "a")) == (
         JobTemplate(
             "read",
             {"path": "x", "disk": "a"},
@@ -27,7 +27,7 @@ def test_a_checked_call_becomes_a_job_with_all_its_options() -> None:
             7,
             ("t",),
             attempts_max=2,
-            backoff=Backoff(5),
+            backoff=Backoff(base_ms=5),
             expires_after_ms=500,
             limits=("disk.a",),
         ),
@@ -49,7 +49,7 @@ def test_a_template_takes_the_rest_of_its_arguments_later_and_its_limits_are_nam
 
 def test_a_delay_has_no_meaning_in_a_pipeline() -> None:
     with pytest.raises(Misuse, match="its own delay or start time"):
-        listed(read.options(delay_ms=1).call("x", "a"))
+        listed(read.options(delay=0.001).call("x", "a"))
 
 
 def test_a_function_with_a_unique_key_has_none_in_a_pipeline() -> None:

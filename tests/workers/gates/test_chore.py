@@ -61,7 +61,7 @@ class _World:
         self.jobs = JobStore(self.cluster.client(), Places(), self.timer)
 
     async def worker(self) -> HandWorker:
-        session = await self.cluster.client().session(ttl_ms=1_000_000)
+        session = await self.cluster.client().session(ttl=1000)
         return HandWorker(self.cluster.client(), session.lease)
 
     async def put(self, queue: str, count: int = 1) -> JobId:
@@ -383,7 +383,7 @@ async def test_enqueue_many_is_one_batch_however_many_transactions_it_takes(
 
     async def slowly(batch: Any) -> bool:
         world.timer.advance(MARK_MS // 2)  # the call outlasts its first marks
-        world.cluster.advance(MARK_MS // 2)
+        world.cluster.advance(by=(MARK_MS // 2) / 1000)
         seen.append(await world.is_open("g"))
         return await send_some(batch)
 
@@ -410,7 +410,7 @@ async def test_overlapping_calls_are_not_split_and_do_not_hold_a_batch_gate_shut
         later = asyncio.create_task(CallMarks(world.jobs.job_space, ["q"]).put())
         for _ in range(40):
             world.timer.advance(RENEW_MS)
-            world.cluster.advance(RENEW_MS)
+            world.cluster.advance(by=RENEW_MS / 1000)
             await slow.put()
             assert (await world.is_open("g"), later.done()) == (False, False)
         assert "remaining jobs" in (await world.gates.explain("g")).warnings[-1]
@@ -479,7 +479,7 @@ async def test_a_call_that_has_lost_its_marks_says_so(caplog: pytest.LogCaptureF
     world = _World()
     await world.gates.set(Gate("g", QueueSize("q", 2), "q", "empty"))
     await (marks := CallMarks(world.jobs.job_space, ["q"])).put()
-    world.cluster.advance(2 * MARK_MS)
+    world.cluster.advance(by=2 * MARK_MS / 1000)
     await marks.delete()
     assert "may have released only some of its jobs" in caplog.text
 

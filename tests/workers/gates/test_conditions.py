@@ -27,7 +27,7 @@ from tests.workers.pipelines.shop import Shop
 
 pytestmark = pytest.mark.quick
 
-BATCHES = Gate("g", AnyOf((QueueSize("q", 5), Waited("q", 300_000))), "q", "empty")
+BATCHES = Gate("g", AnyOf((QueueSize("q", 5), Waited("q", for_ms=300_000))), "q", "empty")
 
 
 @pytest.fixture
@@ -87,12 +87,12 @@ def test_a_delayed_job_waits_from_its_scheduled_time_and_hides_no_older_one(
     shop: Shop, kit: Kit
 ) -> None:
     shop.app.gates.set(BATCHES)
-    _put(shop, delay_ms=1_000_000)
+    _put(shop, delay=1000)
     kit.advance(seconds=1299)
     assert shop.ran == []
     kit.advance(seconds=1)
     assert len(shop.ran) == 1
-    _put(shop, delay_ms=100_000)
+    _put(shop, delay=100)
     _put(shop)
     kit.advance(seconds=300)
     assert len(shop.ran) == 3
@@ -101,7 +101,7 @@ def test_a_delayed_job_waits_from_its_scheduled_time_and_hides_no_older_one(
 def test_a_debounced_job_waits_from_the_end_of_its_debouncing(shop: Shop, kit: Kit) -> None:
     shop.app.gates.set(BATCHES)
     for _ in range(3):
-        _put(shop, delay_ms=100_000, unique=Unique(policy="debounce"))
+        _put(shop, delay=100, unique=Unique(policy="debounce"))
         kit.advance(seconds=50)
     kit.advance(seconds=349)
     assert shop.ran == []
@@ -110,12 +110,12 @@ def test_a_debounced_job_waits_from_the_end_of_its_debouncing(shop: Shop, kit: K
 
 
 def test_a_gate_is_open_while_another_queue_is_drained(shop: Shop, kit: Kit) -> None:
-    _put(shop, queue="first", delay_ms=60_000)
+    _put(shop, queue="first", delay=60)
     shop.app.gates.set(Gate("g", Drained("first"), "q", "unmet"))
     _put(shop)
     kit.advance(seconds=60)
     assert shop.ran == ["first", "q"]
-    _put(shop, queue="first", delay_ms=60_000)
+    _put(shop, queue="first", delay=60)
     kit.run()
     assert not shop.app.gates.explain("g").state.is_open
 

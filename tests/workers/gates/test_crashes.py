@@ -44,7 +44,7 @@ async def test_a_steward_that_dies_at_any_write_opens_and_shuts_as_often_as_one_
     client = FaultyClient(cluster)
     client.faults = {write: fault}
     stewards = [await _steward(cluster, client)]
-    session = await cluster.client().session(ttl_ms=1_000_000)
+    session = await cluster.client().session(ttl=1000)
     worker = HandWorker(cluster.client(), session.lease)
     for _ in range(BATCHES):
         for _ in range(2):

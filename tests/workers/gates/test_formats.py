@@ -100,9 +100,9 @@ def test_gates_and_pipelines_are_stored_as_before(value: msgspec.Struct, text: s
 
 def test_conditions_on_waits_drained_queues_and_pipelines_are_stored_as_before() -> None:
     parts = (
-        Waited("q", 5),
+        Waited("q", for_ms=5),
         Drained("r"),
-        PipelineDone("p", False, 7),
+        PipelineDone("p", False, within_ms=7),
         QueueSize("q", 1, "claimable"),
     )
     stored = (GOLDEN / "conditions-1.json").read_bytes().strip()

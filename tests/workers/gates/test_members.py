@@ -72,7 +72,7 @@ def test_behind_a_large_batch_the_next_one_is_counted_after_a_pause(shop, monkey
     monkeypatch.setattr("coord.workers.gates.chore.RECOUNT_JOBS_PER_S", 1)
     shop.release_with_a_parked_job(Gate("g", QueueSize("q", 1), "q", "empty"))
     before_unix_ms = shop.app.gates.explain("g").state.since_unix_ms
-    shop.send.options(delay_ms=100).enqueue(9)
+    shop.send.options(delay=0.1).enqueue(9)
     shop.kit.advance(seconds=5)
     assert shop.app.gates.explain("g").state.since_unix_ms >= before_unix_ms + 1_000
     assert shop.ran == [2, 9]
@@ -80,7 +80,7 @@ def test_behind_a_large_batch_the_next_one_is_counted_after_a_pause(shop, monkey
 
 @pytest.mark.parametrize("limits", [(), ("disk",)])
 def test_a_job_that_was_still_delayed_is_no_member(shop, limits):
-    shop.send.options(delay_ms=1_000, limits=limits).enqueue(9)
+    shop.send.options(delay=1, limits=limits).enqueue(9)
     shop.release_with_a_parked_job()
     shop.kit.advance(hours=1)
     assert shop.ran == [2]

@@ -65,14 +65,14 @@ def test_a_gate_counts_parked_jobs_and_releases_them_all(limit):
 
 
 @pytest.mark.parametrize("limits", [(), ("disk",)])
-@pytest.mark.parametrize("fate", [ConnectionError(), Snooze(500)])
+@pytest.mark.parametrize("fate", [ConnectionError(), Snooze(after=0.5)])
 def test_a_retry_passes_the_closed_gate_and_a_new_job_does_not(fate, limits):
     app, parse, ran, fates = _app(limits=limits)
     fates[0] = fate
     with Kit(app) as kit:
         app.limits.set("disk", Limit(concurrency=1))
         app.gates.set(_batches(3))
-        parse.options(delay_ms=200).enqueue(8)
+        parse.options(delay=0.2).enqueue(8)
         app.enqueue_many(parse.call(number) for number in range(3))
         kit.run()
         assert (sorted(ran), _is_open(app)) == ([1, 2], False)
@@ -186,7 +186,7 @@ async def test_a_new_steward_finds_a_job_that_was_lost_with_its_worker():
         await settle()
     await world.enqueue(Job("f"))
     world.sessions["w"].stall()
-    world.cluster.advance(2_000)
+    world.cluster.advance(by=2)
     async with at_work(world, GateChore):
         assert not (await gates.explain("batch")).state.is_open
         assert await world.items(world.q.left(RELEASED.kind)) == [lost.item]
@@ -207,7 +207,7 @@ def test_a_retry_does_not_count_for_the_next_batch():
 def test_jobs_behind_a_dead_one_count_for_neither_size_nor_wait():
     app, parse, ran, fates = _app()
     fates[0] = NoRetry("no")
-    condition = AnyOf((QueueSize("parse", 3), Waited("parse", 60_000)))
+    condition = AnyOf((QueueSize("parse", 3), Waited("parse", for_ms=60_000)))
     with Kit(app) as kit:
         app.gates.set(Gate("batch", condition, queue="parse", rearm="empty"))
         app.enqueue_many(parse.options(order="a").call(number) for number in range(3))
@@ -247,7 +247,7 @@ def test_an_explanation_tells_that_a_parked_job_keeps_the_gate_open_for_late_one
     app, parse, ran, _ = _app()
     with Kit(app) as kit:
         app.gates.set(_batches(2, admit_late=True))
-        parse.options(order="a", delay_ms=60_000).enqueue(0)
+        parse.options(order="a", delay=60).enqueue(0)
         app.enqueue_many([parse.options(order="a").call(1), parse.call(2)])
         kit.run()
         assert "only parked jobs keep it open" in "".join(app.gates.explain("batch").lines())

@@ -71,7 +71,7 @@ async def test_a_job_lost_with_its_worker_keeps_its_place_and_runs_again() -> No
         await settle()
         await world.claim("w")
         world.sessions["w"].stall()
-        world.cluster.advance(2_000)
+        world.cluster.advance(by=2)
         await settle()
         assert await world.items(world.q.ready) == [first.item]
         assert await _admitted(world, "disk") == 1

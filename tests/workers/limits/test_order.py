@@ -58,7 +58,7 @@ def test_a_retry_keeps_its_place_while_other_keys_continue():
 def test_the_order_holds_over_priorities_delays_and_queues_and_for_any_text():
     app, book, ran, _ = _bank()
     with Kit(app) as kit:
-        book.options(delay_ms=5_000, priority=0).enqueue("ü/*", 0)
+        book.options(delay=5, priority=0).enqueue("ü/*", 0)
         book.options(priority=9).enqueue("ü/*", 1)
         book.options(queue="other").enqueue("ü/*", 2)
         kit.advance(seconds=4)
@@ -94,8 +94,8 @@ def test_a_dead_job_can_be_skipped_and_replayed_later():
 def test_a_cancelled_or_expired_job_lets_the_next_one_run():
     app, book, ran, _ = _bank()
     with Kit(app) as kit:
-        first = book.options(delay_ms=60_000).enqueue("a", 0)
-        book.options(expires_after_ms=1_000).enqueue("a", 1)
+        first = book.options(delay=60).enqueue("a", 0)
+        book.options(expires_after=1).enqueue("a", 1)
         book.enqueue("a", 2)
         kit.advance(seconds=2)
         app.jobs.cancel(first.id)
@@ -108,7 +108,7 @@ def test_jobs_behind_their_key_take_no_slot_of_other_limits():
     limited = book.options(limits=("db",))
     with Kit(app) as kit:
         app.limits.set("db", Limit(concurrency=1))
-        limited.options(delay_ms=60_000).enqueue("a", 0)
+        limited.options(delay=60).enqueue("a", 0)
         app.enqueue_many([limited.call("a", 1), limited.call("b", 0)])
         kit.run()
         assert ran == ["b0"]
@@ -139,7 +139,7 @@ def test_jobs_of_pipelines_schedules_and_spawns_keep_their_keys():
     with Kit(app) as kit:
         app.pipelines.start(Pipeline("p", stages))
         kit.advance(seconds=2)
-        book.options(delay_ms=90_000).enqueue("a", 8)
+        book.options(delay=90).enqueue("a", 8)
         app.schedule("s", "* * * * *", book.call("a", 9))
         kit.advance(seconds=70)
         assert ran == ["a0", "a1", "a2", "a3"]
@@ -151,7 +151,7 @@ def test_jobs_of_pipelines_schedules_and_spawns_keep_their_keys():
 def test_a_durable_function_keeps_its_key_while_it_sleeps_and_cannot_wait_for_its_successor():
     app, book, ran, _ = _bank("skip")
 
-    @app.job(order=Order("account.a", "skip"), attempts_max=1)
+    @app.job(order=Order("account.a", "skip"), max_attempts=1)
     def close(flow: Flow) -> None:
         handle = book.enqueue("a", 0)
         flow.sleep(seconds=60)

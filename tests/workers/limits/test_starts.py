@@ -201,7 +201,7 @@ async def test_a_job_whose_only_worker_was_lost_gives_its_slot_up_and_remembers_
         await _let_time_out(world, 4)
         assert await _ready(world, "mail") == 0
         world.sessions["w"].stall()
-        world.cluster.advance(2_000)
+        world.cluster.advance(by=2)
         await _let_time_out(world)
         assert await _ready(world, "mail") == 1
         (kv,) = (await world.client.get(world.q.parked, prefix=True)).kvs
@@ -223,7 +223,7 @@ async def test_a_returned_job_keeps_its_slot_only_if_it_is_still_released(hold_r
         assert await world.claim()
         await _let_time_out(world, 4)
         world.sessions["w"].stall()
-        world.cluster.advance(2_000)
+        world.cluster.advance(by=2)
         await _let_time_out(world)
         assert await world.items(world.q.ready) == [(member if hold_returned else returned).item]
         before = await world.client.get(world.q.ready, prefix=True)

@@ -78,7 +78,7 @@ def test_only_committed_rows_are_enqueued_in_order(kit, db, url):
 
 
 def test_a_row_is_enqueued_once_although_the_relay_fails_in_between(kit, db, url, monkeypatch):
-    outbox.add(db, ship.options(result_ttl_ms=400 * 86_400_000).call(1))
+    outbox.add(db, ship.options(result_ttl=400 * 86_400_000 / 1000).call(1))
     db.commit()
     enqueue_rows = relay_module.enqueue_rows
 
@@ -245,7 +245,7 @@ def test_rows_that_cannot_be_enqueued_are_set_aside_until_a_release_knows_them(k
 
 
 def test_the_unique_key_limits_and_delay_of_a_job_apply(kit, db, url):
-    own = ship.options(unique=Unique(), limits="order.{order}", delay_ms=60_000)
+    own = ship.options(unique=Unique(), limits="order.{order}", delay=60)
     rows = [outbox.add(db, own.call(order)) for order in (1, 1, 2)]
     db.commit()
     assert Relay(outbox, url).run_once() == 3

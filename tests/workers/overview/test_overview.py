@@ -30,7 +30,7 @@ NO_RATES = Rates({}, {})
 class _Led(LocalClient):
     """A client of a cluster of which one member is silent."""
 
-    async def statuses(self, *, timeout_ms: float | None = None) -> dict[str, object]:
+    async def statuses(self, *, timeout: float | None = None) -> dict[str, object]:
         return {"c2": Unavailable("timed out"), "c1": status(1)}
 
 
@@ -161,7 +161,7 @@ async def test_a_slow_login_is_not_taken_for_silent_members() -> None:
     answers = [Unavailable("timed out"), status(1)]
 
     class Slow(LocalClient):
-        async def statuses(self, *, timeout_ms: float | None = None) -> dict[str, object]:
+        async def statuses(self, *, timeout: float | None = None) -> dict[str, object]:
             return {"c1": answers.pop(0) if answers else status(1)}
 
     facts = await find_facts(JobStore(Slow(LocalCluster()), timer=HandTimer()))

@@ -78,7 +78,9 @@ def test_a_size_counts_that_workers_have_undone_at_once(
 
 def test_a_stage_waits_for_jobs_or_seconds_whichever_is_first(shop: Shop, kit: Kit) -> None:
     shop.app.jobs.pause("uploads")
-    made = _start(shop, "load", AnyOf((QueueSize("uploads", 100), Waited("uploads", 300_000))))
+    made = _start(
+        shop, "load", AnyOf((QueueSize("uploads", 100), Waited("uploads", for_ms=300_000)))
+    )
     kit.advance(hours=1)
     _upload(shop)
     kit.advance(seconds=299)
@@ -96,7 +98,7 @@ def test_a_queue_is_drained_after_its_delayed_jobs_and_despite_dead_ones(
     shop: Shop, kit: Kit, when: str
 ) -> None:
     shop.broken = {"upload"} if when == "success" else {"upload", "first"}
-    _upload(shop, delay_ms=60_000)
+    _upload(shop, delay=60)
     last = shop.stage("last", "first", when=when, gate=Drained("uploads"))
     made = shop.start(shop.stage("first"), last)
     kit.advance(seconds=59)
@@ -169,7 +171,10 @@ def _waiting(gate: Condition) -> Pipeline:
         (PipelineDone("etl", within_ms=-1), "within_ms -1"),
         (Waited("q", 0), "for_ms 0"),
         (Drained("a/b"), "queue 'a/b'"),
-        (AllOf((Drained("q"), AnyOf((QueueSize("q", 1), Waited("q", 1))))), "and contain jobs"),
+        (
+            AllOf((Drained("q"), AnyOf((QueueSize("q", 1), Waited("q", for_ms=1))))),
+            "and contain jobs",
+        ),
     ],
 )
 @in_loop

@@ -68,7 +68,7 @@ def test_a_hook_refuses_a_pipeline_or_schedule_before_anything_is_stored() -> No
 def test_a_job_that_the_application_never_saw_is_refused_on_its_worker(word: str) -> None:
     shop = Shop([Guard(word)])
     with Kit(shop.app) as kit:
-        kit.schedules.set(Schedule.of_pipeline("s", _fan_out(shop), Every(60_000)))
+        kit.schedules.set(Schedule.of_pipeline("s", _fan_out(shop), Every(interval_ms=60_000)))
         kit.advance(minutes=1)
         (dead,) = kit.jobs(state=State.DEAD)
     assert word not in shop.ran

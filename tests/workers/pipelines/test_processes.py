@@ -49,7 +49,7 @@ def workers(cluster: LocalProcesses) -> Iterator[list[subprocess.Popen[bytes]]]:
     }
     command = [sys.executable, "-m", "coord.cli", "worker", "start", "-A", "piped_app:app"]
     started = []
-    with coord.connect(cluster.endpoints, timeout_ms=30_000) as client:
+    with coord.connect(cluster.endpoints, timeout=30) as client:
         for name, ttl_s in TTL_S.items():
             options = ["-c", "2", "-n", name, "--ttl", str(ttl_s)]
             started.append(
@@ -73,7 +73,7 @@ def test_killed_steward_and_leader_neither_lose_nor_double_a_job(
     cluster: LocalProcesses, workers: list[subprocess.Popen[bytes]], tmp_path: Path
 ) -> None:
     spec = squares(str(tmp_path), JOBS)
-    with coord.connect(cluster.endpoints, timeout_ms=60_000) as client:
+    with coord.connect(cluster.endpoints, timeout=60) as client:
         gates, pipelines = GateStore(client), PipelineStore(client)
         gates.set(Gate("first", QueueSize("default", 1), queue="default"))
         made = pipelines.start(spec, once="squares")

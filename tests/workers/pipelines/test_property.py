@@ -78,7 +78,7 @@ class _Play:
 
     async def new_session(self) -> None:
         client = self.world.client
-        self.session = await client.session(ttl_ms=1_000_000)
+        self.session = await client.session(ttl=1000)
         self.worker = HandWorker(client, self.session.lease)
 
     async def new_steward(self, *, faulty: bool = True) -> None:

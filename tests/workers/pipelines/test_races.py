@@ -149,7 +149,7 @@ async def test_a_job_whose_record_was_purged_cannot_be_put_back_and_says_so() ->
 @in_loop
 async def test_a_steward_rereads_and_continues_after_compaction() -> None:
     world = PipelineWorld()
-    async with world.client.session(ttl_ms=1_000_000) as session:
+    async with world.client.session(ttl=1000) as session:
         chores = [PipelineChore(world.timer)]
         steward = Steward(world.client, session, world.places, world.timer, chores)
         running = asyncio.create_task(steward.run())

@@ -135,7 +135,7 @@ def test_every_kind_of_job_returns_a_large_list(kind: str) -> None:
     def durable(flow: Flow) -> list[str]:
         return LONG
 
-    @files.app.batch(lambda: None, size=1, wait_ms=0)
+    @files.app.batch(lambda: None, size=1, wait=0)
     def batch(items: list[None]) -> list[list[str]]:
         return [LONG]
 
@@ -197,7 +197,7 @@ class _Scanner:
     @classmethod
     async def claim(cls, world: PipelineWorld) -> "_Scanner":
         await settle()
-        session, at = await world.client.session(60_000), world.places.queue("default")
+        session, at = await world.client.session(ttl=60), world.places.queue("default")
         (kv,) = (await world.client.claim(at.ready, at.held_by("w"), session.lease)).kvs
         job_id, _, job = read_held(world.places, kv)
         return cls(world, session, HeldJob(job_id, kv, job, 1))

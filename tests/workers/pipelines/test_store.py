@@ -83,7 +83,7 @@ async def test_a_starter_that_dies_half_way_leaves_nothing(
     with pytest.raises(MaybeDone):
         await store.start(_many(10))
     assert await world.count(b"coord/pipeline/live/") == 0
-    world.cluster.advance(2 * start.DRAFT_TTL_MS)
+    world.cluster.advance(by=2 * start.DRAFT_TTL_MS / 1000)
     assert await world.count(b"coord/") == 0
 
 

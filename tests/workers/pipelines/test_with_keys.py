@@ -22,7 +22,7 @@ from coord.workers import (
 def _shop():
     app, ran = App(), []
 
-    @app.job(delay_ms=5_000, unique=Unique(key="all", policy="debounce"))
+    @app.job(delay=5, unique=Unique(key="all", policy="debounce"))
     def reindex() -> None:
         ran.append("reindex")
 

@@ -16,7 +16,7 @@ class Nightly:
         self.steps: list[str] = []
         self.broken: set[int] = set()
 
-        @self.app.job(result_ttl_ms=0)
+        @self.app.job(result_ttl=0)
         def step(ctx: Context, what: str) -> None:
             if ctx.run.day.day in self.broken:
                 raise NoRetry("no customer_id")

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.integration
 def test_the_blocking_api_edits_reads_and_undoes_schedules(tmp_path: Path) -> None:
     with started_cluster(tmp_path, nodes=1) as cluster, coord.connect(cluster.endpoints) as client:
         schedules = ScheduleStore(client)
-        schedules.set(Schedule("s", Job("f"), Every(60_000)), by="ann")
+        schedules.set(Schedule("s", Job("f"), Every(interval_ms=60_000)), by="ann")
         assert [each.schedule.name for each in schedules.list()] == ["s"]
         assert len(schedules.next("s", 3)) == 3
         schedules.edit("s", every_ms=1_000)
@@ -29,4 +29,4 @@ def test_the_blocking_api_edits_reads_and_undoes_schedules(tmp_path: Path) -> No
             schedules.run("t")
         name, schedule = next(schedules.changes())
         assert schedule is not None
-        assert (name, schedule.rule) == ("s", Every(60_000))
+        assert (name, schedule.rule) == ("s", Every(interval_ms=60_000))

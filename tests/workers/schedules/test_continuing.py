@@ -483,7 +483,7 @@ def test_the_first_of_two_holes_does_not_starve_the_second_of_its_uploads(kit: K
 
 
 def test_a_pause_that_the_next_run_has_covered_has_no_holes() -> None:
-    rule = Every(10, calendar=Calendar(gaps=(Gap("pause", 11, 35),)))
+    rule = Every(interval_ms=10, calendar=Calendar(gaps=(Gap("pause", 11, 35),)))
     covering = Fired(1, "", Interval(40, Cause.DUE, 40, 10))
     assert Timeline(rule, (), [covering]).interval_starts(10, 50, 9) == {40: 10, 50: 40}
 

@@ -145,7 +145,7 @@ async def test_undo_beyond_the_first_version_removes_it_and_then_there_is_nothin
 async def test_undo_restores_a_removed_schedule_without_catching_up(
     world: ScheduleWorld,
 ) -> None:
-    await world.schedules.set(_with(rule=Every(60_000), overlap=Overlap.ALLOW))
+    await world.schedules.set(_with(rule=Every(interval_ms=60_000), overlap=Overlap.ALLOW))
     await world.steward()
     await world.schedules.remove("report")
     await world.advance(300_000)
@@ -172,7 +172,7 @@ async def test_an_unknown_schedule_cannot_be_edited_undone_or_run(world: Schedul
 @in_world
 async def test_forgetting_leaves_nothing(world: ScheduleWorld) -> None:
     await world.steward()
-    await world.schedules.set(_with(rule=Every(60_000), overlap=Overlap.ALLOW))
+    await world.schedules.set(_with(rule=Every(interval_ms=60_000), overlap=Overlap.ALLOW))
     await world.advance(60_000)
     await world.schedules.pause("report")
     assert await world.schedules.forget("report") == 2
@@ -292,7 +292,7 @@ async def test_run_now_overlaps_only_on_request(world: ScheduleWorld) -> None:
 async def test_a_backfill_says_how_many_and_refuses_a_second_one_meanwhile(
     world: ScheduleWorld,
 ) -> None:
-    await world.schedules.set(_with(rule=Every(3_600_000)))
+    await world.schedules.set(_with(rule=Every(interval_ms=3_600_000)))
     day_ms = 24 * 3_600_000
     period = (START_UNIX_MS - day_ms, START_UNIX_MS)
     assert await world.schedules.backfill("report", *period, max_running=0) == 24
@@ -313,7 +313,7 @@ def test_a_backfill_of_nothing_of_the_future_or_of_too_much_is_refused(
 ) -> None:
     @in_world
     async def try_it(world: ScheduleWorld) -> None:
-        await world.schedules.set(_with(rule=Every(60_000)))
+        await world.schedules.set(_with(rule=Every(interval_ms=60_000)))
         with pytest.raises(Misuse, match="backfill"):
             await world.schedules.backfill("report", after, until)
 
@@ -337,7 +337,7 @@ async def test_changes_yields_existing_schedules_and_then_each_edit(world: Sched
 @in_world
 async def test_new_firings_are_reported_as_they_happen(world: ScheduleWorld) -> None:
     await world.steward()
-    await world.schedules.set(_with(rule=Every(60_000), overlap=Overlap.ALLOW))
+    await world.schedules.set(_with(rule=Every(interval_ms=60_000), overlap=Overlap.ALLOW))
     await world.advance(60_000)
     firings = world.schedules.new_firings("report")
     telling = asyncio.ensure_future(anext(firings))
@@ -369,11 +369,11 @@ async def test_two_edits_at_once_are_both_made_one_after_the_other(world: Schedu
 def test_a_schedule_made_from_a_call_has_its_options() -> None:
     app = App()
 
-    @app.job(queue="mail", priority=7, expires_after_ms=5_000, tags=("t",), attempts_max=2)
+    @app.job(queue="mail", priority=7, expires_after=5, tags=("t",), max_attempts=2)
     def send(to: str) -> None:
         """Do nothing."""
 
-    made = schedule_for("s", Every(1_000), send.call(to="ann").new_job(0), jitter_ms=10)
+    made = schedule_for("s", Every(interval_ms=1_000), send.call(to="ann").new_job(0), jitter_ms=10)
     assert (made.queue, made.priority, made.expires_ms, made.jitter_ms) == ("mail", 7, 5_000, 10)
     assert (made.job.args, made.job.tags, made.job.attempts_max) == ({"to": "ann"}, ("t",), 2)
     assert (made.job.created_unix_ms, made.job.expires_unix_ms) == (0, 0)

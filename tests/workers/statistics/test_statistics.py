@@ -42,7 +42,7 @@ def test_quantiles_are_within_a_tenth():
 def test_a_worker_stores_what_it_has_run():
     app = App()
 
-    @app.job(attempts_max=2)
+    @app.job(max_attempts=2)
     def divide(by: int) -> float:
         return 1 / by
 

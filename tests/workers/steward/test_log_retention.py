@@ -57,7 +57,7 @@ async def test_a_log_is_kept_as_long_as_its_job(state):
     async with at_work(JobWorld(), LogRetentionChore) as world:
         (job_id,) = job_ids = await add_jobs(world, 1)
         if state == "held":
-            lease = (await world.client.grant(30 * DAY_MS)).lease
+            lease = (await world.client.grant(ttl=30 * DAY_MS / 1000)).lease
             await world.client.claim(QUEUE.ready, QUEUE.held_by("w"), lease, 1)
         else:
             await world.client.delete(QUEUE.ready, prefix=True)

@@ -49,7 +49,7 @@ class _Candidate:
     @classmethod
     async def start(cls, cluster: LocalCluster, timer: Timer, *chores: Chore) -> "_Candidate":
         client = cluster.client()
-        session = await client.session(1_000)
+        session = await client.session(ttl=1)
         steward = Steward(client, session, PLACES, timer, chores, "w")
         return cls(client, session, asyncio.create_task(steward.run()))
 
@@ -91,7 +91,7 @@ async def test_a_frozen_steward_is_followed_and_its_transactions_are_refused() -
     two = await _Candidate.start(cluster, timer, second)
     await settle()
     one.session.stall()
-    cluster.advance(1_000)
+    cluster.advance(by=1)
     await settle()
     assert second.running == 1
     assert not await _allowed(first.runs[0])
@@ -146,7 +146,7 @@ async def test_a_chore_that_fails_is_run_again_and_the_others_do_not_notice() ->
 async def test_an_election_that_cannot_be_held_is_tried_again() -> None:
     cluster, timer, diary = LocalCluster(), HandTimer(), _Diary()
     client = cluster.client()
-    session = await client.session(1_000)
+    session = await client.session(ttl=1)
     asks = client.txn
 
     async def refuse(*_: object, **__: object) -> TxnReply:

@@ -52,7 +52,7 @@ def test_asking_for_a_result_runs_what_can_run(shop: Shop) -> None:
 
 def test_a_result_that_needs_time_says_so(shop: Shop) -> None:
     with Kit(shop.app) as kit:
-        handle = shop.app.job_type("send").options(delay_ms=60_000).enqueue("ann")
+        handle = shop.app.job_type("send").options(delay=60).enqueue("ann")
         with pytest.raises(Stuck, match="until time passes"):
             handle.result()
         kit.advance(seconds=59, ms=999)
@@ -97,7 +97,7 @@ def test_a_failed_attempt_is_tried_again_after_its_full_backoff(shop: Shop) -> N
 def test_a_job_that_fails_permanently_is_dead_and_can_be_replayed(shop: Shop) -> None:
     with Kit(shop.app) as kit:
         kit.fail_next("send", ValueError("no such letter"))
-        handle = shop.app.job_type("send").options(attempts_max=1).enqueue("ann")
+        handle = shop.app.job_type("send").options(max_attempts=1).enqueue("ann")
         with pytest.raises(JobFailed, match="no such letter"):
             handle.result()
         assert kit.counts()[State.DEAD] == 1
@@ -128,9 +128,9 @@ def test_snooze_and_retry_set_the_time_of_the_next_attempt(shop: Shop) -> None:
     def picky(ctx: Context) -> int:
         turns.append(ctx.attempt)
         if len(turns) == 1:
-            raise Snooze(5_000)
+            raise Snooze(after=5)
         if len(turns) == 2:
-            raise Retry(after_ms=7_000)
+            raise Retry(after=7)
         return len(turns)
 
     with Kit(shop.app) as kit:
@@ -162,9 +162,9 @@ def test_jobs_enqueue_spawn_and_wait_for_others(shop: Shop) -> None:
 def test_a_job_that_waits_for_what_cannot_come_fails(shop: Shop) -> None:
     send = shop.app.job_type("send")
 
-    @shop.app.job(attempts_max=1)
+    @shop.app.job(max_attempts=1)
     def outer() -> str:
-        result: str = send.options(delay_ms=1_000).enqueue("ann").result()
+        result: str = send.options(delay=1).enqueue("ann").result()
         return result
 
     with Kit(shop.app), pytest.raises(JobFailed, match="Stuck"):
@@ -194,7 +194,7 @@ def test_a_coroutine_that_never_ends_is_reported(shop: Shop) -> None:
     async def endless() -> None:
         await asyncio.Event().wait()
 
-    with Kit(shop.app, patience_s=0.01) as kit:
+    with Kit(shop.app, patience=0.01) as kit:
         handle = endless.enqueue()
         with pytest.raises(StillRunning, match="endless"):
             kit.run()
@@ -204,7 +204,7 @@ def test_a_coroutine_that_never_ends_is_reported(shop: Shop) -> None:
 def test_a_coroutine_must_not_block_the_loop(shop: Shop) -> None:
     send = shop.app.job_type("send")
 
-    @shop.app.job(attempts_max=1)
+    @shop.app.job(max_attempts=1)
     async def blocks() -> None:
         send.enqueue("ann")
 
@@ -268,7 +268,7 @@ def test_using_a_closed_kit_raises_instead_of_blocking(shop: Shop) -> None:
 def test_a_coroutine_beyond_its_limit_of_real_time_is_ended(shop: Shop, limit: str) -> None:
     soft_ms, hard_ms = (10, 0) if limit == "soft" else (0, 10)
 
-    @shop.app.job(attempts_max=1, soft_limit_ms=soft_ms, hard_limit_ms=hard_ms)
+    @shop.app.job(max_attempts=1, soft_limit=soft_ms / 1000, hard_limit=hard_ms / 1000)
     async def endless() -> None:
         await asyncio.Event().wait()
 

@@ -65,7 +65,7 @@ async def test_the_async_kit_runs_blocking_functions_in_threads() -> None:
 
     @app.job(run_in="thread")
     def outer() -> int:
-        return inner.enqueue().result(timeout_s=5)
+        return inner.enqueue().result(timeout=5)
 
     async with AsyncKit(app) as kit:
         handle = await outer.enqueue_async()

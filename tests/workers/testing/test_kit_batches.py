@@ -86,7 +86,7 @@ class Table:
         def decorated(rows: list[Row]) -> Any:
             return awaited(rows)
 
-        options: Any = {"size": 3, "wait_ms": 5000, "backoff": STEADY, "name": "put", **given}
+        options: Any = {"size": 3, "wait": 5, "backoff": STEADY, "name": "put", **given}
         function: Any = {"def": blocking, "async": awaited, "decorated": decorated}[self.kind]
         job: JobType[..., Any] = self.app.batch(Row, **options)(function)
         return job
@@ -129,7 +129,7 @@ def test_jobs_that_wait_for_a_call_block_no_other_function(table: Table) -> None
 
 
 def test_each_job_has_its_own_outcome(table: Table) -> None:
-    firsts = [7, ValueError("odd"), Retry(after_ms=20_000), Snooze(30_000), NoRetry("never")]
+    firsts = [7, ValueError("odd"), Retry(after=20), Snooze(after=30), NoRetry("never")]
     waiting = dict(enumerate(firsts))
     put = table.declare(lambda rows: [waiting.pop(r.n, r.ctx.attempt) for r in rows], size=5)
     with Kit(table.app) as kit:
@@ -143,7 +143,7 @@ def test_each_job_has_its_own_outcome(table: Table) -> None:
 
 
 def test_an_exception_of_the_call_is_that_of_each_job(table: Table) -> None:
-    put = table.declare(lambda rows: 1 / 0, attempts_max=1)
+    put = table.declare(lambda rows: 1 / 0, max_attempts=1)
     with Kit(table.app):
         causes = {cause(each) for each in [put.enqueue(n) for n in range(3)]}
     (only,) = causes
@@ -153,7 +153,7 @@ def test_an_exception_of_the_call_is_that_of_each_job(table: Table) -> None:
 
 @pytest.mark.parametrize("returned", [None, [1, 2], [1, 2, 3, 4], {0: 1, 1: 1, 2: 1}, "abc"])
 def test_missing_or_surplus_outcomes_fail_every_job(table: Table, returned: object) -> None:
-    put = table.declare(lambda rows: returned, attempts_max=1)
+    put = table.declare(lambda rows: returned, max_attempts=1)
     with Kit(table.app):
         for handle in [put.enqueue(n) for n in range(3)]:
             assert "for 3 jobs" in cause(handle)
@@ -164,7 +164,7 @@ def test_outcomes_for_a_list_sorted_in_place_go_to_no_wrong_job(table: Table) ->
         rows.sort(key=lambda row: row.n)
         return doubled(rows)
 
-    put = table.declare(work, attempts_max=1)
+    put = table.declare(work, max_attempts=1)
     with Kit(table.app):
         for handle in [put.enqueue(n) for n in (3, 1, 2)]:
             assert "reordered" in cause(handle)
@@ -177,7 +177,7 @@ def test_a_function_may_use_up_its_list(table: Table) -> None:
 
 
 def test_a_job_that_fails_whole_calls_does_not_kill_its_neighbours(table: Table) -> None:
-    put = table.declare(lambda rows: [6 // row.n for row in rows], attempts_max=3)
+    put = table.declare(lambda rows: [6 // row.n for row in rows], max_attempts=3)
     with Kit(table.app) as kit:
         poison, *others = (put.enqueue(n) for n in range(3))
         kit.advance(minutes=1)
@@ -196,7 +196,7 @@ def test_a_job_that_fails_whole_calls_does_not_kill_its_neighbours(table: Table)
 def test_neighbours_also_survive_where_the_job_ends_before_its_last_attempt(
     table: Table, given: dict[str, Any], sizes: list[int]
 ) -> None:
-    put = table.declare(lambda rows: [6 // row.n for row in rows], attempts_max=9, **given)
+    put = table.declare(lambda rows: [6 // row.n for row in rows], max_attempts=9, **given)
     with Kit(table.app) as kit:
         poison, *others = (put.enqueue(n) for n in range(3))
         kit.advance(minutes=1)
@@ -238,7 +238,7 @@ def test_a_cancelled_job_leaves_its_call(table: Table) -> None:
     with Kit(table.app) as kit:
         first, second = put.enqueue(1), put.enqueue(2)
 
-        @table.app.job(delay_ms=1000)
+        @table.app.job(delay=1)
         def cancel() -> None:  # a job, because the kit's worker holds jobs only while it runs
             first.cancel()
 
@@ -252,7 +252,7 @@ def test_no_call_starts_in_a_queue_that_was_paused_during_its_wait() -> None:
     table = Table("def")
     put = table.declare(queue="rows")
 
-    @table.app.job(delay_ms=1000)
+    @table.app.job(delay=1)
     def pause() -> None:
         table.app.jobs.pause("rows")
 
@@ -272,7 +272,7 @@ def test_a_worker_gathers_a_bounded_amount(monkeypatch: pytest.MonkeyPatch) -> N
     put = table.declare()
     with Kit(table.app) as kit:
         for n in range(4):  # each waits for a call of its own
-            put.options(hard_limit_ms=60_000 + n, headers={"pad": "x" * 7000}).enqueue(n)
+            put.options(hard_limit=(60_000 + n) / 1000, headers={"pad": "x" * 7000}).enqueue(n)
         kit.run()
         assert table.calls == [[0]]
 
@@ -281,7 +281,7 @@ def test_a_unique_key_is_taken_while_its_job_waits_for_a_call(table: Table) -> N
     put = table.declare(unique=Unique(policy="keep"))
     ids: list[str] = []
 
-    @table.app.job(delay_ms=1000)
+    @table.app.job(delay=1)
     def again() -> None:
         ids.append(put.enqueue(1).id)
 
@@ -317,7 +317,7 @@ def test_retries_that_pass_a_closed_gate_share_a_call(wait_ms: int) -> None:
     def work(rows: list[Row]) -> list[object]:
         return [ValueError() if row.ctx.attempt == 1 else None for row in rows]
 
-    put = table.declare(work, size=500, wait_ms=wait_ms, queue="rows", attempts_max=5)
+    put = table.declare(work, size=500, wait=wait_ms / 1000, queue="rows", max_attempts=5)
     with Kit(table.app) as kit:
         kit.gates.set(Gate("full", Signal("go"), queue="rows", rearm="empty"))
         table.app.enqueue_many(put.call(n) for n in range(100))
@@ -334,7 +334,7 @@ def test_a_stopped_pipeline_takes_only_its_jobs_out_of_a_call() -> None:
     table = Table("def")
     put = table.declare(size=10)
 
-    @table.app.job(delay_ms=1000)
+    @table.app.job(delay=1)
     def stop() -> None:
         table.app.pipelines.cancel(pipeline)
 
@@ -351,7 +351,7 @@ def test_a_stopped_pipeline_takes_only_its_jobs_out_of_a_call() -> None:
 def test_a_job_does_not_expire_because_it_waits_for_a_call(table: Table) -> None:
     put = table.declare()
     with Kit(table.app) as kit:
-        handle = put.options(expires_after_ms=2000).enqueue(1)
+        handle = put.options(expires_after=2).enqueue(1)
         kit.advance(seconds=3)
         assert handle.result() == 2
 
@@ -360,7 +360,7 @@ def test_jobs_with_other_time_limits_share_no_call(table: Table) -> None:
     put = table.declare()
     with Kit(table.app) as kit:
         for n in range(4):
-            put.options(hard_limit_ms=60_000 * (n % 2)).enqueue(n)
+            put.options(hard_limit=60_000 * (n % 2) / 1000).enqueue(n)
         kit.advance(seconds=5)
         assert sorted(table.calls) == [[0, 2], [1, 3]]
 
@@ -380,7 +380,7 @@ def test_jobs_released_together_by_a_gate_share_one_call() -> None:
 @pytest.mark.parametrize("rule", [Limit(concurrency=4), Limit(rate=4, burst=4)])
 def test_a_call_does_not_wait_for_more_than_its_limit_admits(rule: Limit) -> None:
     table = Table("def")
-    put = table.declare(size=100, wait_ms=60_000, limits=("db",))
+    put = table.declare(size=100, wait=60, limits=("db",))
     with Kit(table.app) as kit:
         kit.limits.set("db", rule)
         table.app.enqueue_many(put.call(n) for n in range(12))
@@ -513,7 +513,7 @@ def made(x: int, day: date) -> Point:
 def test_arguments_and_results_have_their_types(item: Callable[..., Any]) -> None:
     app = App()
 
-    @app.batch(item, size=1, wait_ms=0)
+    @app.batch(item, size=1, wait=0)
     def later(ctx: Context, items: list[Any]) -> list[date | Exception]:
         assert ctx.name == "later"
         return [each.day.replace(day=each.x) for each in items]
@@ -527,7 +527,7 @@ def test_arguments_and_results_have_their_types(item: Callable[..., Any]) -> Non
 async def test_a_function_without_results_succeeds_for_all() -> None:
     app, got = App(), []
 
-    @app.batch(Point, size=2, wait_ms=1000)
+    @app.batch(Point, size=2, wait=1)
     async def note(points: list[Point]) -> None:
         got.append([each.x for each in points])
 
@@ -553,7 +553,7 @@ def durable_item(flow: Flow, n: int) -> None: ...
         (int, doubled, {}, "dataclass"),
         (Row, doubled, {"size": 0}, "size"),
         (Row, doubled, {"size": 10_001}, "size"),
-        (Row, doubled, {"wait_ms": -1}, "wait_ms"),
+        (Row, doubled, {"wait": -1}, "wait -1s"),
         (Row, doubled, {"version": 2}, "version"),
         (Row, doubled, {"order": "all"}, "order key"),
         (Row, doubled, {"run_in": "loop"}, "block"),
@@ -563,7 +563,7 @@ def test_invalid_batch_options_are_rejected_at_declaration(
     item: Any, function: Any, options: dict[str, Any], said: str
 ) -> None:
     with pytest.raises(Misuse, match=said):
-        App().batch(item, **{"size": 2, "wait_ms": 0, **options})(function)
+        App().batch(item, **{"size": 2, "wait": 0, **options})(function)
 
 
 def test_a_backlog_under_a_rate_runs_in_full_calls_at_the_full_rate():
@@ -572,7 +572,7 @@ def test_a_backlog_under_a_rate_runs_in_full_calls_at_the_full_rate():
     def row(number: int) -> int:
         return number
 
-    @app.batch(row, size=10, wait_ms=2_000, limits=("db",))
+    @app.batch(row, size=10, wait=2, limits=("db",))
     def insert(numbers: list[int]) -> None:
         sizes.append(len(numbers))
 

@@ -12,7 +12,7 @@ from tests.workers.worker.stopping_app import hooked, query
 app = App()
 
 
-@app.job(attempts_max=100, backoff=Backoff(base_ms=60_000, factor=1.0))
+@app.job(max_attempts=100, backoff=Backoff(base_ms=60_000, factor=1.0))
 def count(ctx: Context, fail_at: int = -1) -> list[int]:
     numbers = range(ctx.position or 0, 5)
     for number in numbers:
@@ -22,7 +22,7 @@ def count(ctx: Context, fail_at: int = -1) -> list[int]:
     return list(numbers)
 
 
-@app.job(attempts_max=1)
+@app.job(max_attempts=1)
 def keep(ctx: Context, which: int) -> None:
     ctx.checkpoint([b"bytes", {1: 2}, "x" * 5000, object()][which])
 
@@ -37,7 +37,7 @@ def test_a_job_continues_from_its_position_after_a_stop_or_a_failure() -> None:
         assert (failed.result(), failed.status().attempt) == ([4], 2)
 
 
-@app.job(attempts_max=1)
+@app.job(max_attempts=1)
 def fan_out(ctx: Context) -> None:
     ctx.spawn(count.call())
     ctx.checkpoint(1)
@@ -54,13 +54,13 @@ def test_a_position_that_would_not_come_back_equal_is_refused(which: int) -> Non
         assert "at most 4000 bytes as JSON" in keep.enqueue(which).wait().cause
 
 
-@pytest.mark.parametrize("error", [ValueError("down"), Snooze(60_000)])
+@pytest.mark.parametrize("error", [ValueError("down"), Snooze(after=60)])
 def test_the_total_limit_counts_from_the_first_start_and_resets_on_replay(
     error: Exception,
 ) -> None:
     with Kit(app) as kit:
         kit.fail_next("count", error, times=3)
-        handle = count.options(total_limit_ms=150_000, delay_ms=600_000).enqueue()
+        handle = count.options(total_limit=150, delay=600).enqueue()
         kit.advance(minutes=11)
         assert handle.status().state is State.LATER
         kit.advance(minutes=5)
@@ -71,7 +71,7 @@ def test_the_total_limit_counts_from_the_first_start_and_resets_on_replay(
 
 def test_no_attempt_starts_after_the_total_limit() -> None:
     with Kit(app) as kit:
-        handle = count.options(total_limit_ms=150_000).enqueue(fail_at=0)
+        handle = count.options(total_limit=150).enqueue(fail_at=0)
         kit.run()
         app.jobs.pause("default")
         kit.advance(minutes=3)

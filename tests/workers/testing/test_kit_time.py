@@ -85,7 +85,7 @@ def test_unique_windows_end_as_time_passes(shop: Shop) -> None:
 
 def test_endings_are_forgotten_as_time_passes(shop: Shop) -> None:
     with Kit(shop.app) as kit:
-        shop.app.job_type("send").options(result_ttl_ms=60_000).enqueue("ann").result()
+        shop.app.job_type("send").options(result_ttl=60).enqueue("ann").result()
         assert len(kit.jobs()) == 1
         kit.advance(hours=1)
         assert kit.jobs() == []
@@ -97,7 +97,7 @@ def test_time_does_not_run_backwards(shop: Shop) -> None:
 
 
 def test_a_debounced_job_runs_with_the_last_arguments_within_its_maximum_wait(shop: Shop) -> None:
-    @shop.app.job(delay_ms=5_000, unique=Unique(key="{a}", policy="debounce", wait_max_ms=10_000))
+    @shop.app.job(delay=5, unique=Unique(key="{a}", policy="debounce", wait_max_ms=10_000))
     def index(a: str, version: int) -> int:
         return version
 

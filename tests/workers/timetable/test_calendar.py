@@ -48,7 +48,7 @@ def test_a_wrong_calendar_is_refused_with_its_cause(monkeypatch):
     with pytest.raises(Misuse, match="'DE-XX': unknown"):
         as_stored(Calendar(holidays="DE-XX"))
     with pytest.raises(Misuse, match="before first_day"):
-        check_rule(Every(DAY_MS, calendar=Calendar(date(2027, 1, 2), date(2027, 1, 1))))
+        check_rule(Every(interval_ms=DAY_MS, calendar=Calendar(date(2027, 1, 2), date(2027, 1, 1))))
     monkeypatch.setitem(sys.modules, "holidays", None)
     with pytest.raises(Misuse, match="holidays 'FR' needs"):
         as_stored(Calendar(holidays="FR"))
@@ -87,7 +87,7 @@ def test_ranges_wrap_and_a_question_mark_is_any_day(line, meant):
     [
         Cron("30 2 * * *", "Europe/Berlin", Calendar(working_days=True)),
         Cron("*/20 2 * * *", "Europe/Berlin"),
-        Every(100),
+        Every(interval_ms=100),
     ],
 )
 def test_the_previous_scheduled_time_is_the_one_before(rule):
@@ -98,4 +98,4 @@ def test_the_previous_scheduled_time_is_the_one_before(rule):
 
 def test_the_words_for_six_fields_are_true():
     assert rule_words(Cron("0 15 * * * *")) == "At minute 15 of every hour, UTC"
-    assert rule_words(Every(90_500)) == "Every 90.5 s, UTC"
+    assert rule_words(Every(interval_ms=90_500)) == "Every 90.5 s, UTC"

@@ -55,12 +55,12 @@ async def awaited(ctx: Context, rows: list[Row]) -> list[int | Exception]:
     return _outcomes(rows)
 
 
-app.batch(Row, size=3, wait_ms=HOUR_MS, name="child")(blocking)
-app.batch(Row, size=3, wait_ms=HOUR_MS, name="thread", run_in="thread")(blocking)
-app.batch(Row, size=3, wait_ms=HOUR_MS, name="loop")(awaited)
-app.batch(Row, size=100, wait_ms=HOUR_MS, name="hundred", queue="rows")(blocking)
-app.batch(Row, size=10_000, wait_ms=HOUR_MS, name="most", queue="most")(blocking)
-app.batch(Row, size=100, wait_ms=300, name="soon")(blocking)
+app.batch(Row, size=3, wait=HOUR_MS / 1000, name="child")(blocking)
+app.batch(Row, size=3, wait=HOUR_MS / 1000, name="thread", run_in="thread")(blocking)
+app.batch(Row, size=3, wait=HOUR_MS / 1000, name="loop")(awaited)
+app.batch(Row, size=100, wait=HOUR_MS / 1000, name="hundred", queue="rows")(blocking)
+app.batch(Row, size=10_000, wait=HOUR_MS / 1000, name="most", queue="most")(blocking)
+app.batch(Row, size=100, wait=0.3, name="soon")(blocking)
 
 
 @app.job

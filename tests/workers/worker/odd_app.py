@@ -130,17 +130,17 @@ def _end(how: str) -> object:
     return "well"
 
 
-@app.job(attempts_max=1)
+@app.job(max_attempts=1)
 def in_child(how: str) -> object:
     return _end(how)
 
 
-@app.job(attempts_max=1, run_in="thread")
+@app.job(max_attempts=1, run_in="thread")
 def in_thread(how: str) -> object:
     return _end(how)
 
 
-@app.job(attempts_max=1)
+@app.job(max_attempts=1)
 async def in_loop(how: str) -> object:
     await asyncio.sleep(0)
     return _end(how)
@@ -172,12 +172,12 @@ def write_all_ways() -> str:
     return f"{sys.stdout.fileno()} {sys.stderr.fileno()} {sys.stdout.encoding}"
 
 
-@app.job(attempts_max=2)
+@app.job(max_attempts=2)
 def retry_from() -> None:
     try:
         raise KeyError("the real cause")
     except KeyError as error:
-        raise Retry("provider said no", after_ms=1) from error
+        raise Retry("provider said no", after=0.001) from error
 
 
 @app.job
@@ -202,7 +202,7 @@ async def hopeless_group() -> None:
         group.create_task(fail())
 
 
-@app.job(attempts_max=1)
+@app.job(max_attempts=1)
 def enqueue_wrongly() -> None:
     in_child.enqueue(what="?")  # type: ignore[call-arg]
 
@@ -277,7 +277,7 @@ def look_around() -> dict[str, object]:
     }
 
 
-@app.job(attempts_max=1)
+@app.job(max_attempts=1)
 async def neighbour(ctx: Context, port: int) -> str:
     """Wait until somebody lets it go on."""
     ctx.progress(0, 1, "beside")
@@ -287,7 +287,7 @@ async def neighbour(ctx: Context, port: int) -> str:
     return "unharmed"
 
 
-@app.job(attempts_max=1)
+@app.job(max_attempts=1)
 async def leave(how: str) -> None:
     async def exit_soon() -> None:
         await asyncio.sleep(0)
@@ -306,7 +306,7 @@ async def leave(how: str) -> None:
         os._exit(3)
 
 
-@app.job(attempts_max=1)
+@app.job(max_attempts=1)
 def die_with_program(folder: str, how: str) -> None:
     program = subprocess.Popen(["sleep", "600"])
     Path(folder, how).write_text(str(program.pid))

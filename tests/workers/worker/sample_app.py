@@ -43,7 +43,7 @@ def fail_until(ctx: Context, attempt: int) -> int:
 @app.job
 def ask_again(ctx: Context, after_ms: int) -> int:
     if ctx.attempt == 1:
-        raise Retry("not yet", after_ms=after_ms)
+        raise Retry("not yet", after=after_ms / 1000)
     return ctx.attempt
 
 
@@ -52,7 +52,7 @@ def put_off(ctx: Context, folder: str) -> int:
     marker = Path(folder) / "put-off"
     if not marker.exists():
         marker.touch()
-        raise Snooze(after_ms=5)
+        raise Snooze(after=0.005)
     return ctx.attempt
 
 

@@ -27,7 +27,7 @@ async def run_once(cluster: LocalCluster, app: App, **settings: Any) -> Logs:
     with capture_logs() as logs:
         running = asyncio.create_task(worker.run())
         if app.names:
-            await (await app.job_type(app.names[0]).enqueue_async()).result(timeout_s=20)
+            await (await app.job_type(app.names[0]).enqueue_async()).result(timeout=20)
         worker.shutdown.request(Urgency.DRAIN)
         await running
     return logs

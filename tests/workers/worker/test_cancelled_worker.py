@@ -20,8 +20,8 @@ class _Parted(LocalClient):
     """Cannot reach the cluster when a session is to end."""
 
     @asynccontextmanager
-    async def session(self, ttl_ms: int = 10_000) -> AsyncIterator[LocalSession]:  # type: ignore[override]
-        async with super().session(ttl_ms) as session:
+    async def session(self, *, ttl: float = 10) -> AsyncIterator[LocalSession]:  # type: ignore[override]
+        async with super().session(ttl=ttl) as session:
             try:
                 yield session
             finally:

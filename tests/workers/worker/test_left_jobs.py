@@ -100,7 +100,7 @@ async def test_old_and_new_workers_side_by_side_lose_nothing(releases: Releases)
         jobs += [await releases.call(releases.new, "grown", a=1, b=a) for a in range(20)]
         jobs += [await releases.call(releases.old, "dropped") for _ in range(20)]
         jobs += [await releases.call(releases.old, "grown", a=1) for a in range(20)]
-        outcomes = [await job.wait(timeout_s=30) for job in jobs]
+        outcomes = [await job.wait(timeout=30) for job in jobs]
     assert {(each.state, each.attempt, each.history) for each in outcomes} == {(State.DONE, 1, ())}
     assert {each.worker for each in outcomes[:40]} == {"new"}
     assert {each.worker for each in outcomes[40:]} == {"old"}
@@ -111,8 +111,8 @@ async def test_values_that_one_release_refuses_are_left_to_the_other(releases: R
     async with releases.working("old", releases.old), releases.working("new", releases.new):
         new = [await releases.call(releases.new, "typed", a=f"{a}") for a in range(10)]
         old = [await releases.call(releases.old, "typed", a=a) for a in range(10)]
-        assert [await job.result(timeout_s=30) for job in new] == [f"new {a}" for a in range(10)]
-        assert [await job.result(timeout_s=30) for job in old] == [f"old {a}" for a in range(10)]
+        assert [await job.result(timeout=30) for job in new] == [f"new {a}" for a in range(10)]
+        assert [await job.result(timeout=30) for job in old] == [f"old {a}" for a in range(10)]
 
 
 @in_loop
@@ -123,7 +123,7 @@ async def test_a_job_nobody_knows_waits_and_starts_when_a_worker_comes(releases:
         await until_left(store, 5)
         assert [(await job.status()).state for job in jobs] == [State.PARKED] * 5
         async with releases.working("new", releases.new):
-            assert [await job.result(timeout_s=30) for job in jobs] == list(range(5))
+            assert [await job.result(timeout=30) for job in jobs] == list(range(5))
         assert old.tally.left == 5, "it is asked once"
 
 
@@ -137,7 +137,7 @@ async def test_the_job_of_a_lost_worker_reaches_workers_that_have_its_function(
         await until_left(store)
     # A worker that takes it and is lost before it has done anything.
     at, item = store.places.queue("default"), job.id.item.encode()
-    lease = (await store.client.grant(60_000)).lease
+    lease = (await store.client.grant(ttl=60)).lease
     [entry] = (await store.client.get(at.prefix + b"left/", prefix=True)).kvs
     kind = entry.key.split(b"/")[-3].decode()
     await store.client.claim(at.left(kind), at.taken(kind) + b"x/", lease)
@@ -145,7 +145,7 @@ async def test_the_job_of_a_lost_worker_reaches_workers_that_have_its_function(
     assert (await job.status()).state is State.RUNNING
     await cast(Any, store.client).revoke(lease)
     async with releases.working("new", releases.new):
-        outcome = await job.wait(timeout_s=30)
+        outcome = await job.wait(timeout=30)
     assert (outcome.state, outcome.attempt) == (State.DONE, 1)
     assert not (await store.client.get(at.prefix + b"left/", prefix=True)).kvs
 
@@ -163,7 +163,7 @@ async def test_a_job_under_a_limit_waits_without_taking_up_room_and_starts_at_on
         for nothing in (store.places.admitted("few"), at.later, store.places.due):
             assert not (await store.client.get(nothing, prefix=True)).kvs
         async with releases.working("new", releases.new):
-            assert [await job.result(timeout_s=30) for job in jobs] == ["new"] * 5
+            assert [await job.result(timeout=30) for job in jobs] == ["new"] * 5
         assert old.tally.dead == 0
     assert not (await store.client.get(at.prefix + b"left/", prefix=True)).kvs
 
@@ -176,7 +176,7 @@ async def test_arguments_nobody_checked_and_nobody_takes_are_dead_at_once(
     async with releases.working("old", releases.old):
         wrong = await store.wait(await store.enqueue("default", Job("grown", {"x": 1})))
         async with releases.working("new", releases.new):
-            await (await releases.call(releases.new, "added", a=1)).result(timeout_s=30)
+            await (await releases.call(releases.new, "added", a=1)).result(timeout=30)
             right = await store.wait(await store.enqueue("default", Job("grown", {"a": 1, "b": 2})))
     assert (wrong.state, wrong.attempt) == (State.DEAD, 1)
     assert "missing a required argument: 'a'" in wrong.cause
@@ -203,5 +203,5 @@ async def test_a_job_that_reaches_an_idle_worker_without_its_function_is_left_on
     async with releases.working("old", releases.old) as old, releases.working("new", releases.new):
         for a in range(30):  # one after another: both are idle each time
             job = await releases.call(releases.new, "added", a=a)
-            await job.result(timeout_s=30)
+            await job.result(timeout=30)
     assert 0 < old.tally.left <= 30

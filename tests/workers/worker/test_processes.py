@@ -40,7 +40,7 @@ def endpoints(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 @pytest.fixture
 def client(endpoints: str) -> Iterator[coord.Client]:
-    with coord.connect(endpoints, timeout_ms=30_000) as client:
+    with coord.connect(endpoints, timeout=30) as client:
         yield client
 
 

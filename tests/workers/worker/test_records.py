@@ -13,7 +13,7 @@ from coord.workers.worker.committing import settlement
 app = App()
 
 
-@app.job(attempts_max=1)
+@app.job(max_attempts=1)
 def export(customer: str, data: Any = None, size: int = 0) -> str:
     return "x" * size
 
@@ -42,7 +42,7 @@ def test_the_arguments_stay_however_a_job_ends() -> None:
         export.enqueue("ann")
         export.enqueue("ann").cancel()
         app.jobs.pause("shut")
-        export.options(queue="shut", expires_after_ms=5).enqueue("ann")
+        export.options(queue="shut", expires_after=0.005).enqueue("ann")
         kit.advance(seconds=1)
         found = kit.jobs()
     assert {each.state.value for each in found} == {"done", "dead", "cancelled", "expired"}
@@ -72,7 +72,7 @@ def test_the_runs_before_and_after_a_replay_stay() -> None:
         handle = export.options(limits=("disk",), group="night").enqueue("ann")
         kit.run()
         app.jobs.replay(handle.id)
-        kit.fail_next("export", Snooze(10))
+        kit.fail_next("export", Snooze(after=0.01))
         kit.advance(seconds=1)
         found = handle.status()
     assert ["down" in each.cause for each in attempts_of(found)] == [True, False]

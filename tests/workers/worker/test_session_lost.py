@@ -1,7 +1,6 @@
 """A worker that loses its session while the cluster still keeps the lease, as after an outage."""
 
 import asyncio
-from datetime import timedelta
 
 import pytest
 from structlog.testing import capture_logs
@@ -33,9 +32,8 @@ class _Kept(LocalSession):
 
 
 class _Client(LocalClient):
-    def session(self, ttl_ms: int | timedelta = 10_000, **options: object) -> LocalSession:
-        assert isinstance(ttl_ms, int)
-        return _Kept(self.cluster, ttl_ms)
+    def session(self, *, ttl: float = 10, **options: object) -> LocalSession:
+        return _Kept(self.cluster, round(ttl * 1000))
 
 
 @in_loop

@@ -95,7 +95,10 @@ async def set_limit(request: Request, name: str, body: LimitBody) -> dict[str, A
     limits = console_of(request).limits
     name = check_rule_name(name)
     await limits.set(
-        name, Limit(body.concurrency, body.rate, body.period_ms, body.burst, body.cost)
+        name,
+        Limit(
+            body.concurrency, body.rate, period_ms=body.period_ms, burst=body.burst, cost=body.cost
+        ),
     )
     return _limit_to_json(await limits.show(name))
 

@@ -86,7 +86,7 @@ async def _replay_events(
         span[0], range_end=span[1], start_revision=first_revision
     ) as watch:
         watch.request_progress(last_revision)
-        while batch := await watch.take(_REPLAY_MS):
+        while batch := await watch.take(timeout=_REPLAY_MS / 1000):
             events += (event for event in batch.events if event.kv.mod_revision <= last_revision)
             if batch.revision >= last_revision or len(events) >= _REPLAYED_MAX:
                 return events

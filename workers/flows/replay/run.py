@@ -778,7 +778,7 @@ class Run:
         )
         after_ms = due_unix_ms - self.now_unix_ms() if due_unix_ms else TIME_MS_MAX
         paused_limit = next((wait.paused_limit for wait in waits if wait.paused_limit), "")
-        snooze = Snooze(min(max(after_ms, 0), TIME_MS_MAX), pause=paused_limit)
+        snooze = Snooze(after=min(max(after_ms, 0), TIME_MS_MAX) / 1000, pause=paused_limit)
         self.outcome.sleep(wake_on, snooze)
 
 

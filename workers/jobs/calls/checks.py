@@ -11,6 +11,7 @@ from operator import attrgetter, le
 import msgspec
 
 from coord.aliases import unit_of
+from coord.durations import exact_text
 from coord.errors import ErrorCode, error_from
 from coord.workers.jobs.fields.headers import check_headers
 from coord.workers.jobs.fields.limit_names import check_limit
@@ -54,6 +55,21 @@ def check_whole(name: str, number: object, least: int, most: int) -> None:
         raise error_from(ErrorCode.INVALID_OPTION, detail)
 
 
+def check_duration(name: str, ms: object, least_ms: int = 0, most_ms: int = TIME_MS_MAX) -> None:
+    """Check the milliseconds of the duration `name`; the bounds are inclusive.
+
+    Raises:
+        Misuse: they are out of range, or not an integer.
+    """
+    if type(ms) is not int or not least_ms <= ms <= most_ms:
+        allowed = f"from {exact_text(least_ms)} to {exact_text(most_ms)}"
+        if type(ms) is int:
+            detail = f"{name} {exact_text(ms):.100}: must be {allowed}"
+        else:
+            detail = f"{name} {ms!r:.100}: must be {allowed}, in whole milliseconds"
+        raise error_from(ErrorCode.INVALID_OPTION, detail)
+
+
 def check_types(what: str, value: msgspec.Struct) -> None:
     """Check that a value and everything in it have the declared types.
 
@@ -77,8 +93,8 @@ def check_backoff(backoff: object) -> None:
     if not isinstance(backoff, Backoff):
         detail = f"backoff {backoff!r:.100}: must be a Backoff"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
-    check_whole("backoff.base_ms", backoff.base_ms, 0, TIME_MS_MAX)
-    check_whole("backoff.max_ms", backoff.max_ms, 0, TIME_MS_MAX)
+    check_duration("backoff.base", backoff.base_ms)
+    check_duration("backoff.max", backoff.max_ms)
     for name, most in (("factor", 1e6), ("jitter", 1.0)):
         number = getattr(backoff, name)
         if type(number) not in (int, float) or not 0 <= number <= most or not math.isfinite(number):

@@ -6,7 +6,7 @@ import msgspec
 
 from coord.errors import ErrorCode, error_from
 from coord.protocol.requests import Compare, DeleteRange
-from coord.workers.jobs.calls.checks import TIME_MS_MAX, check_whole
+from coord.workers.jobs.calls.checks import check_duration
 from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, JobId
 
 
@@ -73,7 +73,7 @@ def check_debounce(policy: WhenTaken, wait_max_ms: int, *, has_window: bool) -> 
     Raises:
         Misuse: they do not fit the policy, or the wait is out of range.
     """
-    check_whole("wait_max_ms", wait_max_ms, 0, TIME_MS_MAX)
+    check_duration("max_wait", wait_max_ms)
     if wait_max_ms and policy is not WhenTaken.DEBOUNCE:
         raise error_from(ErrorCode.INVALID_OPTION, "max_wait requires the policy debounce")
     if has_window and policy is WhenTaken.DEBOUNCE:

@@ -22,9 +22,9 @@ from coord.workers.jobs.calls.checks import (
     DEFAULT_BACKOFF,
     JOB_LIMITS_MAX,
     TAGS_MAX,
-    TIME_MS_MAX,
     UNIX_MS_MAX,
     check_backoff,
+    check_duration,
     check_latest_wins,
     check_names,
     check_whole,
@@ -93,7 +93,7 @@ class Unique(_UniqueAliases):
     per_queue: bool = False
 
     def __attrs_post_init__(self) -> None:
-        check_whole("window_ms", self.window_ms, 0, TIME_MS_MAX)
+        check_duration("window", self.window_ms)
         check_debounce(self.policy, self.wait_max_ms, has_window=self.window_ms > 0)
         if self.scope not in get_args(Scope):
             allowed = ", ".join(get_args(Scope))
@@ -349,7 +349,7 @@ class JobOptions:
             object.__setattr__(self, "attempts_max", count)
 
     def changed(self, changes: Mapping[str, object]) -> "JobOptions":
-        """Return a copy with some options changed. Older option names are accepted too.
+        """Return a copy with some options changed. The names of fields are accepted too.
 
         Raises:
             Misuse: an option does not exist, or its value is invalid.
@@ -391,13 +391,17 @@ _CHECKS = [
     (name, attribute.default, check)
     for name, attribute in _FIELDS.items()
     for check in (
-        unit_of(name) and partial(check_whole, name, least=0, most=TIME_MS_MAX),
+        unit_of(name) and partial(check_duration, str(alias_of(name))),
         OPTIONS[name].check,
     )
     if callable(check)
 ]
 _BLANK_JOB = Job("")
 _get_all_values = attrgetter(*OPTIONS)
+
+
+refuse_field_names = _ALIASES.refuse_field_names
+"""Checks the options that a program passes as keywords; only data may say `delay_ms`."""
 
 
 def resolve_options(given: Mapping[str, object]) -> dict[str, Any]:

@@ -11,8 +11,8 @@ from contextlib import suppress
 from datetime import date, datetime, time
 from typing import Literal, TypeAlias
 
+from coord.durations import looks_like_months
 from coord.errors import ErrorCode, Misuse
-from coord.unit_warning import looks_like_months
 
 DateOrder: TypeAlias = Literal["", "dmy", "mdy"]
 DAILY = "daily"

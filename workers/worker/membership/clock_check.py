@@ -36,7 +36,7 @@ class StatusClient(Protocol):
     """A client of a cluster that has members."""
 
     async def status(
-        self, endpoint: str | None = None, *, timeout_ms: float | None = None
+        self, endpoint: str | None = None, *, timeout: float | None = None
     ) -> StatusReply:
         """Ask one member about itself."""
         ...
@@ -46,7 +46,7 @@ class ClusterStatusClient(StatusClient, Protocol):
     """A client that can ask all members."""
 
     async def statuses(
-        self, *, timeout_ms: float | None = None
+        self, *, timeout: float | None = None
     ) -> Mapping[str, StatusReply | CoordError]:
         """Ask every member about itself; the answers are by endpoint."""
         ...
@@ -91,7 +91,7 @@ class ClockCheck:
         """Measure the offset from the members' clocks, and correct the steady timer."""
         asked_unix_ms = self._timer.now_unix_ms()
         if implements(client, ClusterStatusClient):
-            answers = list((await client.statuses(timeout_ms=ASK_MS)).values())
+            answers = list((await client.statuses(timeout=ASK_MS / 1000)).values())
         else:
             answers = [await client.status()]
         answered_unix_ms = self._timer.now_unix_ms()

@@ -175,7 +175,7 @@ class Director:
         for name in self._workers:
             await self._processes.start(worker_program(name, endpoints, settings.directory))
         say(f"workers: {', '.join(self._workers)}; corpus {settings.root.path}")
-        async with aio.connect(endpoints, timeout_ms=1000 * settings.deadline_s) as client:
+        async with aio.connect(endpoints, timeout=settings.deadline_s) as client:
             async with Mirror(client, keys.ROOT) as mirror:
                 await self._start_first(client, roots[:1])
                 await self._follow(client, mirror, 1)
@@ -339,7 +339,7 @@ class Director:
     async def _revision_of(self, client: aio.Client, node: Node) -> int:
         """Return the revision of one node; 0 if it does not answer."""
         try:
-            return (await client.status(node.client, timeout_ms=1000)).revision
+            return (await client.status(node.client, timeout=1)).revision
         except CoordError:
             return 0
 

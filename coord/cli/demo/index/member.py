@@ -69,7 +69,7 @@ async def _take_part(client: aio.Client, name: str, directory: Path, tally: Work
     after = 0
     while True:
         try:
-            async with client.session(ttl_ms=TTL_MS) as session:
+            async with client.session(ttl=TTL_MS / 1000) as session:
                 member = msgspec.json.encode(keys.Member(os.getpid()))
                 with session_ends():
                     await client.put(keys.MEMBERS + name.encode(), member, lease=session.lease)

@@ -142,7 +142,7 @@ def _waited(text: str) -> Waited:
     queue, has_time, seconds = text.partition("=")
     if not has_time:
         raise click.BadParameter(f"{text!r} is not QUEUE=SECONDS", param_hint="--waited")
-    return Waited(queue, SECONDS.convert(seconds, None, None))
+    return Waited(queue, for_ms=SECONDS.convert(seconds, None, None))
 
 
 def _arrived(text: str) -> Arrived:
@@ -154,7 +154,9 @@ def _arrived(text: str) -> Arrived:
 
 def _pipeline(text: str, *, well: bool) -> PipelineDone:
     pipeline, has_time, seconds = text.partition("=")
-    return PipelineDone(pipeline, well, SECONDS.convert(seconds, None, None) if has_time else 0)
+    return PipelineDone(
+        pipeline, well, within_ms=SECONDS.convert(seconds, None, None) if has_time else 0
+    )
 
 
 def _size(text: str) -> QueueSize:

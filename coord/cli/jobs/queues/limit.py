@@ -91,7 +91,7 @@ async def set_(
         coord limit set queue.mail --concurrency 10
         coord limit set provider --rate 100 --per 60 --burst 20
     """
-    rule = Rule(concurrency or 0, rate or 0, period_ms, burst or 0, cost)
+    rule = Rule(concurrency or 0, rate or 0, period_ms=period_ms, burst=burst or 0, cost=cost)
     limits = _limits(store)
     name = check_rule_name(name)
     warn_unknown("limit", name, await known_limits(store, name), only_known=only_known)

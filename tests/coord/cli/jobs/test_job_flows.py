@@ -28,7 +28,7 @@ class Shop:
         def ship() -> str:
             raise ConnectionError("no carrier")
 
-        @self.app.job(attempts_max=1)
+        @self.app.job(max_attempts=1)
         def fulfil(flow: Flow) -> str:
             flow.step(charge)
             return flow.step(ship) if flow.wait("packed", bool) else "refunded"

@@ -105,7 +105,7 @@ def test_invitation_opens_only_its_own_parcel_once_before_expiry(tmp_path: Path)
             withdrawn, other = (
                 deposit(root, replace(parcel, name=name), 600_000, log_in) for name in ("n4", "n5")
             )
-            root.put(f"{invitation.PREFIX}of-0.6.0", "", lease=root.grant(600_000).lease)
+            root.put(f"{invitation.PREFIX}of-0.6.0", "", lease=root.grant(ttl=600).lease)
             invitation.withdraw(root, "n4")
             assert is_spent(withdrawn)
             left = root.get(invitation.PREFIX, prefix=True).kvs

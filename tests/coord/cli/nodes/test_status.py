@@ -65,7 +65,7 @@ def test_status_passes_its_timeout_to_the_client(coord_command: Any) -> None:
     coord_command("status", statuses={})
     coord_command("status", "--timeout", "0.5")
     options = [options for _, _, options in coord_command.client.calls]
-    assert options == [{"timeout_ms": None}, {"timeout_ms": 500}]
+    assert options == [{"timeout": None}, {"timeout": 0.5}]
 
 
 def test_status_as_json_has_etcdctls_shape(coord_command: Any) -> None:

@@ -27,7 +27,7 @@ def test_results_are_compared_with_the_records(
                 if events[-1].kv.key == end:
                     return
 
-    with Kit(app, patience_s=60) as kit:
+    with Kit(app, patience=60) as kit:
         handles = [jobs.durable.enqueue(1), jobs.durable_tasks.enqueue(2)]
         handles[0].signal("number", 1)
         kit.advance(seconds=jobs.SIGNAL_S + 1)

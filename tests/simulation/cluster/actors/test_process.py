@@ -39,7 +39,7 @@ class _OneProcess(World):
 
 
 async def _keep_a_key(client: Client) -> None:
-    async with client.session(ttl_ms=1_000) as session:
+    async with client.session(ttl=1) as session:
         await client.put("k", "v", lease=session.lease)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(5.0):

@@ -158,7 +158,7 @@ class Results(InKit, SimpleTestCase):
         assert options.headers == {"a": "b"}
 
     def test_unknown_and_foreign_ids_are_refused(self):
-        other = tasks.query_in_thread.options(delay_ms=1000).enqueue().id
+        other = tasks.query_in_thread.options(delay=1).enqueue().id
         for missing in ("", "123", None, "default:4000000000000012a0000", other):
             with self.assertRaises(exceptions.TaskResultDoesNotExist):
                 tasks.echo.get_result(missing)

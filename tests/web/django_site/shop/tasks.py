@@ -108,7 +108,7 @@ def publish(price):
         file.write(f"{price} ")
 
 
-query_in_thread = get_app().job(name="query_in_thread", run_in="thread", attempts_max=1)(query.func)
+query_in_thread = get_app().job(name="query_in_thread", run_in="thread", max_attempts=1)(query.func)
 
 
 @get_app().job(name="query_in_step")

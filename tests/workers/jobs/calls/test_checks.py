@@ -46,7 +46,7 @@ def test_a_job_that_nobody_could_read_or_end_is_refused_however_it_is_given(
     with pytest.raises(Misuse):
         check_job(msgspec.structs.replace(Job("f"), **changes))
     with pytest.raises(Misuse):
-        check_schedule(Schedule("s", Job("f", **changes), Every(1_000)))
+        check_schedule(Schedule("s", Job("f", **changes), Every(interval_ms=1_000)))
     stages = (Stage("s", (JobTemplate("f", **changes),)),)
     with pytest.raises(Misuse):
         check_pipeline(Pipeline("p", stages))
@@ -118,14 +118,14 @@ def test_a_gate_that_could_not_be_read_again_is_refused(gate: Gate) -> None:
     ],
 )
 def test_a_limit_that_would_limit_nothing_is_refused(rule: Rule) -> None:
-    with pytest.raises(Misuse, match="a whole number"):
+    with pytest.raises(Misuse, match=r"whole (number|milliseconds)"):
         check_rule(rule)
 
 
 @pytest.mark.parametrize(
     "changes",
     [
-        {"rule": Every(1000.5)},  # type: ignore[arg-type]
+        {"rule": Every(interval_ms=1000.5)},  # type: ignore[arg-type]
         {"rule": Once(1_800_000_000_000.5)},  # type: ignore[arg-type]
         {"jitter_ms": 0.5},
         {"overlap": "bogus"},
@@ -136,7 +136,9 @@ def test_a_limit_that_would_limit_nothing_is_refused(rule: Rule) -> None:
 )
 def test_a_schedule_that_could_not_be_read_again_is_refused(changes: dict[str, Any]) -> None:
     with pytest.raises(Misuse):
-        check_schedule(msgspec.structs.replace(Schedule("s", Job("f"), Every(1_000)), **changes))
+        check_schedule(
+            msgspec.structs.replace(Schedule("s", Job("f"), Every(interval_ms=1_000)), **changes)
+        )
 
 
 @pytest.mark.parametrize(
@@ -153,4 +155,4 @@ def test_a_pipeline_that_could_not_be_read_again_is_refused(
     stage: dict[str, Any], keep_ms: Any
 ) -> None:
     with pytest.raises(Misuse):
-        check_pipeline(Pipeline("p", (Stage("s", (JobTemplate("f"),), **stage),), keep_ms))
+        check_pipeline(Pipeline("p", (Stage("s", (JobTemplate("f"),), **stage),), keep_ms=keep_ms))

@@ -90,14 +90,14 @@ class _World:
     async def start(self) -> None:
         for number in range(3):
             client = self.cluster.client()
-            worker = _Worker(f"w{number}", client, await client.session(TTL_MS))
+            worker = _Worker(f"w{number}", client, await client.session(ttl=TTL_MS / 1000))
             self.workers.append(worker)
         for _ in range(3):
             await self.new_steward()
 
     async def new_steward(self) -> None:
         client = self.cluster.client()
-        session = await client.session(TTL_MS)
+        session = await client.session(ttl=TTL_MS / 1000)
         self.stewards.append(_Steward(client, session, self.timer))
 
     def verify(self) -> None:
@@ -191,7 +191,7 @@ class _World:
     async def replace(self, worker: _Worker, steward: _Steward) -> None:
         """End a worker's session and begin another; kill a steward, and have another candidate."""
         await worker.session.close()
-        worker.session = await worker.client.session(TTL_MS)
+        worker.session = await worker.client.session(ttl=TTL_MS / 1000)
         await self.kill(steward)
         await self.new_steward()
 
@@ -203,11 +203,11 @@ class _World:
 
     async def advance(self, by_ms: int) -> None:
         self.timer.advance(by_ms)
-        self.cluster.advance(by_ms)
+        self.cluster.advance(by=by_ms / 1000)
         await settle(self.luck.choice((1, 5, 30)))
         for worker in self.workers:
             if worker.session.lost.is_set():
-                worker.session = await worker.client.session(TTL_MS)
+                worker.session = await worker.client.session(ttl=TTL_MS / 1000)
 
     async def heal(self) -> None:
         """Let everybody behave until nothing is left to do."""
@@ -221,7 +221,7 @@ class _World:
             await worker.session.close()
             worker.client.lose_answers(0)
             worker.client.lose_requests(0)
-            worker.session = await worker.client.session(TTL_MS)
+            worker.session = await worker.client.session(ttl=TTL_MS / 1000)
             worker.claimed.clear()
         for _ in range(100):
             await self.advance(100)

@@ -57,9 +57,9 @@ async def test_an_outcome_expires_on_time_and_not_before() -> None:
     store = store_of(cluster.client())
     job_id = await store.enqueue("mail", JOB)
     await store.cancel(job_id)
-    cluster.advance(DAY_MS - 1000)
+    cluster.advance(by=(DAY_MS - 1000) / 1000)
     assert await store.find(job_id) is not None
-    cluster.advance(DAY_MS // 2)
+    cluster.advance(by=(DAY_MS // 2) / 1000)
     assert await store.find(job_id) is None
     with pytest.raises(UnknownJob, match=str(job_id)):
         await store.cancel(job_id)

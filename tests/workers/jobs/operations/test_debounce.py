@@ -26,7 +26,9 @@ class _World(JobWorld):
     async def call(self, n: int, delay_ms: int = 0, wait_max_ms: int = 0, **more: Any) -> JobId:
         more = {"unique": "k", "due_unix_ms": self.in_ms(delay_ms), **more}
         job = Job("f", {"n": n}, created_unix_ms=self.in_ms(0), **more)
-        return await self.store.enqueue("q", job, 4, WhenTaken.DEBOUNCE, wait_max_ms)
+        return await self.store.enqueue(
+            "q", job, 4, WhenTaken.DEBOUNCE, max_wait=wait_max_ms / 1000
+        )
 
     async def run(self) -> list[object]:
         ran = []
@@ -179,7 +181,7 @@ async def test_options_that_do_not_fit_the_policy_are_refused() -> None:
     with pytest.raises(Misuse, match="cannot have a window"):
         await world.call(0, unique_until_unix_ms=world.in_ms(5))
     with pytest.raises(Misuse, match="requires the policy"):
-        await world.store.enqueue("q", Job("f", unique="k"), wait_max_ms=5)
+        await world.store.enqueue("q", Job("f", unique="k"), max_wait=0.005)
 
 
 @in_loop

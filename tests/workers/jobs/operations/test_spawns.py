@@ -51,7 +51,7 @@ class _Albums:
         self.app, self.ran, self.uploads = App(), list[int](), 0
 
         @self.app.job(
-            queue="index", delay_ms=delay_ms, unique=Unique(key="k", policy=policy, **more)
+            queue="index", delay=delay_ms / 1000, unique=Unique(key="k", policy=policy, **more)
         )
         def reindex(n: int) -> None:
             self.ran.append(n)
@@ -142,7 +142,7 @@ def test_a_stage_waits_for_the_one_job_that_remains(policy: str, stage: str) -> 
 def test_a_job_spawns_as_many_keys_as_other_jobs(policy: Any) -> None:
     app, ran = App(), list[int]()
 
-    @app.job(delay_ms=1_000, unique=Unique(policy=policy))
+    @app.job(delay=1, unique=Unique(policy=policy))
     def visit(n: int) -> None:
         ran.append(n)
 
@@ -197,7 +197,7 @@ def test_a_dropped_spawn_does_not_block_its_order_key() -> None:
         ctx.spawn(step.call(str(n), n + 1))
 
     with Kit(app) as kit:
-        step.options(delay_ms=1_000).enqueue("same", -1)
+        step.options(delay=1).enqueue("same", -1)
         app.enqueue_many(parent.options(priority=9).call(n) for n in (0, 2, 4))
         kit.advance(seconds=5)
     assert [n for n in ran if n % 2] == [1, 3, 5]
@@ -259,7 +259,7 @@ def test_the_jobs_of_one_batch_call_spawn_one_key(policy: str) -> None:
     def photo(ctx: Context, n: int) -> tuple[Context, int]:
         return ctx, n
 
-    @albums.app.batch(photo, size=10, wait_ms=1_000)
+    @albums.app.batch(photo, size=10, wait=1)
     def store(photos: list[tuple[Context, int]]) -> None:
         sizes.append(len(photos))
         for ctx, n in photos:

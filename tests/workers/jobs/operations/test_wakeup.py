@@ -17,13 +17,13 @@ SECOND = Backoff(base_ms=1_000, factor=1.0, jitter=0.0)
 def test_failures_between_snoozes_or_checkpoints_do_not_add_up() -> None:
     app, runs = App(), list[int]()
 
-    @app.job(attempts_max=2, backoff=SECOND)
+    @app.job(max_attempts=2, backoff=SECOND)
     def poll(ctx: Context) -> None:
         runs.append(ctx.attempt)
         if len(runs) < 7:
-            raise ConnectionError if len(runs) % 2 else Snooze(1_000)
+            raise ConnectionError if len(runs) % 2 else Snooze(after=1)
 
-    @app.job(attempts_max=2, backoff=SECOND)
+    @app.job(max_attempts=2, backoff=SECOND)
     def export(ctx: Context) -> None:
         ctx.checkpoint(min((ctx.position or 0) + 1, 5))
         raise ConnectionError
@@ -46,7 +46,7 @@ def test_a_wake_up_is_not_lost_on_a_running_job_and_leaves_no_entry() -> None:
         if len(runs) == 1:
             assert app.jobs.wake(handle.id) is State.RUNNING
         if len(runs) < 4:
-            raise Snooze(86_400_000)
+            raise Snooze(after=86_400)
 
     with Kit(app) as kit:
         handle = poll.enqueue()

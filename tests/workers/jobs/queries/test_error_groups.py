@@ -49,7 +49,7 @@ def test_error_grouping_drops_variable_parts_and_keeps_codes(cause, text):
 def shop():
     app = App()
 
-    @app.job(attempts_max=2, backoff=Backoff(60_000, jitter=0))
+    @app.job(max_attempts=2, backoff=Backoff(base_ms=60_000, jitter=0))
     def pay(order: int) -> None:
         raise TimeoutError(f"order {order}") if order < 7 else KeyError(order)
 

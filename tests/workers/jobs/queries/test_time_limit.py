@@ -17,14 +17,14 @@ from coord.workers.pipelines.store import PipelineStore
 async def _gate() -> tuple[Callable[[float], Awaitable[object]], str]:
     gates = GateStore(LocalCluster().client())
     await gates.set(Gate("release", Signal("go")))
-    return lambda limit_s: gates.wait("release", timeout_s=limit_s), "gate release has not opened"
+    return lambda limit_s: gates.wait("release", timeout=limit_s), "gate release has not opened"
 
 
 async def _pipeline() -> tuple[Callable[[float], Awaitable[object]], str]:
     pipelines = PipelineStore(LocalCluster().client())
     made = await pipelines.start(Pipeline("p", (Stage("s", (JobTemplate("f"),)),)))
     return (
-        lambda limit_s: pipelines.wait(made, timeout_s=limit_s),
+        lambda limit_s: pipelines.wait(made, timeout=limit_s),
         f"pipeline {made} has not ended",
     )
 

@@ -121,7 +121,7 @@ async def test_bytes_are_counted_and_a_job_that_can_never_fit_does_not_wait() ->
         await jobs.enqueue("q", Job("f", {"text": "x" * 6_000}))
     await jobs.enqueue("q", JOB)
     with pytest.raises(QuotaExceeded, match="too small for this job"):
-        await jobs.enqueue("q", Job("f", {"text": "x" * 10_000}), quota_wait_ms=60_000)
+        await jobs.enqueue("q", Job("f", {"text": "x" * 10_000}), quota_wait=60)
 
 
 @in_loop
@@ -158,7 +158,7 @@ async def test_a_producer_waits_for_room_until_its_time_is_over() -> None:
     world, jobs = await under(max_jobs=1)
     await jobs.enqueue("q", JOB)
     short, long = (
-        asyncio.create_task(jobs.enqueue("q", JOB, quota_wait_ms=ms)) for ms in (500, 9_000)
+        asyncio.create_task(jobs.enqueue("q", JOB, quota_wait=ms / 1000)) for ms in (500, 9_000)
     )
     await world.pass_second()
     assert isinstance(short.exception(), QuotaExceeded)
@@ -172,7 +172,7 @@ async def test_a_producer_waits_for_room_until_its_time_is_over() -> None:
 async def test_a_producer_also_waits_for_a_full_cluster() -> None:
     world = World()
     with patch.object(world.client, "txn", side_effect=error_from(ErrorCode.NO_SPACE)):
-        waiting = asyncio.create_task(world.producer().enqueue("q", JOB, quota_wait_ms=9_000))
+        waiting = asyncio.create_task(world.producer().enqueue("q", JOB, quota_wait=9))
         await world.pass_second()
     await world.pass_second()
     assert waiting.result().queue == "q"

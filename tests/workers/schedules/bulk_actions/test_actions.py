@@ -242,7 +242,7 @@ async def test_an_action_that_was_given_up_changes_nothing_more(world: ScheduleW
 async def test_an_action_that_makes_progress_outlives_its_lease(world: ScheduleWorld) -> None:
     def take_long(done: int, total: int) -> None:
         world.timer.advance(ALIVE_MS * 3 // 4)
-        world.cluster.advance(ALIVE_MS * 3 // 4)
+        world.cluster.advance(by=(ALIVE_MS * 3 // 4) / 1000)
 
     result = await world.schedules.update_many(priced(MANY, 1), progress=take_long)
     assert result.done == (*MANY,)

@@ -328,7 +328,7 @@ def test_the_preview_is_exact_between_unlike_rules(kit, seed):
             [
                 Cron(f"0 {hour} * * {pick(['*', 'MON-FRI', 'TUE', 'SAT,SUN'])}"),
                 Cron(f"0 {hour},12 * * *"),
-                Every(DAY_MS // 3),
+                Every(interval_ms=DAY_MS // 3),
                 Once(now + (hour + 1) * 7_200_000),
                 Recurring(2, pick(["days", "weeks"]), f"2031-03-04T{hour:02}:00"),
             ]

@@ -93,7 +93,9 @@ def test_a_run_for_a_past_day_is_listed_on_both_with_the_text_that_it_had(kit):
 
 def test_the_list_reports_what_it_omits_and_no_longer_knows(kit):
     add(kit, "a", "0 */6 * * *", keep_runs=10)
-    kit.schedules.set(Schedule("often", Job("push", {"text": "x"}), Every(60_000), paused=True))
+    kit.schedules.set(
+        Schedule("often", Job("push", {"text": "x"}), Every(interval_ms=60_000), paused=True)
+    )
     kit.advance(days=4, hours=1)
     page = kit.schedules.day("2027-03-02")
     assert (page.frequent, page.forgotten) == (("often",), ("a",))

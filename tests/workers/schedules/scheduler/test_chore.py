@@ -70,7 +70,7 @@ async def test_an_edit_acts_at_once(world: ScheduleWorld) -> None:
     await world.schedules.set(minutely(rule=Cron("0 3 * * *")))
     await world.advance(2 * MINUTE_MS)
     assert await world.dues() == []
-    await world.schedules.set(minutely(rule=Every(1_000), job=Job("g")))
+    await world.schedules.set(minutely(rule=Every(interval_ms=1_000), job=Job("g")))
     await settle()
     await world.advance(1_000)
     assert [job.name for job in await world.waiting()] == ["g"]

@@ -121,7 +121,7 @@ async def test_runs_older_than_the_catch_up_window_count_as_missed(world: Schedu
 
 @in_world
 async def test_latest_catches_up_only_the_newest_run(world: ScheduleWorld) -> None:
-    await world.schedules.set(minutely(catch_up=CatchUp.LATEST, rule=Every(1_000)))
+    await world.schedules.set(minutely(catch_up=CatchUp.LATEST, rule=Every(interval_ms=1_000)))
     await world.advance(200_000)
     await world.steward()
     assert await world.dues() == ["2026-11-22T10:03:50Z"]
@@ -132,7 +132,7 @@ async def test_latest_catches_up_only_the_newest_run(world: ScheduleWorld) -> No
 async def test_many_missed_runs_are_caught_up_in_order_without_a_gap(
     world: ScheduleWorld,
 ) -> None:
-    await world.schedules.set(minutely(rule=Every(1_000)))
+    await world.schedules.set(minutely(rule=Every(interval_ms=1_000)))
     await world.advance(150_000)
     await world.steward()
     await settle()

@@ -163,7 +163,7 @@ async def test_a_schedule_continues_when_a_clock_hours_ahead_is_gone_or_an_edito
     now = [f"2026-11-22T10:0{n}:00Z" for n in (1, 2)]
     assert sorted(set(await world.dues()) - set(early)) == now
     editor = ScheduleStore(world.client, PLACES, wrong)
-    await editor.set(msgspec.structs.replace(MINUTELY, rule=Every(2 * MINUTE_MS)))
+    await editor.set(msgspec.structs.replace(MINUTELY, rule=Every(interval_ms=2 * MINUTE_MS)))
     await settle()
     await world.advance(2 * MINUTE_MS, MINUTE_MS)
     assert "2026-11-22T10:04:00Z" in await world.dues()

@@ -73,7 +73,7 @@ def test_a_hung_night_and_the_skipped_one_are_late(
 def test_a_run_that_no_worker_takes_has_not_begun(
     kit: Kit, nightly: Nightly, alerts: Alerts, is_pipeline: bool, expires_ms: int
 ) -> None:
-    call = nightly.step.options(expires_after_ms=expires_ms).call("r")
+    call = nightly.step.options(expires_after=expires_ms / 1000).call("r")
     what = Pipeline("p", (Stage("only", listed(call)),)) if is_pipeline else call
     nightly.app.schedule("nightly", "0 3 * * *", what, start_by="10m")
     nightly.app.jobs.pause("default")
@@ -85,7 +85,7 @@ def test_a_run_that_no_worker_takes_has_not_begun(
 def test_a_run_whose_jobs_all_expired_misses_its_start_deadline(
     kit: Kit, nightly: Nightly, alerts: Alerts
 ) -> None:
-    call = nightly.step.options(expires_after_ms=1_000).call("r")
+    call = nightly.step.options(expires_after=1).call("r")
     what = Pipeline("p", (Stage("only", listed(call), on_failure="continue"),))
     nightly.app.schedule("nightly", "0 3 * * *", what, start_by="10m")
     nightly.app.jobs.pause("default")

@@ -98,11 +98,11 @@ def test_cron_lines_say_what_people_expect(line: str, after: str, expected: list
 
 
 def test_an_interval_counts_from_its_anchor_and_never_before_it() -> None:
-    rule = Every(60_000, anchor_unix_ms=10_000)
+    rule = Every(interval_ms=60_000, anchor_unix_ms=10_000)
     assert list(dues(rule, 0, 200_000)) == [10_000, 70_000, 130_000, 190_000]
     assert next_due(rule, 70_000) == 130_000
     assert next_due(rule, 69_999) == 70_000
-    assert next_due(Every(1_000, anchor_unix_ms=5_000), 10) == 5_000
+    assert next_due(Every(interval_ms=1_000, anchor_unix_ms=5_000), 10) == 5_000
 
 
 def test_a_one_off_is_due_once() -> None:
@@ -233,7 +233,9 @@ def test_whatever_instant_one_starts_from_the_scheduled_times_are_the_same(
 
 @given(
     st.one_of(
-        st.builds(Every, st.integers(100, 10**7), st.integers(0, 10**13)),
+        st.builds(
+            Every, interval_ms=st.integers(100, 10**7), anchor_unix_ms=st.integers(0, 10**13)
+        ),
         st.builds(Cron, _lines, _zones),
     ),
     st.integers(FIRST_S * 1000, (FIRST_S + YEARS_S) * 1000),
@@ -255,7 +257,7 @@ def test_counting_agrees_with_listing_up_to_where_it_stops(
 def test_jitter_is_the_same_each_time_within_bounds_and_keeps_the_order(
     jitter_ms: int, interval_ms: int, after_ms: int
 ) -> None:
-    schedule = Schedule("s", Job("f"), Every(interval_ms), jitter_ms=jitter_ms)
+    schedule = Schedule("s", Job("f"), Every(interval_ms=interval_ms), jitter_ms=jitter_ms)
     times = list(islice(dues(schedule.rule, after_ms, FAR), 4))
     fires = [fire_unix_ms(schedule, due) for due in times]
     assert fires == [fire_unix_ms(schedule, due) for due in times]

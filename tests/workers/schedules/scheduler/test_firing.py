@@ -29,7 +29,9 @@ def test_the_largest_step_fits_into_one_request_with_others(
     backfill: Backfill | None,
 ) -> None:
     job = Job("f", {"text": "x" * (JOB_BYTES_MAX - 100)}, limits=("l",))
-    schedule = Schedule("s" * 100, job, Every(1_000), overlap=Overlap.ALLOW, expires_ms=1)
+    schedule = Schedule(
+        "s" * 100, job, Every(interval_ms=1_000), overlap=Overlap.ALLOW, expires_ms=1
+    )
     check_schedule(schedule)
     state = ScheduleState(0)
     known = ScheduleSnapshot(schedule, 1, state, encode(state), None, backfill)
@@ -42,7 +44,7 @@ def test_the_largest_step_fits_into_one_request_with_others(
 
 
 def test_a_step_is_guarded_by_all_it_was_decided_from() -> None:
-    schedule = Schedule("s", Job("f"), Every(1_000))
+    schedule = Schedule("s", Job("f"), Every(interval_ms=1_000))
     state = ScheduleState(0)
     known = ScheduleSnapshot(schedule, 7, state, encode(state))
     made = plan(schedule, state, None, None, 1_000)

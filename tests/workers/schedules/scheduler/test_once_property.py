@@ -25,7 +25,8 @@ from simulation.jobs.harness.schedule_world import ScheduleWorld
 from simulation.jobs.harness.skewed_timer import SkewedTimer
 
 RULES: tuple[Rule, ...] = (
-    Every(7_000), Every(20_000), Every(60_000, 3_000), Cron("* * * * *"), Cron("*/2 * * * *"),
+    Every(interval_ms=7_000), Every(interval_ms=20_000),
+    Every(interval_ms=60_000, anchor_unix_ms=3_000), Cron("* * * * *"), Cron("*/2 * * * *"),
     Cron("*/15 * * * * *"),
 )  # fmt: skip
 

@@ -52,5 +52,5 @@ def test_the_zone_of_the_machine_is_kept_by_its_name(
     link.write_bytes(b"a copy")
     with pytest.raises(Misuse, match="differs between machines"):
         as_meant(schedule)
-    every = Schedule("s", Job("f"), Every(1_000))
+    every = Schedule("s", Job("f"), Every(interval_ms=1_000))
     assert as_meant(every) is every

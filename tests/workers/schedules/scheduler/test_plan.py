@@ -29,7 +29,9 @@ from coord.workers.schedules.scheduler.plan import (
 from coord.workers.timetable.intervals import Interval
 from coord.workers.timetable.times import dues
 
-SECONDLY = Schedule("s", Job("f"), Every(1_000), overlap=Overlap.ALLOW, catch_up_ms=10_000)
+SECONDLY = Schedule(
+    "s", Job("f"), Every(interval_ms=1_000), overlap=Overlap.ALLOW, catch_up_ms=10_000
+)
 STANDING = JobId("q", "5" + "0" * 20)
 
 
@@ -143,7 +145,9 @@ _policies = st.builds(
     catch_up=st.sampled_from(CatchUp),
     catch_up_ms=st.sampled_from([1_000, 10_000, 200_000]),
     jitter_ms=st.sampled_from([0, 300, 5_000]),
-    rule=st.sampled_from([Every(700), Every(1_000), Every(60_000)]),
+    rule=st.sampled_from(
+        [Every(interval_ms=700), Every(interval_ms=1_000), Every(interval_ms=60_000)]
+    ),
 )
 
 
@@ -178,7 +182,7 @@ def test_step_by_step_every_scheduled_time_is_accounted_for_once(
 
 
 def test_an_edit_of_the_rule_counts_what_was_due_before_it_as_missed() -> None:
-    new = _with(rule=Every(5_000))
+    new = _with(rule=Every(interval_ms=5_000))
     assert after_edit(SECONDLY, ScheduleState(5_000), new, 8_500) == ScheduleState(8_500, missed=3)
 
 

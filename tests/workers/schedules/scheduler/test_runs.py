@@ -86,7 +86,7 @@ def test_the_error_for_a_job_outside_a_run_explains_how_to_get_one(
     kit: Kit, nightly: Nightly
 ) -> None:
     with pytest.raises(JobFailed, match="is not part of a run"):
-        nightly.step.options(result_ttl_ms=1_000).enqueue("r").result()
+        nightly.step.options(result_ttl=1).enqueue("r").result()
 
 
 def test_a_day_runs_again_with_other_parameters(kit: Kit, nightly: Nightly) -> None:

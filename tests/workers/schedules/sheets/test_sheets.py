@@ -184,7 +184,13 @@ def test_an_export_changes_nothing_and_gives_the_same_again(kit, separator):
         app.schedule(f"t{number}", "0 9 * * 1-5", call(text), title=text.split("\n")[0])
     rich = call("x", Decimal("9.90"), 0.125, True, None, extra={"a": [1, -2]})
     app.schedule("rich", "*/5 9 1 * *", rich, zone="Asia/Kolkata", jitter="90s", tags=["a", "b"])
-    app.schedule("every", Every(90_000, 1_000), call("x"), overlap="queue", max_attempts=2)
+    app.schedule(
+        "every",
+        Every(interval_ms=90_000, anchor_unix_ms=1_000),
+        call("x"),
+        overlap="queue",
+        max_attempts=2,
+    )
     app.schedule("fold", Once(parse_time("2027-10-31T01:30Z"), "Europe/Berlin"), call("x"))
     days = Calendar(last_day=date(2027, 5, 1), exclude=(date(2027, 4, 1),), working_days=True)
     app.schedule("days", Cron("0 9 * * *", calendar=days), call("x"), paused=True)

@@ -32,7 +32,7 @@ async def test_a_prefetched_job_expires_while_it_waits_for_a_slot(monkeypatch):
         app.timer.advance(100)
 
     async with AsyncKit(app) as kit:
-        calls = send.call(0), send.options(expires_after_ms=50).call(1), send.call(2)
+        calls = send.call(0), send.options(expires_after=0.05).call(1), send.call(2)
         _, late, _ = await app.enqueue_many_async(calls)
         await kit.run()
         assert ran == [0, 2]

@@ -242,7 +242,7 @@ async def test_a_worker_that_lost_its_session_kills_the_job_that_another_has_cla
     async with working(store.client, app) as worker:
         await shows(store, "hanging")
         pid = int((tmp_path / "pid").read_text())
-        at, other = store.places.queue("default"), await store.client.grant(60_000)
+        at, other = store.places.queue("default"), await store.client.grant(ttl=60)
         cluster.write(LeaseRevoke(cluster.sessions[0].lease))
         cluster.write(Claim(at.ready, at.held_by("other"), other.lease))
         cluster.notice_lost_sessions()
@@ -265,7 +265,7 @@ async def test_a_stalled_worker_cannot_complete_a_job_that_another_has_claimed(
         writing = await asyncio.to_thread(os.open, pipe, os.O_WRONLY)
         (session,) = cluster.sessions
         session.stall()
-        cluster.advance(10_000)
+        cluster.advance(by=10)
         at = store.places.queue("default")
         async with store.client.session() as other:
             claimer = Claimer(store.client, other, at.ready, at.held_by("other"))

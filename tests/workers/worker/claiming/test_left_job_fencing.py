@@ -28,7 +28,7 @@ async def test_a_late_request_leaves_the_next_claim_of_the_entry_alone(monkeypat
     await client.put(left + ITEM, mark)
     if mark == LIMITED:  # otherwise the job is elsewhere, and the entry is to be deleted
         await client.put(at.parked + ITEM, encode_job(JOB))
-    session, arrives, honest = await client.session(TTL_MS), asyncio.Event(), slow.txn
+    session, arrives, honest = await client.session(ttl=TTL_MS / 1000), asyncio.Event(), slow.txn
     (entry,) = (await client.claim(left, taken, session.lease)).kvs
 
     async def delaying(compare=(), success=(), failure=()):
@@ -46,7 +46,7 @@ async def test_a_late_request_leaves_the_next_claim_of_the_entry_alone(monkeypat
     await settle()
     assert not taking.done()
     await client.revoke(session.lease)
-    again = await client.claim(left, taken, (await client.grant(TTL_MS)).lease)
+    again = await client.claim(left, taken, (await client.grant(ttl=TTL_MS / 1000)).lease)
     arrives.set()
     await taking
     assert (await client.get(entry.key)).revision == again.revision
@@ -61,7 +61,7 @@ async def test_an_entry_lets_no_job_overtake_once_its_queue_is_open(is_closed):
     await client.put(left + (await world.enqueue(Job("f"))).item.encode(), IN_READY)
     if is_closed:
         await client.put(at.shut + b"gate-g", b"")
-    session = await client.session(TTL_MS)
+    session = await client.session(ttl=TTL_MS / 1000)
     jobs = LeftJobs(
         client,
         session,

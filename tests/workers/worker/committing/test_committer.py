@@ -58,7 +58,7 @@ async def claimed(store: JobStore, job: Job) -> HeldJob:
 
 
 async def carried_out(store: JobStore, held: HeldJob, decision: Decision) -> Settled:
-    lease = (await store.client.grant(60_000)).lease
+    lease = (await store.client.grant(ttl=60)).lease
     step = settlement_txn(PLACES, "w", held, decision, lease, NOW)
     reply = await store.client.txn(success=[step])
     return settlement_result(reply.replies[0], held)

@@ -25,7 +25,7 @@ class _Member:
         self.ahead_ms = ahead_ms
 
     async def status(
-        self, endpoint: str | None = None, *, timeout_ms: float | None = None
+        self, endpoint: str | None = None, *, timeout: float | None = None
     ) -> StatusReply:
         self.timer.advance(1_000)
         unix_ms = self.timer.now_unix_ms() - self.ahead_ms
@@ -54,12 +54,12 @@ class _Members:
         self.ahead_ms = ahead_ms
 
     async def status(
-        self, endpoint: str | None = None, *, timeout_ms: float | None = None
+        self, endpoint: str | None = None, *, timeout: float | None = None
     ) -> StatusReply:
         raise AssertionError
 
     async def statuses(
-        self, *, timeout_ms: float | None = None
+        self, *, timeout: float | None = None
     ) -> dict[str, StatusReply | CoordError]:
         now = self.timer.now_unix_ms()
         answers = {str(n): status(unix_ms=now - ahead) for n, ahead in enumerate(self.ahead_ms)}

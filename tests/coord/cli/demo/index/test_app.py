@@ -89,9 +89,7 @@ async def test_the_next_builder_merges_if_the_elected_one_is_lost_and_all_get_th
     async with AsyncExitStack() as stack:
         mirror = await stack.enter_async_context(Mirror(client, keys.ROOT))
         names = ("w1", "w2", "w3")
-        sessions = {
-            name: await stack.enter_async_context(client.session(ttl_ms=60_000)) for name in names
-        }
+        sessions = {name: await stack.enter_async_context(client.session(ttl=60)) for name in names}
         workers = {
             name: asyncio.create_task(take_part_in_build(client, session, name, tmp_path, 0))
             for name, session in sessions.items()

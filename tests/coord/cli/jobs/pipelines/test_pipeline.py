@@ -59,7 +59,7 @@ class _At:
 
     async def _work(self, fail: bool) -> int:
         client = self._command.cluster.client()
-        session = await client.session(ttl_ms=1_000_000)
+        session = await client.session(ttl=1000)
         worker = HandWorker(client, session.lease)
         count = 0
         while held := await worker.take():

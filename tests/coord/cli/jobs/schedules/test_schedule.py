@@ -211,7 +211,7 @@ from coord.workers.app.app import App
 app = App()
 
 
-@app.job(queue="mail", expires_after_ms=60_000)
+@app.job(queue="mail", expires_after=60)
 def send(to: str, copies: int = 1) -> None:
     pass
 """
