@@ -314,7 +314,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
         had_company: for a call, whether its process crashed with more than one job in it.
         has_crashed: whether its process crashed, or was killed for using too much memory.
         is_shared: whether other jobs ran in that process, and may be the cause.
-        reported_by: see `Context.reported_by`.
+        reported_by: see `Running.reported_by`.
         got_term: whether its process got TERM meanwhile, as its programs then probably did.
         is_requested: whether the job has raised `Retry`.
         uses_index: whether the process has called `process_index` by now.

@@ -249,11 +249,11 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         shared = self._shared
         app = self.app
         databases = () if shared.mode == "immediate" else shared.databases
-        using = open_transaction(databases, skip_tests=app.is_borrowed)
+        using = open_transaction(databases, skip_tests=app._is_borrowed)
         # A durable function records the enqueue in its journal, and so bypasses the outbox.
         is_recorded = using is None and body_here.get() is not None
         if shared.mode == "outbox" and not is_recorded:
-            if app.is_borrowed and using is None and is_forbidden(databases[0]):
+            if app._is_borrowed and using is None and is_forbidden(databases[0]):
                 return self._enqueue_without_database(task, args, kwargs)
             return self.add_to_outbox(task, args, kwargs, using or databases[0])[1]
         call = self._dated_call(task, args, kwargs)
@@ -268,7 +268,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         """Enqueue directly, in a test that may not use the database; still check the outbox row."""
         app = self.app
         call = self._dated_call(task, args, kwargs)
-        check_and_encode_row(app, uuid.uuid4().hex, app.new_jobs([call])[0])
+        check_and_encode_row(app, uuid.uuid4().hex, app._new_jobs([call])[0])
         return self.enqueued(task, call, app.enqueue(call).id)
 
     def add_to_outbox(
@@ -306,7 +306,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
     async def aenqueue(self, task: Any, args: Any, kwargs: Any) -> Any:
         """Enqueue a task; see `enqueue`."""
         mode = self._shared.mode if body_here.get() is None else "immediate"  # which is recorded
-        if mode == "outbox" or (mode == "on_commit" and not self.app.is_borrowed):
+        if mode == "outbox" or (mode == "on_commit" and not self.app._is_borrowed):
             return await sync_to_async(self.enqueue)(task, args, kwargs)  # where the connection is
         call = self._dated_call(task, args, kwargs)
         signals = framework_of(task).signals
@@ -438,7 +438,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
             known = shared.tasks.get(name)
             if known is None or known.func is not task.func:
                 shared.tasks[name] = task
-            if shared.app.find(name) is None:
+            if shared.app._find(name) is None:
                 own = function_options(task, shared.of_function)
                 run = job_function(
                     lambda: shared.tasks[name],

@@ -42,8 +42,8 @@ def is_forbidden(alias: str) -> bool:
 def on_commit(app: App, work: Callable[[], object], using: str, *, robust: bool = False) -> None:
     """Like `transaction.on_commit`, unless undone; in the kit, the end of a request commits."""
     # In the kit once, although the test may run the callbacks too.
-    work = unless_undone(cache(work) if app.is_borrowed else work, using)
-    if app.is_borrowed:
+    work = unless_undone(cache(work) if app._is_borrowed else work, using)
+    if app._is_borrowed:
         vars(work)["coord_app"] = app
         request_finished.connect(_commit_request)
     transaction.on_commit(work, using, robust=robust)
@@ -54,7 +54,7 @@ def _commit_request(**_: object) -> None:
     for connection in connections.all(initialized_only=True):
         if open_transaction([connection.alias], skip_tests=True) is None:
             for work in [hook[1] for hook in connection.run_on_commit]:
-                if isinstance(app := getattr(work, "coord_app", None), App) and app.is_borrowed:
+                if isinstance(app := getattr(work, "coord_app", None), App) and app._is_borrowed:
                     work()
 
 
@@ -62,7 +62,7 @@ def enqueue_at_commit(app: App, call: Call[Any], row_id: str, using: str) -> Non
     """Enqueue a call after the commit, with a receipt by which `row_id` leads to its job."""
     refuse_in_body("this transaction")
     with Sending([call]).within(app.hooks) as calls:
-        (new,) = app.new_jobs(calls)
+        (new,) = app._new_jobs(calls)
     check_job(new.job)
 
     async def enqueue() -> None:

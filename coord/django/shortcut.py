@@ -62,7 +62,7 @@ def take_shortcut(
         if is_ordered and (kit := app._kit_outboxes) is not None:
             kit.wake()
 
-    if not app.is_borrowed:
+    if not app._is_borrowed:
         transaction.on_commit(committed, using, robust=True)
     elif open_transaction([using], skip_tests=True):
         on_commit(app, committed, using, robust=True)
@@ -83,7 +83,7 @@ class _Batch:
     def takes(self, app: App) -> bool:
         is_open = self._committed is None and len(self.ids) < BATCH_ROWS
         # A test may run only some of its callbacks, and the other rows must not follow them.
-        return is_open and app is self._app and not app.is_borrowed
+        return is_open and app is self._app and not app._is_borrowed
 
     def send(self) -> dict[str, JobId | None]:
         """Return the rows that are known to be committed, with their jobs; do the work once."""
@@ -94,7 +94,7 @@ class _Batch:
             self._committed = dict.fromkeys(stored)
             left = {row for row, is_ordered in self.ids.items() if is_ordered and row in stored}
             rows = {row: stored.get(row) for row in self.ids if row not in left}
-            if rows and app.is_borrowed:  # a test must not depend on real time
+            if rows and app._is_borrowed:  # a test must not depend on real time
                 self._committed |= app.wait(_Breaker().attempt(app, rows))
             elif rows:
                 self._committed |= app.wait(_breakers.setdefault(app, _Breaker()).send(app, rows))

@@ -89,7 +89,7 @@ class OpenTelemetry(Hooks):
         began_s = time.perf_counter()
         common = _of_attempt(context.queue, context.job)
         span, outer = self._start(
-            JobId.parse(context.stored_id), context.job, context.attempt, context.age_ms
+            JobId.parse(context._stored_id), context.job, context.attempt, context._age_ms
         )
         token = otel_context.attach(trace.set_span_in_context(span, outer))
         if (ids := span.get_span_context()).is_valid:

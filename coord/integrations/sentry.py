@@ -99,7 +99,7 @@ class Sentry(Hooks):
     @contextmanager
     def around_run(self, context: Context) -> Iterator[None]:
         """See Hooks."""
-        job_id = JobId.parse(context.stored_id)
+        job_id = JobId.parse(context._stored_id)
         job = context.job
         control_flow = None
         with self._scope(job_id, job, context.attempt) as scope, _span(job_id, job):
@@ -174,7 +174,7 @@ class Sentry(Hooks):
                 scope.set_tag("coord.step.name", step.name)
                 scope.set_tag("coord.step.attempt", str(context.attempt))
                 _capture(error)
-            context.reported_by.add(f"{__name__} {type(error).__name__}")
+            context._reported_by.add(f"{__name__} {type(error).__name__}")
 
     def _report(self, context: Context, scope: Any, error: BaseException) -> None:
         if not self._is_wanted(context, error):
@@ -183,7 +183,7 @@ class Sentry(Hooks):
             if isinstance(error, SoftLimitExceeded):  # it strikes at any line
                 scope.fingerprint = ["coord", "soft limit", context.name]
             _capture(error)
-        context.reported_by.add(__name__)
+        context._reported_by.add(__name__)
 
     @contextmanager
     def _scope(self, job_id: JobId, job: Job, attempt: int) -> Iterator[Any]:
@@ -260,7 +260,7 @@ def _report_suspension(context: Context, scope: Any, suspension: Suspension) -> 
     if (error := suspension.__cause__) is None:
         scope.fingerprint = ["coord", suspension.cause, context.name]
         sentry_sdk.capture_message(f"job {context.name} is suspended: {suspension.cause}", "error")
-    elif f"{__name__} {getattr(error, 'kind', type(error).__name__)}" not in context.reported_by:
+    elif f"{__name__} {getattr(error, 'kind', type(error).__name__)}" not in context._reported_by:
         _capture(error)  # unless its step has just reported it
 
 

@@ -1,6 +1,5 @@
 """The API reference: an entry from the docstrings for each name in docs/public.txt."""
 
-import ast
 import copy
 import re
 from collections.abc import Iterator
@@ -33,6 +32,7 @@ TOPICS = {
 INTERNAL_NAMES = {"coord.workers": "Chore NewJob Places Planned Steward Tenure"}
 INTERNAL_MEMBERS = {
     "Call": "new_job",
+    "FlowBase": "loop removed",
     "Gate": "awaited",
     "Job": "overdue_unix_ms with_attempt with_run",
     "Pipeline": (
@@ -52,7 +52,7 @@ class AsAtRunTime(griffe.Extension):
     """Shows classes as `help` does, where reading their source gives something else."""
 
     def on_class(self, *, cls: griffe.Class, **_: object) -> None:
-        """Describe blocking methods by the coroutines that they wrap, and leave out plumbing."""
+        """Describe blocking methods by the coroutines that they wrap."""
         for name, member in list(cls.members.items()):
             value = member.value if isinstance(member, griffe.Attribute) else None
             if isinstance(value, griffe.ExprCall) and str(value).startswith("_portal_"):
@@ -64,10 +64,6 @@ class AsAtRunTime(griffe.Extension):
             # Members are sorted by their lines, which would shuffle the parts of the store.
             for member in cls.members.values():
                 member.lineno += 10_000 * _STORE_PARTS.index(cls.module.name)
-        for each in (cls, *cls.mro()):
-            if listed := each.members.get("_plumbing"):
-                for name in ast.literal_eval(str(listed.value)):
-                    cls.members.pop(name, None)
 
 
 class OnlyRecommended(griffe.Extension):

@@ -27,11 +27,11 @@ class SimulatedRefusal(NoRetry):
 class Approval:
     reviewer: str
 def child(flow, *args):
-    ids = flow.enqueue_recorded([NewJob("default", Job("child", {"args": args}))])
-    return list(flow.endings_recorded(ids, None))[0][0][1].cause
+    ids = flow._enqueue_recorded([NewJob("default", Job("child", {"args": args}))])
+    return list(flow._endings_recorded(ids, None))[0][0][1].cause
 async def child_async(flow, *args):
-    ids = await flow.enqueue_recorded_async([NewJob("default", Job("child", {"args": args}))])
-    return [each async for each in flow.endings_recorded_async(ids, None)][0][0][1].cause
+    ids = await flow._enqueue_recorded_async([NewJob("default", Job("child", {"args": args}))])
+    return [each async for each in flow._endings_recorded_async(ids, None)][0][0][1].cause
 async def within(flow, hours, *signal):
     try:
         async with asyncio.timeout(hours * 3600):

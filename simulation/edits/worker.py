@@ -120,9 +120,9 @@ class MemoryWorker:
         sys.modules[name] = self._module
         try:
             if isinstance(flow, AsyncFlow):
-                _run_in_virtual_time(flow.conduct(declared, body))
+                _run_in_virtual_time(flow._conduct(declared, body))
             else:
-                contextvars.Context().run(flow.conduct, declared, body)
+                contextvars.Context().run(flow._conduct, declared, body)
         except (Exception, WorkerStopping, Checked) as error:  # noqa: BLE001 - the outcome
             return flow, error
         finally:

@@ -30,7 +30,7 @@ class SimFunctions:
     names: tuple[str, ...] = NAMES
     parameters: Parameters = attrs.field(default=Parameters(extra=True))
 
-    def find(self, name: str) -> Self | None:
+    def _find(self, name: str) -> Self | None:
         """Return the function with a name; None if there is none."""
         return self if name in self.names else None
 

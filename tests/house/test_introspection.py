@@ -10,7 +10,6 @@ from types import ModuleType
 import pytest
 
 from coord.recipes import blocking
-from coord.workers import AsyncFlow, Flow
 from tests.house.blocking_types import ROOT, STUBS
 from tests.house.test_public_api import FACES, LAZY, stub_path
 
@@ -64,9 +63,3 @@ def test_help_shows_a_blocking_method_with_its_arguments_and_contract() -> None:
     text = pydoc.plain(pydoc.render_doc(blocking.Lock))
     assert "|  acquire(" in text
     assert "StillHeld" in text
-
-
-@pytest.mark.parametrize("kind", [Flow, AsyncFlow])
-def test_the_older_methods_of_flows_exist_but_are_not_offered(kind: type) -> None:
-    for name in ("removed", "loop"):
-        assert (hasattr(kind, name), name in dir(kind)) == (True, False)

@@ -50,7 +50,6 @@ from coord.workers.functions.function import (
     JobType,
     Origin,
 )
-from coord.workers.functions.hidden_methods import HidesPlumbing
 from coord.workers.functions.hooks import Hooks, checked_hooks
 from coord.workers.functions.migration_hints import (
     OF_APP,
@@ -76,10 +75,9 @@ def _is_called_by_coord() -> bool:
     return str(sys._getframe(2).f_globals.get("__name__")).startswith("coord.")
 
 
-class AppBase(HidesPlumbing):
+class AppBase:
     """The state of `App`, and its life cycle."""
 
-    _plumbing = ("before_start", "borrowed", "find", "is_borrowed", "new_jobs", "new_jobs_async")
     outer_hooks: ClassVar[tuple[Hooks, ...]] = ()
     """Hooks for every application in this process, for instrumentation. They are outermost."""
 
@@ -277,7 +275,7 @@ class AppBase(HidesPlumbing):
             body_here.reset(reset_token)
 
     @contextmanager
-    def borrowed(self, connections: Connections, timer: Timer) -> Iterator[Self]:
+    def _borrowed(self, connections: Connections, timer: Timer) -> Iterator[Self]:
         """Use another cluster and clock within a `with` block, for the test kit.
 
         Args:
@@ -293,7 +291,7 @@ class AppBase(HidesPlumbing):
             self._connections, self.timer = saved
 
     @property
-    def is_borrowed(self) -> bool:
+    def _is_borrowed(self) -> bool:
         """Whether a test kit is currently using the application."""
         return self._connections is not self._own_connections
 

@@ -69,7 +69,7 @@ class BuildJob(JobType[[], int | None]):
 
         app = self._registry
         connections = app._connections
-        if not (app.is_borrowed or _is_django_testing()) and connections._connect == app._connect:
+        if not (app._is_borrowed or _is_django_testing()) and connections._connect == app._connect:
             # Unlike the application's own connection, a blocking client moves its views to a fork.
             self._client = self._client or Client(cast("Any", connections._connect))
             portal = self._client._portal
@@ -112,7 +112,7 @@ class BuildJob(JobType[[], int | None]):
         """Return the build's version store; in the test kit, it uses a temporary folder."""
         from coord.workers.builds.job_versions import JobVersions
 
-        blobs = self._test_blobs if self._registry.is_borrowed else self._blobs
+        blobs = self._test_blobs if self._registry._is_borrowed else self._blobs
         return JobVersions(jobs, self.name, blobs, self.enqueue_async)
 
     @functools.cached_property
@@ -138,7 +138,7 @@ class BuildJob(JobType[[], int | None]):
         check_callback("load", load)
         target = checked_target(into).absolute()
         versions = self._versions(jobs)
-        if self._registry.is_borrowed:
+        if self._registry._is_borrowed:
             versions.report_ttl_ms = _KIT_REPORT_TTL_MS
         return BuildView(versions, Builder(versions), None, name, target, load)
 

@@ -102,8 +102,8 @@ class DjangoConnections(Hooks):
     ) -> AbstractContextManager[object] | AbstractAsyncContextManager[object]:
         """Return the context manager that prepares and cleans up a job's connections."""
         record_new_connections()
-        is_test = self._app is not None and self._app.is_borrowed
-        if context.is_coroutine:
+        is_test = self._app is not None and self._app._is_borrowed
+        if context._is_coroutine:
             context._around_plain_step = _around_thread
             return _around_coroutine(is_test=is_test)
         return _around_function(context, is_test=is_test)

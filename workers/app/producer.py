@@ -144,12 +144,12 @@ class Producer(AppBase):
         if (body := self._find_calling_body()) is not None:
             hooked_calls = [apply_enqueue_hooks(call, self.hooks) for call in calls]
             return self._children(
-                await body.enqueue_recorded_async(self.new_jobs(hooked_calls)), hooked_calls
+                await body._enqueue_recorded_async(self._new_jobs(hooked_calls)), hooked_calls
             )
         sending = Sending(list(calls), is_batch=True)
         with sending.within(self.hooks) as sent_calls:
             store = await self.store()
-            sending.ids = await store.enqueue_many(await self.new_jobs_async(sent_calls))
+            sending.ids = await store.enqueue_many(await self._new_jobs_async(sent_calls))
         return [
             self._make_handle(store, *pair) for pair in zip(sending.ids, sent_calls, strict=True)
         ]
@@ -168,7 +168,7 @@ class Producer(AppBase):
         if (body := self._find_calling_body()) is not None:
             hooked_calls = [apply_enqueue_hooks(call, self.hooks) for call in calls]
             children = self._children(
-                body.enqueue_recorded(self.new_jobs(hooked_calls)), hooked_calls
+                body._enqueue_recorded(self._new_jobs(hooked_calls)), hooked_calls
             )
             return [self._make_blocking_handle(handle) for handle in children]
         self._warn_in_a_loop("enqueue_many")
@@ -218,7 +218,7 @@ class Producer(AppBase):
         sending = Sending([call])
         with sending.within(self.hooks) as sent_calls:
             store = await self.store()
-            (new_job,) = await self.new_jobs_async(sent_calls)
+            (new_job,) = await self._new_jobs_async(sent_calls)
             new_job = await _with_held_legacy_key(store, new_job)
             job_id = await store.signal_or_start(
                 new_job,
@@ -279,7 +279,7 @@ class Producer(AppBase):
         all_handles = list(handles)
         if (body := self._find_calling_body()) is not None:
             ids = [handle.id for handle in all_handles]
-            async for outcomes in body.endings_recorded_async(ids, timeout_s, as_ended=as_ended):
+            async for outcomes in body._endings_recorded_async(ids, timeout_s, as_ended=as_ended):
                 for job_result in build_job_results(all_handles, outcomes):
                     yield job_result
             return
@@ -320,7 +320,7 @@ class Producer(AppBase):
         all_handles = list(handles)
         if (body := self._find_calling_body()) is not None:
             ids = [handle.id for handle in all_handles]
-            for outcomes in body.endings_recorded(ids, timeout_s, as_ended=as_ended):
+            for outcomes in body._endings_recorded(ids, timeout_s, as_ended=as_ended):
                 yield from build_job_results(all_handles, outcomes)
             return
         store = self.wait(self.store())
@@ -454,7 +454,7 @@ class Producer(AppBase):
         """
         return self.wait(self.workers_async())
 
-    def new_jobs(self, calls: Iterable[Call[Any]]) -> list[NewJob]:
+    def _new_jobs(self, calls: Iterable[Call[Any]]) -> list[NewJob]:
         """Convert calls to jobs with encoded arguments and the current time. No hooks run."""
         now_unix_ms = self.timer.now_unix_ms()
         codecs = self.codecs
@@ -462,18 +462,18 @@ class Producer(AppBase):
             calls = (call if call.codecs else evolve(call, codecs=codecs) for call in calls)
         return new_jobs(calls, now_unix_ms)
 
-    async def new_jobs_async(self, calls: Sequence[Call[Any]]) -> list[NewJob]:
+    async def _new_jobs_async(self, calls: Sequence[Call[Any]]) -> list[NewJob]:
         """Like `new_jobs`, without letting codecs block the event loop."""
-        if self.is_borrowed:
-            return self.new_jobs(calls)  # the test kit waits for no thread
-        return await run_without_blocking(self.codecs, functools.partial(self.new_jobs, calls))
+        if self._is_borrowed:
+            return self._new_jobs(calls)  # the test kit waits for no thread
+        return await run_without_blocking(self.codecs, functools.partial(self._new_jobs, calls))
 
     async def _enqueue(self, call: Call[R]) -> AsyncJobHandle[R]:
         """Encode and enqueue one call, without running hooks."""
         if call.codecs is None and self.codecs is None:
             new_job = call.new_job(self.timer.now_unix_ms())
         else:
-            (new_job,) = await self.new_jobs_async([call])
+            (new_job,) = await self._new_jobs_async([call])
         store = await self.store()
         if new_job.legacy_unique:
             new_job = await _with_held_legacy_key(store, new_job)

@@ -393,7 +393,7 @@ class Registry(Producer):
             )
         return job
 
-    def find(self, name: str) -> Runnable | None:
+    def _find(self, name: str) -> Runnable | None:
         """Look up a function by name, ready to run on a worker; None if it does not exist."""
         runnable = self._runnables.get(name)
         hooks = self.hooks

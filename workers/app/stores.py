@@ -124,7 +124,7 @@ class Stores(AppBase):
 
         store_type: type = type(store)
         proxy = wrap(self._connections.portal, store, _define_guarded_proxy(store_type))
-        vars(proxy)["_cluster_of"] = None if self.is_borrowed else self
+        vars(proxy)["_cluster_of"] = None if self._is_borrowed else self
         vars(proxy)["_strict_app"] = self if self.strict else None
         return proxy
 
@@ -184,7 +184,7 @@ def _define_guarded_proxy(store: type) -> "type[BlockingProxy]":
         return send
 
     def portal(self: "BlockingProxy") -> object:
-        if (app := vars(self)["_cluster_of"]) is not None and app.is_borrowed:
+        if (app := vars(self)["_cluster_of"]) is not None and app._is_borrowed:
             detail = (
                 f"this {kind} was created before the test kit started, and would use the "
                 "real cluster"

@@ -45,7 +45,7 @@ class BuildAttempt:
             Skip: a rollback has cancelled the request.
             StorageUnavailable: the result could not be stored.
         """
-        attempt = ElectedAttempt(context.stored_id, cast("Linked", context._running).claim_token)
+        attempt = ElectedAttempt(context._stored_id, cast("Linked", context._running).claim_token)
         guards, token = await until_answered(partial(_elect, versions, attempt))
         # In this order, every rollback is either seen now or makes the publication fail.
         newest_at_start = await until_answered(versions.newest)
@@ -118,7 +118,7 @@ async def _is_cancelled_by_rollback(versions: JobVersions, context: Context) -> 
     requested_revision = enqueued_revision(JobId.parse(context.id).item.encode())
     if unique_key := context.job.unique:
         # A call that joins a waiting job rewrites this entry.
-        entry_key = versions.jobs.places.unique(unique_key) + context.stored_id.encode()
+        entry_key = versions.jobs.places.unique(unique_key) + context._stored_id.encode()
         if unique_kv := only(await versions.client.get(entry_key)):
             requested_revision = unique_kv.mod_revision
     return requested_revision < rollback.mod_revision

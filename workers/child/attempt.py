@@ -320,7 +320,7 @@ def begin(
     job = decode_job(run.value)
     if job is None:
         raise NotRunnable("this item is not a job")
-    function = functions.find(job.name)
+    function = functions._find(job.name)
     if function is None:
         known_names = ", ".join(functions.names) or "none"
         reason = f"no job function named {job.name!r}; known functions: {known_names}"

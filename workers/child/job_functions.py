@@ -51,7 +51,7 @@ class Functions(Protocol):
         """The names of all job functions, sorted."""
         ...
 
-    def find(self, name: str) -> JobFunction | None:
+    def _find(self, name: str) -> JobFunction | None:
         """Return the function with a name; None if there is none."""
         ...
 
@@ -64,7 +64,7 @@ def batch_of(function: JobFunction) -> BatchFunction | None:
 def loaded(functions: Functions) -> Loaded:
     """Build the child's first message, which describes the imported application."""
     functions_by_name = {
-        name: function for name in functions.names if (function := functions.find(name))
+        name: function for name in functions.names if (function := functions._find(name))
     }
     message = Loaded(
         {name: function.run_in for name, function in functions_by_name.items()},

@@ -75,7 +75,7 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
     releases its worker slot when all its tasks are waiting. A synchronous step runs in a thread.
     """
 
-    is_async = True
+    _is_async = True
     scheduler: Scheduler
 
     @overload
@@ -186,7 +186,7 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
 
     # --- for the application ---
 
-    async def conduct(self, declared: Declaration, body: Callable[[], Any]) -> object:
+    async def _conduct(self, declared: Declaration, body: Callable[[], Any]) -> object:
         """Replay and continue the function; wait for its step threads before returning."""
         self._open(declared, self._on_flow_message, SCHEDULED_TASKS)
         self._event_loop = asyncio.get_running_loop()
@@ -201,15 +201,15 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
         self.scheduler = Scheduler(self._replay, self._timer, self._schedule_urgent_writes)
         asyncio_hooks.install(self._event_loop)
         try:
-            return await self._drive(self._conduct(body))
+            return await self._drive(self._conduct_effects(body))
         finally:
             await self.scheduler.wait_for_step_threads()
 
-    async def enqueue_recorded_async(self, jobs: Sequence[NewJob]) -> list[JobId]:
+    async def _enqueue_recorded_async(self, jobs: Sequence[NewJob]) -> list[JobId]:
         """Enqueue child jobs, unless an earlier run has, and return their IDs."""
         return await self._drive(self._replay.children.enqueue(self._task_calls(), jobs))
 
-    async def endings_recorded_async(
+    async def _endings_recorded_async(
         self, jobs: Sequence[JobId], timeout_s: float | None, *, as_ended: bool = False
     ) -> AsyncIterator[list[IndexedOutcome]]:
         """Wait for jobs without using a slot, and yield their recorded outcomes in batches."""

@@ -102,8 +102,6 @@ class _Unset(threading.Event):
 class FlowBase(DurableContext, Generic[Done, Won]):
     """The context of a durable function; see Flow."""
 
-    _plumbing = ("removed", "loop")  # only for jobs whose journals were recorded with them
-
     _replay: Replay
 
     @property
@@ -447,11 +445,11 @@ class FlowBase(DurableContext, Generic[Done, Won]):
             step.emitted[stream] = index + 1
             self._on_emitted()
 
-    def once(self, key: str, request: Callable[[], Any]) -> Any:
+    def _once(self, key: str, request: Callable[[], Any]) -> Any:
         """Run a request about another job as a step named `key`, so that replays skip it."""
         return self._step(Step(request, (), {}, StepOptions(key=key, no_retry_for=(UnknownJob,))))
 
-    def result_type(self, job: JobId, name: str, plain: object, returns: Any) -> Any:
+    def _result_type(self, job: JobId, name: str, plain: object, returns: Any) -> Any:
         """Return the type in which the body gets a result of the job function `name`."""
         return self._replay.children.result_type(job, name, plain, returns)
 
@@ -477,7 +475,7 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         """Carry out a call and return its result; in an `async def`, return its awaitable."""
         raise NotImplementedError
 
-    def _conduct(self, body: Callable[[], Any]) -> Effects[object]:
+    def _conduct_effects(self, body: Callable[[], Any]) -> Effects[object]:
         """Load the journal and run the body; return its result, or raise the run's outcome."""
         replay = self._replay
         try:

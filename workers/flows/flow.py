@@ -191,20 +191,20 @@ class Flow(FlowBase[None, Winner]):
 
     # --- for the application ---
 
-    def conduct(self, declared: Declaration, body: Callable[[], object]) -> object:
+    def _conduct(self, declared: Declaration, body: Callable[[], object]) -> object:
         """Replay and continue the function in this thread, and return its result."""
         self._open(declared, self._on_flow_message, SINGLE_TASK)
         self._thread = threading.get_ident()
         self._answers: dict[int, Answer] = {}
         self._answered = threading.Event()
         self._last_write = 0
-        return self._call(self._conduct(body))
+        return self._call(self._conduct_effects(body))
 
-    def enqueue_recorded(self, jobs: Sequence[NewJob]) -> list[JobId]:
+    def _enqueue_recorded(self, jobs: Sequence[NewJob]) -> list[JobId]:
         """Enqueue child jobs, unless an earlier run has, and return their IDs."""
         return self._call(self._replay.children.enqueue(self._task_calls(), jobs))
 
-    def endings_recorded(
+    def _endings_recorded(
         self, jobs: Sequence[JobId], timeout_s: float | None, *, as_ended: bool = False
     ) -> Iterator[list[IndexedOutcome]]:
         """Wait for jobs without using a slot, and yield their recorded outcomes in batches."""

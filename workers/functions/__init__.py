@@ -38,6 +38,5 @@ Calling a function without its code:
 
 Attributes of the public classes:
   lazy             attributes that are created on first use
-  hidden_methods   hides internal methods from `dir` and `help`
   migration_hints  suggests the equivalent when code uses the API of another job queue
 """

@@ -116,7 +116,7 @@ class BatchFunction:
         """
         context = _BatchContext(running, self._timer)
         passed_items = list(items)  # the function may change the list
-        context.is_coroutine = self.is_async
+        context._is_coroutine = self.is_async
         with part_of(context):
             returned = self._function(*([context] if self._takes_context else ()), passed_items)
         if isinstance(returned, Coroutine):

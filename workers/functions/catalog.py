@@ -56,7 +56,7 @@ class Application(Protocol):
 
     codecs: Codecs | None
 
-    def find(self, name: str) -> Runnable | None:
+    def _find(self, name: str) -> Runnable | None:
         """Return a function as workers run it; None if there is none of this name."""
 
     def job_type(self, name: str) -> JobType[..., Any]:
@@ -133,7 +133,7 @@ class Catalog:
         if declaration.published_schema:
             return msgspec.json.decode(declaration.published_schema, type=Schema)
         # Published shapes have no defaults. Defaults of encrypted arguments must stay secret.
-        shows_defaults = bool(self.app and self.app.find(name)) and not self.encrypts(name)
+        shows_defaults = bool(self.app and self.app._find(name)) and not self.encrypts(name)
         return schema_of(declaration.signature, with_defaults=shows_defaults)
 
     def encrypts(self, name: str) -> bool:
@@ -144,7 +144,7 @@ class Catalog:
 
     def codecs(self, name: str) -> Codecs | None:
         """Return a function's codecs; None unless the loaded application declares it."""
-        return self.app.codecs if self.app and self.app.find(name) else None
+        return self.app.codecs if self.app and self.app._find(name) else None
 
     @property
     def app_codecs(self) -> Codecs | None:
@@ -166,7 +166,7 @@ class Catalog:
                     arg: to_plain(value) for arg, value in declaration.signature.read(texts).items()
                 }
             except BadArguments:
-                if self.checks and self.app and self.app.find(name):
+                if self.checks and self.app and self.app._find(name):
                     raise
             else:
                 for arg, text in texts.items():
@@ -229,7 +229,7 @@ class Catalog:
             self.warnings.add(f"job {name}: {warning}; specify its application with -A")
         declared = declaration.options if declaration else JobOptions()
         options = declared.changed(changes)
-        is_checked = bool(self.checks and self.app and self.app.find(name))
+        is_checked = bool(self.checks and self.app and self.app._find(name))
         if is_checked and self.app:
             self.app.job_type(name)._check_queue(options.queue)
         return Call(
@@ -304,7 +304,7 @@ class Catalog:
 
     def _versions(self, name: str) -> Iterator[_Declaration]:
         """Yield the application's declaration, or else the published ones, newest first."""
-        if self.app is not None and self.app.find(name) is not None:
+        if self.app is not None and self.app._find(name) is not None:
             job = self.app.job_type(name)
             yield _Declaration(job.default_options, job.signature)
             return

@@ -23,7 +23,6 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import BadArguments, Cancelled, WorkerStopping
 from coord.workers.functions.call import Call, EnqueueHook, Sending
-from coord.workers.functions.hidden_methods import HidesPlumbing
 from coord.workers.functions.lazy import lazy
 from coord.workers.jobs.calls.checks import check_duration
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
@@ -324,7 +323,7 @@ class Linked(Running, Protocol):
         ...
 
 
-class Context(HidesPlumbing):
+class Context:
     """Gives a running job information about its attempt, and lets it report progress.
 
     Attributes:
@@ -337,17 +336,9 @@ class Context(HidesPlumbing):
         deadline_unix_ms: when its hard or total limit ends; 0 for never.
     """
 
-    _plumbing: ClassVar[tuple[str, ...]] = (
-        "age_ms",
-        "codecs",
-        "is_coroutine",
-        "reported_by",
-        "say",
-        "stored_id",
-    )
-    codecs: Codecs | None = None
+    _codecs: Codecs | None = None
     """The codecs of the job's application."""
-    is_coroutine = False
+    _is_coroutine = False
     """Whether the function is an `async def`."""
     _before_step: Callable[[], None] | None = None
     """A check that a web framework can set to reject a call of `step` by raising an exception."""
@@ -389,7 +380,7 @@ class Context(HidesPlumbing):
         return self._running.job
 
     @property
-    def stored_id(self) -> str:
+    def _stored_id(self) -> str:
         """The ID with the job's current queue and priority. It differs from `id` after a move."""
         return self._running.id
 
@@ -422,7 +413,7 @@ class Context(HidesPlumbing):
                 f"{self.name} reads ctx.run, but its unique key merges the calls of different "
                 "runs: declare it with Unique(per_run=True)"
             )
-        if (codecs := self.codecs) is None:
+        if (codecs := self._codecs) is None:
             return run_info
         if codecs.requires_seal and not all(map(codecs.is_sealed, run_info.params.values())):
             raise NoRetry(
@@ -452,7 +443,7 @@ class Context(HidesPlumbing):
         return error is not None and self.is_failure(error) and self._running.is_fatal(error)
 
     @property
-    def reported_by(self) -> set[str]:
+    def _reported_by(self) -> set[str]:
         """The hooks that have reported this attempt's failure.
 
         A hook adds its own name, and can check for it in `after_outcome` to avoid a second report.
@@ -460,7 +451,7 @@ class Context(HidesPlumbing):
         return self._running.reported_by
 
     @property
-    def age_ms(self) -> int:
+    def _age_ms(self) -> int:
         """The time since the job was enqueued, by the clock of the application or the test kit."""
         return self._timer.now_unix_ms() - self.job.created_unix_ms
 
@@ -546,7 +537,7 @@ class Context(HidesPlumbing):
         if not scope and (run := run_of(self.job)):
             scope = f"{run.schedule}/{run.due_unix_ms}"
         digest = hashlib.sha256(hashlib.sha256(data).digest() + scope.encode()).digest()
-        self._running.add_data_version(self.codecs.fingerprint(digest) if self.codecs else digest)
+        self._running.add_data_version(self._codecs.fingerprint(digest) if self._codecs else digest)
 
     @cached_property
     def _can_state_version(self) -> bool:
@@ -573,7 +564,7 @@ class Context(HidesPlumbing):
         done, total, _ = self._last_progress
         self._running.progress(done, total, f"{WAITS_FOR}{job_id}", cause_codes.WAITING_FOR_JOB)
 
-    def say(self, message: str | None) -> None:
+    def _say(self, message: str | None) -> None:
         """Replace the last progress report's message. Pass None to restore the original."""
         done, total, original_message = self._last_progress
         self._running.progress(done, total, original_message if message is None else message)
@@ -639,38 +630,28 @@ class DurableContext(Context):
     Each kind of flow has either the blocking or the awaitable methods.
     """
 
-    _plumbing: ClassVar[tuple[str, ...]] = (
-        "once",
-        "conduct",
-        "endings_recorded",
-        "endings_recorded_async",
-        "enqueue_recorded",
-        "enqueue_recorded_async",
-        "is_async",
-        "result_type",
-    )
-    is_async: ClassVar[bool] = False
+    _is_async: ClassVar[bool] = False
     app: object
     _read_notes: Callable[[], dict[str | int, object]] | None = None
     """Returns the arguments that have type notes, as they were sent; None if there are none."""
 
-    def conduct(self, declared: Declaration, body: Callable[[], Any]) -> object:
+    def _conduct(self, declared: Declaration, body: Callable[[], Any]) -> object:
         """Run the function by calling `body`; for an async one, return a coroutine."""
         raise NotImplementedError
 
-    def once(self, key: str, request: Callable[[], Any]) -> Any:
+    def _once(self, key: str, request: Callable[[], Any]) -> Any:
         """Make a request about another job as a step; for an async flow, return a coroutine."""
         raise NotImplementedError
 
-    def enqueue_recorded(self, jobs: Sequence[NewJob]) -> list[JobId]:
+    def _enqueue_recorded(self, jobs: Sequence[NewJob]) -> list[JobId]:
         """Enqueue jobs, unless an earlier run has, and return their ids."""
         raise self._build_sync_mismatch_error()
 
-    async def enqueue_recorded_async(self, jobs: Sequence[NewJob]) -> list[JobId]:
+    async def _enqueue_recorded_async(self, jobs: Sequence[NewJob]) -> list[JobId]:
         """Enqueue jobs, unless an earlier run has, and return their IDs."""
         raise self._build_sync_mismatch_error()
 
-    def endings_recorded(
+    def _endings_recorded(
         self, jobs: Sequence[JobId], timeout_s: float | None, *, as_ended: bool = False
     ) -> Iterator[list["IndexedOutcome"]]:
         """Wait for jobs without using a slot, and yield their recorded outcomes.
@@ -679,18 +660,18 @@ class DurableContext(Context):
         """
         raise self._build_sync_mismatch_error()
 
-    def endings_recorded_async(
+    def _endings_recorded_async(
         self, jobs: Sequence[JobId], timeout_s: float | None, *, as_ended: bool = False
     ) -> AsyncIterator[list["IndexedOutcome"]]:
         """Yield the recorded outcomes of jobs; the async form of `endings_recorded`."""
         raise self._build_sync_mismatch_error()
 
-    def result_type(self, job: JobId, name: str, plain: object, returns: Any) -> Any:
+    def _result_type(self, job: JobId, name: str, plain: object, returns: Any) -> Any:
         """Return the type in which the body gets a result of the function `name`."""
         return returns
 
     def _build_sync_mismatch_error(self) -> Misuse:
-        kind = "the methods that end in _async" if self.is_async else "the blocking methods"
+        kind = "the methods that end in _async" if self._is_async else "the blocking methods"
         return Misuse(
             f"{self.name} must use {kind}, or make this call inside a step",
             ErrorCode.INVALID_OPTION,
@@ -773,4 +754,4 @@ def report_wait(job_id: str, timeout_s: float | None) -> Iterator[None]:
     finally:
         timer.cancel()
         if is_reported:
-            job.say(None)
+            job._say(None)

@@ -346,7 +346,7 @@ def version_of(
     detail = ""
     if signature.flow is None and given is not None:
         detail = "only durable functions have a version; their first parameter is a Flow"
-    elif signature.flow and signature.flow.is_async is not inspect.iscoroutinefunction(function):
+    elif signature.flow and signature.flow._is_async is not inspect.iscoroutinefunction(function):
         detail = (
             "use AsyncFlow with an `async def`, and Flow with a `def`; decorators must keep "
             "the function async or sync"

@@ -109,7 +109,7 @@ class AsyncJobHandle(Generic[R]):
         timeout_s = to_seconds("timeout", timeout)
         if (body := body_here.get()) is not None:
             return _get_single_outcome(
-                [batch async for batch in body.endings_recorded_async([self.id], timeout_s)]
+                [batch async for batch in body._endings_recorded_async([self.id], timeout_s)]
             )
         from coord.workers.jobs.queries.waits import time_limit
 
@@ -161,10 +161,10 @@ class AsyncJobHandle(Generic[R]):
         Raises:
             UnknownJob: the job does not exist, or its result has expired.
         """
-        if (body := body_here.get()) is not None and body.is_async:
+        if (body := body_here.get()) is not None and body._is_async:
             return cast(
                 "State",
-                await body.once(f"cancel.{self.id.item}", partial(self.cancel, reason, now=now)),
+                await body._once(f"cancel.{self.id.item}", partial(self.cancel, reason, now=now)),
             )
         return await (await self._get_store()).cancel(self.id, reason, now=now)
 
@@ -421,7 +421,7 @@ class JobHandle(Generic[R]):
         timeout_s = to_seconds("timeout", timeout)
         self._refuse_to_block_loop("wait")
         if (body := body_here.get()) is not None:
-            return _get_single_outcome(list(body.endings_recorded([self.id], timeout_s)))
+            return _get_single_outcome(list(body._endings_recorded([self.id], timeout_s)))
         outcome: JobOutcome = self._wait(self._handle.wait(timeout_s))
         return outcome
 
@@ -460,13 +460,13 @@ class JobHandle(Generic[R]):
             UnknownJob: the job does not exist, or its result has expired.
         """
         if (body := body_here.get()) is not None:
-            if body.is_async:
+            if body._is_async:
                 raise Misuse(
                     "each replay would cancel it again; await the async handle's cancel()",
                     ErrorCode.INVALID_OPTION,
                 )
             return cast(
-                "State", body.once(f"cancel.{self.id.item}", partial(self.cancel, reason, now=now))
+                "State", body._once(f"cancel.{self.id.item}", partial(self.cancel, reason, now=now))
             )
         state: State = self._wait(self._handle.cancel(reason, now=now))
         return state
@@ -655,7 +655,7 @@ def _restore_result_type(job_id: JobId, name: str, noted: NotedValue, returns: A
     if returns is not Any:
         returns = allowed_by(returns).checked
     if (body := body_here.get()) is not None:
-        returns = body.result_type(job_id, name, plain, returns)
+        returns = body._result_type(job_id, name, plain, returns)
     if returns is Any:
         return plain
     try:

@@ -70,8 +70,7 @@ class EndedJob:
         attempt: the number of its last attempt.
         cause: why it did not succeed, as stored.
         took: the duration of its last attempt; zero if that is unknown.
-        reported_by: the names that hooks have added to `Context.reported_by` in that attempt, if it
-            failed.
+        reported_by: the integrations that have already reported that attempt, if it failed.
         cause_code: internal; read it with `cause_codes.code_of`.
     """
 

@@ -110,7 +110,7 @@ def encoded_pipeline(pipeline: Pipeline, catalog: Catalog) -> Pipeline:
     calls = [call for stage in pipeline.stages for call in stage.calls]
     if app is None or app.codecs is None or any(split_encoded(call.args)[1] for call in calls):
         return pipeline
-    functions = {call.name: app.find(call.name) for call in calls}
+    functions = {call.name: app._find(call.name) for call in calls}
     if not all(functions.values()):
         catalog.warnings.add(
             "the pipeline contains jobs of another application, so no codecs are applied"

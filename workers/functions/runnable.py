@@ -258,7 +258,7 @@ class Runnable:
             positional_args = []
             named_args = self._signature.unpack_valid(own_args(dict(args)))
         context = (flow or Context)(running, self._timer, self.hooks)
-        context.codecs = self.codecs
+        context._codecs = self.codecs
         if type(args) is not dict and notes_of(args):
             if isinstance(context, DurableContext):  # its journal decides whether the notes apply
                 context._read_notes = partial(self._signature.read_notes, args, {})
@@ -279,7 +279,7 @@ class Runnable:
         """Call the function with decoded arguments; return its result or a coroutine for it."""
         context, positional_args, named_args = self._prepare(running, args)
         if self.is_async:
-            context.is_coroutine = True
+            context._is_coroutine = True
             return self._await_within_hooks(
                 context, partial(self._start_function, running, positional_args, named_args)
             )
@@ -476,7 +476,7 @@ def _snooze_if_storage_unavailable() -> Iterator[None]:
 def wrap_durable_function(
     function: Callable[..., object], declared: Declaration
 ) -> Callable[..., object]:
-    """Wrap a durable function so that each call runs through `flow.conduct`."""
+    """Wrap a durable function so that each call runs through `flow._conduct`."""
 
     def conduct(flow: DurableContext, /, *args: object, **kwargs: object) -> object:
         skips: list[Skip] = []  # to the journal, a skip is a return: nothing is undone
@@ -503,9 +503,9 @@ def wrap_durable_function(
         async def await_result(work: object) -> object:
             return raise_if_skipped(await cast("Awaitable[object]", work))
 
-        bound_body = partial(async_body if flow.is_async else body, flow, *args, **kwargs)
-        finish = await_result if flow.is_async else raise_if_skipped
-        return finish(flow.conduct(declared, bound_body))
+        bound_body = partial(async_body if flow._is_async else body, flow, *args, **kwargs)
+        finish = await_result if flow._is_async else raise_if_skipped
+        return finish(flow._conduct(declared, bound_body))
 
     return conduct
 
@@ -523,7 +523,7 @@ def _run_late_enqueue_hooks(
     options = options_like(
         job,
         queue=context.queue,
-        priority=JobId.parse(context.stored_id).priority,
+        priority=JobId.parse(context._stored_id).priority,
         unique=None,
         group="" if job.is_staged else job.group,
         headers=without_notes(job.headers),

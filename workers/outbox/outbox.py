@@ -101,7 +101,7 @@ class Pending(Generic[R]):
             return await self._enqueue_without_reading(assume_committed=not read_row)
         if not hasattr(database, "sync_engine"):
             # The test kit does not wait for threads, and Django refuses to run in an event loop.
-            is_in_kit = self._app.is_borrowed and not str(database).startswith("django:")
+            is_in_kit = self._app._is_borrowed and not str(database).startswith("django:")
             if is_in_kit or is_local_engine(database):
                 return await self._enqueue(self._read_row(database))
             return await self._enqueue(await asyncio.to_thread(self._read_row, database))
@@ -161,7 +161,7 @@ class Pending(Generic[R]):
             return await self._enqueue(Row(self.id, self._time_us, self._new))
         store = await self._app.store()
         timer = store.job_space.timer
-        if self._app.is_borrowed:  # in the test kit, no time passes by itself
+        if self._app._is_borrowed:  # in the test kit, no time passes by itself
             job_id = (await receipts_of(store, [self.id])).get(self.id)
         else:
             deadline = timer.until(timer.now_unix_ms() + RELAY_WAIT_MS)
@@ -310,7 +310,7 @@ class Outbox:
         original_connection = connection
         connection = resolve_connection(_check_connection_kind(connection, "add"), self.table.name)
         with Sending([call]).within(self.app.hooks) as calls:
-            (new_job,) = self.app.new_jobs(calls)
+            (new_job,) = self.app._new_jobs(calls)
             clock = self.table.clock(dialect_of(connection))
             clock_rows = execute(connection, clock) if keys_of(new_job) else []
             pending, values = self._build_row(new_job, call, clock_rows, row_id)
@@ -337,11 +337,11 @@ class Outbox:
             _check_connection_kind(connection, "add_async"), self.table.name
         )
         with Sending([call]).within(self.app.hooks) as calls:
-            (new_job,) = await self.app.new_jobs_async(calls)
+            (new_job,) = await self.app._new_jobs_async(calls)
             clock = self.table.clock(dialect_of(connection))
             clock_rows = await execute_async(connection, clock) if keys_of(new_job) else []
             # Checking its keys decodes the arguments. The test kit waits for no thread.
-            codecs = self.app.codecs if keys_of(new_job) and not self.app.is_borrowed else None
+            codecs = self.app.codecs if keys_of(new_job) and not self.app._is_borrowed else None
             pending, values = await run_without_blocking(
                 codecs, partial(self._build_row, new_job, call, clock_rows, row_id)
             )

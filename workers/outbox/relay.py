@@ -222,7 +222,7 @@ class Relay:
     def __enter__(self) -> Self:
         self._stopping = Future()
         self._note_start()
-        if not self._app.is_borrowed:
+        if not self._app._is_borrowed:
             self._running = threading.Thread(target=self.run, name="outbox relay", daemon=True)
             self._running.start()
         return self
@@ -244,7 +244,7 @@ class Relay:
     @property
     def _is_paused_for_kit(self) -> bool:
         """Whether the relay's thread must pause, because it would race with the test kit."""
-        return self._thread is not None and self._app.is_borrowed
+        return self._thread is not None and self._app._is_borrowed
 
     @property
     def _is_stopping(self) -> bool:
@@ -458,7 +458,7 @@ class Relay:
             return reason + _OTHER_RELEASE
         return (
             new_job
-            if self._app.find(new_job.job.name)
+            if self._app._find(new_job.job.name)
             else f"no job function named {new_job.job.name!r}"
         )
 

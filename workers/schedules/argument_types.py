@@ -42,7 +42,7 @@ def with_given_types(
     An object that needs no note gets an empty header, which deletes its earlier note.
     """
     function = settings.get("job", old.name)
-    signature = catalog.signature(function) if catalog.app and catalog.app.find(function) else None
+    signature = catalog.signature(function) if catalog.app and catalog.app._find(function) else None
     headers = {}
     for name, value in (given.get("args") or {}).items():
         plain = settings["args"].get(name)

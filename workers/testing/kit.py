@@ -414,7 +414,7 @@ class AsyncKit(_Common):
 @contextmanager
 def _lend_app_to_kit(app: App, world: KitWorld, portal: KitPortal) -> Iterator[None]:
     connections = KitConnections(world.store, portal, world.outboxes)
-    with words_to_logging(), app.borrowed(connections, world.timer):
+    with words_to_logging(), app._borrowed(connections, world.timer):
         try:
             yield
         finally:

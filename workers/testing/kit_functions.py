@@ -56,9 +56,9 @@ class KitFunctions:
         """The subscriptions of its event handlers."""
         return self._app.subscriptions
 
-    def find(self, name: str) -> "KitFunction | None":
+    def _find(self, name: str) -> "KitFunction | None":
         """Return the function with a name; None if there is none."""
-        original = self._app.find(name)
+        original = self._app._find(name)
         if original is None:
             return None
         failures = self._failures.get(name, deque())

@@ -82,7 +82,7 @@ async def check(
     counts = Counter(continues=0)
     out = sys.stdout
     with _progress() as show, silence_output():
-        async for status, forecast in check_jobs(store.job_space, loaded.app.find, is_wanted):
+        async for status, forecast in check_jobs(store.job_space, loaded.app._find, is_wanted):
             is_dead = status.state is State.DEAD
             outcome = "dead" if is_dead and forecast.outcome == "fails" else forecast.outcome
             counts[outcome] += 1

@@ -227,7 +227,7 @@ async def _announce_repetition(store: JobStore, job_id: JobId, *, alike: bool, y
         from coord.workers.flows.check import predict_suspension  # it imports the whole replay
 
         with silence_output():
-            suspension = await predict_suspension(store.job_space, loaded.app.find, view.found)
+            suspension = await predict_suspension(store.job_space, loaded.app._find, view.found)
     if steps := describe_repeatable_steps(view, suspension):
         text = f"these completed steps of {job_id} may run again, {WITH_NEW_KEYS}: {steps}"
         others = ". The same applies to the other jobs with this cause" if alike else ""
@@ -283,7 +283,7 @@ async def resolve(
 
         with silence_output():
             count = await resolve_checked(
-                flows, store.job_space, loaded.app.find, job_id, choice, by=by, alike=alike
+                flows, store.job_space, loaded.app._find, job_id, choice, by=by, alike=alike
             )
     elif alike:
         count = await flows.resolve_all(job_id, choice, by=by)

@@ -37,7 +37,7 @@ def test_a_join_is_recorded_or_refused(endpoints, queue):
     ):
         unique = Unique(key=queue, policy="keep")
         send = app.job(name="send", queue="mail", unique=unique)(lambda: None)
-        (new,) = app.new_jobs([send.call()])
+        (new,) = app._new_jobs([send.call()])
         child = root.jobs.enqueue(queue, replace(new.job, group="@flow.abc.0"))
         if queue == "mail":
             assert send.enqueue().id == child

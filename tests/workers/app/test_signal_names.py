@@ -35,7 +35,7 @@ def test_the_application_and_its_store_warn() -> None:
     app = App(strict=True)
     job = app.job(unique=Unique(key="{number}"))(order)
     with Kit(app):
-        first, (new,) = job.enqueue(1), app.new_jobs([job.call(1)])
+        first, (new,) = job.enqueue(1), app._new_jobs([job.call(1)])
         ways: list[Callable[[str], object]] = [
             lambda name: app.jobs.signal(str(first.id), name, 1),
             lambda name: app.jobs.signal(job_id=first.id, name=name, value=1),

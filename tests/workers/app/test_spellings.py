@@ -1,6 +1,5 @@
 """The standard spellings do what the ones with units do."""
 
-import pydoc
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -12,7 +11,6 @@ from coord.workers import (
     App,
     Backoff,
     Context,
-    Flow,
     ForEach,
     Kit,
     Limit,
@@ -100,13 +98,6 @@ def test_running_is_stored_as_held() -> None:
     assert State("running") is State.RUNNING is State("held")
     assert msgspec.json.decode(b'"running"', type=State).value == "held"
     assert b'"held"' in msgspec.json.encode(QueueSize("q", 1, "running"))
-
-
-@pytest.mark.parametrize(("cls", "name"), [(App, "borrowed"), (Flow, "say"), (Flow, "conduct")])
-def test_plumbing_is_callable_but_not_advertised(cls: type, name: str) -> None:
-    assert callable(getattr(cls, name))
-    assert name not in dir(cls) + dir(object.__new__(cls))
-    assert f" {name}(" not in pydoc.plain(pydoc.render_doc(cls))
 
 
 def test_a_time_condition_takes_a_datetime() -> None:

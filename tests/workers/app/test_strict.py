@@ -31,7 +31,7 @@ def shop(**settings: Any) -> App:
 
 
 def named(app: App, roles: RoleFacts, *, has_outbox: bool) -> list[str]:
-    runnable = app.find("refund")
+    runnable = app._find("refund")
     assert runnable is not None
     published = [KnownFunctions(functions={"refund": runnable.parameters})]
     found = protection_findings(published, roles, app.places, has_outbox=has_outbox)
@@ -102,7 +102,7 @@ def test_the_doctor_names_what_is_off_where_it_matters(settings, roles, has_outb
 @pytest.mark.parametrize("codecs", [[], [KEY]])
 def test_the_doctor_does_not_advise_what_makes_waiting_jobs_dead(codecs) -> None:
     app = shop(codecs=codecs)
-    runnable = app.find("refund")
+    runnable = app._find("refund")
     assert runnable is not None
     published = [KnownFunctions(functions={"refund": runnable.parameters})]
     found = protection_findings(published, EXPOSED, app.places, has_outbox=False)

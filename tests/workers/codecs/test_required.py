@@ -175,7 +175,7 @@ def test_a_schedule_is_encrypted_again_after_edits_and_deploys(kit):
 
 def test_without_the_application_new_arguments_are_refused_and_times_can_change(kit):
     app.schedule("s", "@daily", send.call("ann"), params={"n": 1})
-    old, runnable = app.schedules.find("s").schedule, app.find("send")
+    old, runnable = app.schedules.find("s").schedule, app._find("send")
     assert runnable is not None
     published = Catalog(published=[KnownFunctions(functions={"send": runnable.parameters})])
     with pytest.raises(Misuse, match="-A"):

@@ -47,7 +47,7 @@ def _release(hint: object = int, **options: Any) -> tuple[App, KnownFunctions]:
 
     f.__annotations__["x"] = hint
     (app := App()).job(**options)(f)
-    runnable = app.find("f")
+    runnable = app._find("f")
     assert runnable is not None
     known = decode_functions(encode_functions(KnownFunctions(functions={"f": runnable.parameters})))
     assert known is not None

@@ -143,5 +143,5 @@ def test_a_decorated_coroutine_uses_the_shared_event_loop() -> None:
     app.job(name="plain")(fetch)
     app.job(name="decorated")(traced(fetch))
     app.job(name="apart", run_in="child")(traced(fetch))
-    places = [found.run_in for name in app.names if (found := app.find(name))]
+    places = [found.run_in for name in app.names if (found := app._find(name))]
     assert places == ["child", "thread", "loop"]

@@ -91,7 +91,7 @@ def app_with(*hooks: Hooks) -> App:
 
 
 def found(app: App, name: str) -> Runnable:
-    runnable = app.find(name)
+    runnable = app._find(name)
     assert runnable is not None
     return runnable
 
@@ -251,7 +251,7 @@ def test_hooks_wrap_a_decorated_coroutine_until_it_finishes() -> None:
         return fetch(fails)
 
     app.job(traced)
-    found = app.find("fetch")
+    found = app._find("fetch")
     assert found is not None
     made: Any = found.call(Attempt(), {"fails": False})
     assert asyncio.run(made) == "well"

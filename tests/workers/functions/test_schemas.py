@@ -80,7 +80,7 @@ def push(
 
 
 def published(**changes: str) -> Catalog:
-    found = app.find("push")
+    found = app._find("push")
     assert found is not None
     known = KnownFunctions(functions={"push": msgspec.structs.replace(found.parameters, **changes)})
     return Catalog(None, [decode_functions(encode_functions(known)) or KnownFunctions()])

@@ -87,7 +87,7 @@ def find_signal_types(request: Request, function: str) -> dict[str, str]:
     The result is empty unless the console has the application.
     """
     app = request.app.state.application
-    runnable = app.find(function) if app else None
+    runnable = app._find(function) if app else None
     if runnable is None or not runnable.version:
         return {}
     body = app.job_type(function).function
@@ -217,7 +217,7 @@ async def _choose_codecs(request: Request, body: JobSignal | StepBody) -> Codecs
     codecs: Codecs | None = app.codecs if app else None
     if codecs:
         status = await find_if_allowed(job_space, job_id)
-        if status and app.find(status.name) is None:
+        if status and app._find(status.name) is None:
             codecs = None  # the workers of another application could not decode the value
     if not body.plaintext:
         await refuse_plaintext(job_space, job_id, body.value, codecs, '"plaintext": true')

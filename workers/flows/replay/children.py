@@ -203,7 +203,7 @@ class Children:
         """Return the arguments of a child with their classes, without those that are defaults."""
         app: Any = self._run.declared.app
         if name not in self._signatures:
-            signature = app.job_type(name).signature if app and app.find(name) else None
+            signature = app.job_type(name).signature if app and app._find(name) else None
             defaults = (
                 {parameter.name: parameter.default for parameter in signature.parameters}
                 if signature
@@ -382,7 +382,7 @@ class Children:
         app: Any = run.declared.app
         record = run.journal.records.get(self._outcome_names.get(job, ""))
         # If an earlier version recorded the outcome, the function must get the same type as then.
-        if (record and not record.occurrence) or app.find(name) is None:
+        if (record and not record.occurrence) or app._find(name) is None:
             return returns
         signature = app.job_type(name).signature
         is_unchecked = returns is Any and signature.returns is Any

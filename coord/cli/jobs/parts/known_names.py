@@ -80,7 +80,7 @@ def refuse_unknown_signal(status: JobStatus | None, name: str, *, only_known: bo
     app = loaded.app if (loaded := named_app()) else None
     # None skips the check. If the code is unavailable, only an explicit --known rejects a name.
     signals_in_code = set[str]() if only_known else None
-    if app is not None and app.find(status.name) is not None:
+    if app is not None and app._find(status.name) is not None:
         function = app.job_type(status.name).function
         signals_in_code = signal_names(function, getattr(function, "__module__", ""))
     if signals_in_code is not None:

@@ -253,7 +253,7 @@ def test_the_first_id_lasts_as_long_as_the_job_and_no_longer(result_ttl: int) ->
 async def test_a_queue_in_which_the_job_would_be_dead_is_refused() -> None:
     world, app = JobWorld(), App(bind_queues={"f": ["bulk.*"]})
     app.job(name="f", queue="q")(lambda: None)
-    declared = app.find("f")
+    declared = app._find("f")
     assert declared
     known = KnownFunctions(functions={"f": declared.parameters})
     await world.client.put(last_functions_key(world.places, "shop"), encode_functions(known))

@@ -270,7 +270,7 @@ def test_the_stored_format_is_stable():
 
 
 def test_a_function_in_the_wrong_case_is_rejected_without_the_application():
-    catalog = Catalog(None, [KnownFunctions(functions={"push": app.find("push").parameters})])
+    catalog = Catalog(None, [KnownFunctions(functions={"push": app._find("push").parameters})])
     row = {"days": "daily", "time": "9:00"}
     with pytest.raises(Misuse, match="'PUSH'; write 'push'"):
         with_cells("a", None, row | {"job": "PUSH"}, catalog, Style())

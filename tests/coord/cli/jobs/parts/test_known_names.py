@@ -66,7 +66,7 @@ def test_a_limit_is_known_by_the_template_of_a_declared_job(coord_command: Any) 
     @app.job(name="fetch", limits=("provider", "tenant.{tenant}"))
     def fetch(tenant: str) -> None: ...
 
-    function = app.find("fetch")
+    function = app._find("fetch")
     assert function is not None
     lives(coord_command, KnownFunctions(functions={"fetch": function.parameters}))
     set_ = ("limit", "set", "--concurrency", "1", "--known")
