@@ -20,7 +20,6 @@ __all__, __getattr__ = lazy_names(
         "coord.recipes.consumer": "Consumer",
         "coord.recipes.counter": "AtomicValue Counter Versioned",
         "coord.recipes.delay_queue": "DelayQueue Mover",
-        "coord.recipes.division": "divide",
         "coord.recipes.election": "Election Leader Leadership",
         "coord.recipes.errors": (
             "AlreadyQueued BarrierFull Contended GateDiffers LimitMismatch NeverOpens NotANumber "

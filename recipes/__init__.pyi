@@ -19,7 +19,6 @@ from coord.recipes.counter import Counter as Counter
 from coord.recipes.counter import Versioned as Versioned
 from coord.recipes.delay_queue import DelayQueue as DelayQueue
 from coord.recipes.delay_queue import Mover as Mover
-from coord.recipes.division import divide as divide
 from coord.recipes.election import Election as Election
 from coord.recipes.election import Leader as Leader
 from coord.recipes.election import Leadership as Leadership

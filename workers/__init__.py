@@ -39,7 +39,7 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.functions.json_form": "as_json",
         "coord.workers.functions.stages": "arrival_of listed template",
         "coord.workers.errors": (
-            "AppNotFound BackfillInProgress BadArguments DuplicateJob JobFailed NoBackfill "
+            "BackfillInProgress BadArguments DuplicateJob JobFailed NoBackfill "
             "NotEnded NotKept NotReplayable NothingToRetry NothingToUndo PipelineEnded "
             "PipelineFailed PipelineStillRunning ScheduleChanged SoftLimitExceeded "
             "UnknownFunction UnknownGate UnknownJob UnknownPipeline UnknownSchedule "
@@ -53,7 +53,6 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.flows.replay.first": "OnSignal Winner",
         "coord.workers.flows.search": "FoundFlow",
         "coord.workers.flows.store": "FlowStore FlowView",
-        "coord.workers.flows.suspensions": "SuspendedGroup",
         "coord.workers.gates.conditions": (
             "AllOf AnyOf Arrived Drained Ended JobExists NoneDead PipelineDone QueueSize "
             "Approval RunDone RunTime Signal Size Time Waited all_done"
@@ -62,7 +61,7 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.gates.store": "GateStore",
         "coord.workers.jobs.queries.status": "JobStatus",
         "coord.workers.jobs.job": "Backoff Job JobId JobOutcome",
-        "coord.workers.jobs.calls.new_job": "NewJob WhenTaken",
+        "coord.workers.jobs.calls.new_job": "WhenTaken",
         "coord.workers.jobs.calls.options": "Unique",
         "coord.workers.jobs.lifecycle.events": "EventType LifecycleEvent",
         "coord.workers.jobs.calls.order": "Order",
@@ -77,7 +76,6 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.limits.store": "LimitStore LimitView",
         "coord.workers.doctor.problems": "ProblemStore",
         "coord.doctor.finding": "Finding Severity",
-        "coord.workers.pipelines.job_explanation": "explain_job",
         "coord.workers.pipelines.progress": "GroupProgress PipelineProgress",
         "coord.workers.pipelines.results": "Failure",
         "coord.workers.pipelines.retry_plan": "StageRetry",
@@ -97,12 +95,12 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.schedules.scheduler.runs": "RunRecord",
         "coord.workers.timetable.calendar": "Calendar",
         "coord.workers.schedules.schedule": (
-            "Backfill CatchUp Cron Every Once Overlap Recurring Schedule ScheduleRule schedule_for"
+            "CatchUp Cron Every Once Overlap Recurring Schedule ScheduleRule schedule_for"
         ),
         "coord.workers.schedules.store": "ScheduleStore",
         "coord.workers.jobs.keys": "Places",
         "coord.workers.steward.steward": "Steward",
-        "coord.workers.steward.chore": "Chore Tenure",
+        "coord.workers.steward.chore": "Tenure",
         "coord.workers.testing.kit": "AsyncKit Kit",
         "coord.workers.testing.kit_failures": "UnnoticedFailure",
         "coord.workers.testing.kit_flows": "NotDeterministic",

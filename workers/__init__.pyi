@@ -13,7 +13,6 @@ from coord.workers.codecs.encryption import Encryption as Encryption
 from coord.workers.codecs.large_values import LargeValues as LargeValues
 from coord.workers.command_jobs import command_job as command_job
 from coord.workers.doctor.problems import ProblemStore as ProblemStore
-from coord.workers.errors import AppNotFound as AppNotFound
 from coord.workers.errors import BackfillInProgress as BackfillInProgress
 from coord.workers.errors import BadArguments as BadArguments
 from coord.workers.errors import DuplicateJob as DuplicateJob
@@ -49,7 +48,6 @@ from coord.workers.flows.replay.first import Winner as Winner
 from coord.workers.flows.search import FoundFlow as FoundFlow
 from coord.workers.flows.store import FlowStore as FlowStore
 from coord.workers.flows.store import FlowView as FlowView
-from coord.workers.flows.suspensions import SuspendedGroup as SuspendedGroup
 from coord.workers.functions.batch_function import BadOutcomes as BadOutcomes
 from coord.workers.functions.call import Call as Call
 from coord.workers.functions.call import Sending as Sending
@@ -99,7 +97,6 @@ from coord.workers.gates.conditions import all_done as all_done
 from coord.workers.gates.gate import Gate as Gate
 from coord.workers.gates.gate import GateState as GateState
 from coord.workers.gates.store import GateStore as GateStore
-from coord.workers.jobs.calls.new_job import NewJob as NewJob
 from coord.workers.jobs.calls.new_job import WhenTaken as WhenTaken
 from coord.workers.jobs.calls.options import Unique as Unique
 from coord.workers.jobs.calls.order import Order as Order
@@ -125,7 +122,6 @@ from coord.workers.limits.store import LimitView as LimitView
 from coord.workers.outbox.outbox import Outbox as Outbox
 from coord.workers.outbox.outbox import Pending as Pending
 from coord.workers.outbox.relay import Relay as Relay
-from coord.workers.pipelines.job_explanation import explain_job as explain_job
 from coord.workers.pipelines.progress import GroupProgress as GroupProgress
 from coord.workers.pipelines.progress import PipelineProgress as PipelineProgress
 from coord.workers.pipelines.results import Failure as Failure
@@ -144,7 +140,6 @@ from coord.workers.schedules.bulk_actions.actions import ActionResult as ActionR
 from coord.workers.schedules.queries.day_list import DayPage as DayPage
 from coord.workers.schedules.queries.day_list import DueTime as DueTime
 from coord.workers.schedules.queries.day_list import TimeGroup as TimeGroup
-from coord.workers.schedules.schedule import Backfill as Backfill
 from coord.workers.schedules.schedule import CatchUp as CatchUp
 from coord.workers.schedules.schedule import Cron as Cron
 from coord.workers.schedules.schedule import Every as Every
@@ -164,7 +159,6 @@ from coord.workers.schedules.sheets.changes import RowChange as RowChange
 from coord.workers.schedules.sheets.changes import RowConflict as RowConflict
 from coord.workers.schedules.sheets.ownership import AbsentRow as AbsentRow
 from coord.workers.schedules.store import ScheduleStore as ScheduleStore
-from coord.workers.steward.chore import Chore as Chore
 from coord.workers.steward.chore import Tenure as Tenure
 from coord.workers.steward.steward import Steward as Steward
 from coord.workers.testing.kit import AsyncKit as AsyncKit

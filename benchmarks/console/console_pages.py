@@ -16,7 +16,8 @@ import click
 
 from coord import aio
 from coord.testing.local_cluster import started_cluster
-from coord.workers import Job, NewJob
+from coord.workers import Job
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.store import JobStore
 
 ASKED = 50  # times each

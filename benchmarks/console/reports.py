@@ -26,21 +26,13 @@ from coord import aio
 from coord.client import ops
 from coord.monitoring.metrics import metrics_page, read_metrics
 from coord.version import VERSION
-from coord.workers import (
-    Cron,
-    Every,
-    Gate,
-    Job,
-    NewJob,
-    Quota,
-    QuotaStore,
-    Schedule,
-)
+from coord.workers import Cron, Every, Gate, Job, Quota, QuotaStore, Schedule
 from coord.workers.doctor.relays import RelayReport, write_report
 from coord.workers.flows.records import Kind, Record, Status, encode_record
 from coord.workers.flows.suspensions import index_op
 from coord.workers.gates.conditions import Drained
 from coord.workers.gates.store import GateStore
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fleet.functions import (
     KnownFunctions,

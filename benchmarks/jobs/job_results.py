@@ -12,7 +12,8 @@ import click
 
 from benchmarks.support.coord_cluster import CoordCluster
 from coord import aio, ops
-from coord.workers import App, Job, JobId, NewJob, State
+from coord.workers import App, Job, JobId, State
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import JobOutcome, encode_outcome
 from coord.workers.jobs.store import JobStore
 

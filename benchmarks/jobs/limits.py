@@ -22,7 +22,8 @@ import msgspec
 from benchmarks.jobs.job_cpu import exact_cpu_s
 from benchmarks.support.coord_cluster import PATIENCE_S, CoordCluster, pause
 from benchmarks.support.cpu_time import cpu_seconds, family, resident_bytes
-from coord.workers import App, Job, Limit, NewJob, State, WhenTaken
+from coord.workers import App, Job, Limit, State, WhenTaken
+from coord.workers.jobs.calls.new_job import NewJob
 
 TENANTS, EACH, IN_ALL = 50, 2, 20
 JOB_S = 0.5

@@ -1,4 +1,4 @@
-"""For tests: a store inside the test's process, and real clusters on loopback."""
+"""For tests: a store inside the test's process. `local_cluster` starts real clusters."""
 
 from coord.lazy_names import lazy_names
 
@@ -6,6 +6,5 @@ __all__, __getattr__ = lazy_names(
     __name__,
     {
         "coord.testing.local": "LocalClient LocalCluster",
-        "coord.testing.local_cluster": "LocalProcesses started_cluster",
     },
 )

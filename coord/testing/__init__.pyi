@@ -2,5 +2,3 @@
 
 from coord.testing.local import LocalClient as LocalClient
 from coord.testing.local import LocalCluster as LocalCluster
-from coord.testing.local_cluster import LocalProcesses as LocalProcesses
-from coord.testing.local_cluster import started_cluster as started_cluster

@@ -1,8 +1,8 @@
 """Makes a site of the repository's Markdown files, which stay readable without it.
 
 The site has the layout of the repository, so that the same links work in both. The navigation is
-made from the tables of docs/README.md and of the READMEs that it lists. A link to a module of coord
-leads to its docstring, and a link to another file or a folder leads to a page that shows it.
+made from the tables of docs/README.md and of the READMEs that it lists. A link to another file or
+to a folder leads to a page that shows it.
 """
 
 import gc
@@ -18,13 +18,11 @@ from mkdocs.utils import get_relative_url
 
 from docs.site.commands import commands_on, help_sections
 from docs.site.reference import reference_pages
-from docs.site.rules import has_rules_page, rules_index, rules_page
 
 ROOT = Path(__file__).resolve().parents[2]
 CONTENTS = "docs/README.md"
 GUIDE = "docs/guide/README.md"
 API = "docs/api/README.md"
-RULES = "docs/reference/rules.md"
 COMMANDS = "docs/commands"
 MERMAID = ROOT / "build/mermaid/node_modules/@mermaid-js/tiny/dist/mermaid.tiny.js"
 _ROW = re.compile(r"^\| \[([^\]]+)\]\(([^)#]+\.md)(#[\w-]+)?\)", re.MULTILINE)
@@ -102,8 +100,6 @@ def _add_page(files: Files, config: MkDocsConfig, path: str, markdown: str) -> N
         added = _add_target(files, config, _resolve(path, link[0]))
         return posixpath.relpath(added, posixpath.dirname(path) or ".") if added else link[0]
 
-    if path == RULES:
-        markdown += "\n" + rules_index("../../")
     names = commands_on(markdown) if posixpath.dirname(path) == COMMANDS else []
     file.content_string = _LINK.sub(follow, markdown) + "".join(map(help_sections, names))
 
@@ -125,8 +121,6 @@ def _add_target(files: Files, config: MkDocsConfig, path: str) -> str | None:
     elif source.is_dir():
         names = sorted(each.name for each in source.glob("[!._]*"))
         path, markdown = f"{path}/README.md", head + "".join(f"- [{n}]({n})\n" for n in names)
-    elif has_rules_page(path):
-        path, markdown = f"{path}.md", rules_page(path)
     else:
         path, markdown = f"{path}.md", f"{head}````{source.suffix[1:]}\n{source.read_text()}\n````"
     _add_page(files, config, path, markdown)

@@ -29,7 +29,7 @@ TOPICS = {
     "test kit": ("testing",),
 }
 # These stay public.
-INTERNAL_NAMES = {"coord.workers": "Chore NewJob Places Planned Steward Tenure"}
+INTERNAL_NAMES = {"coord.workers": "Places Planned Steward Tenure"}
 INTERNAL_MEMBERS = {
     "Call": "new_job",
     "FlowBase": "loop removed",

@@ -11,7 +11,8 @@ import coord
 from coord import Misuse, ops
 from coord.recipes import QueueSettings
 from coord.recipes.blocking import Lock
-from coord.testing import LocalCluster, started_cluster
+from coord.testing import LocalCluster
+from coord.testing.local_cluster import started_cluster
 from coord.workers import App, Backoff, Every, Limit, Snooze, Waited
 from coord.workers.flows.step_options import step_options
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from coord.testing import started_cluster
+from coord.testing.local_cluster import started_cluster
 from coord.workers import App
 from tests.docs.stubs import job
 from tests.forked_programs import pytest_runtest_setup, pytest_runtest_teardown  # noqa: F401

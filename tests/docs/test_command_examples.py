@@ -13,8 +13,7 @@ import pytest
 
 import coord
 from coord.recipes import BlobStore
-from coord.testing import started_cluster
-from coord.testing.local_cluster import stop
+from coord.testing.local_cluster import started_cluster, stop
 from coord.workers import Flow, Kit, LifecycleEvent, Pipeline, Signal, Stage, Unique, listed
 from simulation.chaos.node_fleet import started_fleet
 from tests.docs.command_lines import CommandLines

@@ -26,8 +26,9 @@ import coord
 from coord import recipes
 from coord.cli.jobs.parts.pipeline_source import find_pipeline
 from coord.recipes import blocking
-from coord.testing import LocalCluster, started_cluster
+from coord.testing import LocalCluster
 from coord.testing.local import in_loop, settle
+from coord.testing.local_cluster import started_cluster
 from coord.workers import State
 from tests.docs.pages import ROOT, TUTORIALS, blocks
 from tests.docs.snippets import Snippets

@@ -7,9 +7,10 @@ import pytest
 from coord.auth.records import RoleRecipe
 from coord.client.auth import RoleInfo
 from coord.errors import Misuse
-from coord.workers import App, Compression, Encryption, Job, JobFailed, NewJob
+from coord.workers import App, Compression, Encryption, Job, JobFailed
 from coord.workers.doctor.protection_findings import protection_findings
 from coord.workers.doctor.role_findings import RoleFacts
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.fleet.functions import KnownFunctions
 from coord.workers.outbox.restrictions import refusal
 from coord.workers.roles.renewal import renewal

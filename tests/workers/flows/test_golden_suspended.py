@@ -6,8 +6,9 @@ from pathlib import Path
 import pytest
 
 from coord.client import ops
-from coord.workers import App, Flow, Kit, SuspendedGroup
+from coord.workers import App, Flow, Kit
 from coord.workers.flows.records import Kind, Record, Status, decode_record
+from coord.workers.flows.suspensions import SuspendedGroup
 
 pytestmark = pytest.mark.quick
 

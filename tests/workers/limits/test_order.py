@@ -19,13 +19,13 @@ from coord.workers import (
     Stage,
     State,
     Unique,
-    explain_job,
     listed,
     template,
 )
 from coord.workers.jobs.calls import order
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.revoker import CLAIM_TIMEOUT_MS
+from coord.workers.pipelines.job_explanation import explain_job
 from simulation.jobs.harness.job_world import JobWorld, at_work
 
 ORDERED = Job("f", limits=("@order.a",))

@@ -10,8 +10,9 @@ import msgspec
 import pytest
 
 from coord.errors import MaybeDone, Misuse, Refused, Unavailable
-from coord.workers import App, Job, Kit, NewJob, Outbox, Relay, State, Unique, WhenTaken
+from coord.workers import App, Job, Kit, Outbox, Relay, State, Unique, WhenTaken
 from coord.workers.doctor.relays import RelayReport, read_reports, relay_findings
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.fields.fillings import filling_of
 from coord.workers.jobs.store import JobStore
 from coord.workers.monitoring.metrics import OF_ALL_JOBS

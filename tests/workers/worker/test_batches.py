@@ -11,8 +11,9 @@ import pytest
 from coord.protocol.model import EventKind
 from coord.recipes.parts.interfaces import next_batch
 from coord.testing.local import in_loop
-from coord.workers import Backoff, Job, JobId, JobOutcome, Limit, LimitStore, NewJob, State
+from coord.workers import Backoff, Job, JobId, JobOutcome, Limit, LimitStore, State
 from coord.workers.gates import Gate, GateStore, QueueSize
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import ended, result, shows, working
 from coord.workers.worker.held_job import INTERRUPTED

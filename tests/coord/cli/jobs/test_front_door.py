@@ -13,7 +13,8 @@ from click.testing import CliRunner
 from coord.cli.embedded_warning import warn_own_store
 from coord.cli.jobs.workers.store_declarations import store_declarations
 from coord.cli.main import main
-from coord.workers import Job, NewJob
+from coord.workers import Job
+from coord.workers.jobs.calls.new_job import NewJob
 
 pytestmark = pytest.mark.quick
 

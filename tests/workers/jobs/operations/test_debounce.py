@@ -8,8 +8,9 @@ import pytest
 
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.testing.local import in_loop, settle
-from coord.workers import Job, JobId, JobStore, Limit, LimitStore, NewJob, State, WhenTaken
+from coord.workers import Job, JobId, JobStore, Limit, LimitStore, State, WhenTaken
 from coord.workers.errors import DuplicateJob
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.keys import Places
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.steward.due import DueChore

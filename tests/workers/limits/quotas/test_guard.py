@@ -14,13 +14,13 @@ from coord.workers import (
     Job,
     JobId,
     JobStore,
-    NewJob,
     Quota,
     QuotaExceeded,
     QuotaStore,
     WhenTaken,
 )
 from coord.workers.jobs.admission.quota_usage import read_quotas, read_report, refuse_if_full
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.calls.order import Order, with_order
 from coord.workers.jobs.quota import Usage
 from coord.workers.limits.quotas.chore import QuotaChore

@@ -11,7 +11,6 @@ from coord.workers import (
     Job,
     JobStore,
     Kit,
-    NewJob,
     Pipeline,
     Quota,
     QuotaStore,
@@ -21,6 +20,7 @@ from coord.workers import (
     listed,
 )
 from coord.workers.child_protocol import Spawned
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import encode_job
 from coord.workers.jobs.operations.spawns import spawning
 from coord.workers.worker.committing.runaway_guard import RunawayGuard

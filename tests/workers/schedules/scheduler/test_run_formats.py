@@ -8,11 +8,17 @@ import msgspec
 import pytest
 
 from coord.errors import ErrorCode, Misuse, error_from
-from coord.workers import Backfill, Calendar, Cron, Job, Overlap, RunInfo, RunTime, Schedule
+from coord.workers import Calendar, Cron, Job, Overlap, RunInfo, RunTime, Schedule
 from coord.workers.functions.catalog import Catalog
 from coord.workers.jobs.fleet.functions import KnownFunctions, Parameters
 from coord.workers.jobs.run_info import RunOutcome
-from coord.workers.schedules.schedule import Cause, Deadline, MissedDeadline, ScheduleState
+from coord.workers.schedules.schedule import (
+    Backfill,
+    Cause,
+    Deadline,
+    MissedDeadline,
+    ScheduleState,
+)
 from coord.workers.timetable.calendar import Gap
 from coord.workers.timetable.intervals import Interval
 from simulation.jobs.harness.schedule_world import (
