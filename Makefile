@@ -36,6 +36,13 @@ unexport PYTHONDONTWRITEBYTECODE
 FULL_VENV := build/full-venv
 FULL_GROUPS := bench etcd-clients web-tests web-services chart-tests
 export PATH := $(PATH):$(CURDIR)/build/programs/bin
+# The newest Python and libraries, for the code that depends most on their versions.
+NEWEST_ENV := build/newest-python
+test-newest: TESTS = tests/celery tests/workers/outbox tests/workers/flows/test_values.py \
+    tests/workers/functions/test_type_notes.py tests/workers/functions/test_values_arrive.py \
+    $(addprefix tests/web/test_,databases.py django.py django_transactions.py transactions.py)
+SHELL_SCRIPTS = $(shell grep -rlIE '^.!/.*[/ ](ba)?sh\b' --exclude-dir=node_modules --exclude='*.py' --exclude='*.md' \
+    .ci benchmarks coord deploy docs examples simulation tests)
 MACOS := MASK=darwin PYTHONPATH=$(CURDIR)/tests/platforms/mask
 CHART := deploy/kubernetes/chart
 NODE_BIN := .ci/console/node_modules/.bin
@@ -118,6 +125,7 @@ lint: $(VENV)/.stamp check-console
 	$(BIN)/ruff check
 	$(BIN)/ruff format --check
 	$(BIN)/lint-imports --no-cache
+	$(BIN)/shellcheck $(SHELL_SCRIPTS)
 
 types: $(VENV)/.stamp
 	$(BIN)/mypy coord simulation
@@ -165,6 +173,11 @@ figures: bytecode ## measure and rewrite the figures of the README and docs/refe
 
 test-all: full-environment ## run all tests, or TESTS, and fail on a skip; installs servers and a browser
 	$(FULL_PYTEST) --timeout 600 --durations 30 --randomly-seed $(ORDER) $(TESTS)
+
+test-newest: programs ## run the tests of Django, Celery, the outbox and values on the newest Python; needs micromamba
+	@.ci/newest-environment $(NEWEST_ENV)
+	$(NEWEST_ENV)/bin/python -m pytest $(PARALLEL) $(if $(FAILURES),--failures=$(FAILURES)) --no-skips \
+	    --timeout 600 --randomly-seed $(ORDER) -m 'not campaign' $(TESTS)
 
 test-campaigns: full-environment ## run the tests that CI leaves to the release check
 	$(FULL_PYTEST) --timeout 2400 --durations 30 -m campaign

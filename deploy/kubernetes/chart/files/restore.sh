@@ -1,3 +1,5 @@
+#!/bin/sh
+set -e
 cd "$VOLUME"
 # Wait until the member has stopped. Its folder stays in place until the new one is complete.
 if [ -e data/lock ]; then flock data/lock true; fi
