@@ -162,14 +162,6 @@ def test_the_durable_functions_work_as_shown(page, monkeypatch):
     assert subscription.status().state is State.LATER
 
 
-@runs("reference/older-forms.md")
-def test_the_older_loop_adds_up(page):
-    page.given(**steps(bill=2))
-    subscription = page.run().subscription.enqueue("ann")
-    page.kit.advance(days=3_600)
-    assert subscription.result() == 240
-
-
 @runs("jobs/durable-concurrency.md")
 def test_the_transfer_and_the_fan_out_finish(page):
     page.given(**steps(reserve=None, book=None, list_files=["a", "bc"]))

@@ -121,7 +121,7 @@ def test_every_link_to_a_heading_finds_it(project_files: list[str]) -> None:
     assert dead == []
 
 
-def test_only_the_upgrade_pages_name_other_versions(project_files: list[str]) -> None:
+def test_only_the_upgrade_page_names_other_versions(project_files: list[str]) -> None:
     major, minor, _ = VERSION.split(".")
     earlier = "|".join(map(str, range(1, int(minor))))
     # A figure says what it was measured with.
@@ -133,7 +133,7 @@ def test_only_the_upgrade_pages_name_other_versions(project_files: list[str]) ->
         f"{path}: {found}"
         for path in project_files
         if re.fullmatch(r"(README|ARCHITECTURE|SECURITY|(docs|examples)/.*)\.md", path)
-        and not re.fullmatch(r"docs/operations/(upgrading|earlier-upgrades)\.md", path)
+        and path != "docs/operations/upgrading.md"
         for found in version.findall((ROOT / path).read_text())
     ]
     assert named == []

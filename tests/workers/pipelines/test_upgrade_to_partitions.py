@@ -18,7 +18,7 @@ from tests.workers.pipelines.sales import Sales, march
 
 pytestmark = pytest.mark.quick
 
-UPGRADING = Path(__file__).parents[3] / "docs/reference/older-forms.md"
+PAGE = Path(__file__).parents[3] / "docs/jobs/partitions.md"
 
 
 def test_a_declaration_marks_its_queue_permanently():
@@ -38,7 +38,7 @@ def test_the_hold_that_0_8_stored_for_older_workers_holds_no_job():
 
 def example(sign, files, reports):
     """Return the application of the upgrade notes, before ("-") or after ("+") the change."""
-    section = UPGRADING.read_text().partition("### Moving from counts to partitions")[2]
+    section = PAGE.read_text().partition("### Moving from counts to partitions")[2]
     lines = re.search(r"```diff\n(.*?)```", section, re.DOTALL)[1].splitlines()
     app = App()
 
