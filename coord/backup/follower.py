@@ -13,6 +13,7 @@ import math
 import threading
 from collections.abc import Iterator
 from concurrent.futures import Future
+from contextlib import closing
 
 import attrs
 import msgspec
@@ -40,13 +41,13 @@ from coord.backup.shared_disk import (
 )
 from coord.backup.upkeep import MaintenancePass
 from coord.client.blocking import Client
-from coord.client.snapshot_parts import snapshot_parts
+from coord.client.snapshot_parts import kept_alive, snapshot_parts
 from coord.errors import Corruption, ErrorCode, Misuse, ProtocolError, Refused, Unavailable
 from coord.node.report import Report
 from coord.protocol.backup_position import PREFIX
 from coord.protocol.codec import decode_batch
 from coord.protocol.limits import MIB
-from coord.protocol.requests import DeleteRange, LogReply
+from coord.protocol.requests import DeleteRange, LogReply, SnapshotPartReply
 from coord.recipes.errors import StorageUnavailable
 from coord.store.snapshots.restart import survey
 
@@ -167,7 +168,8 @@ class Follower:
                 self._report("backup has a gap", {"reason": str(error)})
                 position = None
         # Save a snapshot if needed. After a snapshot, pruning or a new listing, plan the upkeep.
-        if position is None or is_replacing or self._is_snapshot_due(position, is_last=is_last):
+        if reason := self._why_snapshot(position, is_replacing=is_replacing, is_last=is_last):
+            self._report("snapshot started", {"reason": reason})
             self._reserves_to_leave = REPLACE_RESERVES if is_replacing else PAUSE_RESERVES
             try:
                 position = self._save_snapshot(head, position)
@@ -449,26 +451,40 @@ class Follower:
         self._unpublished_bytes += size_bytes
         self._stuck_since_ms = None
 
-    def _is_snapshot_due(self, position: _Position, *, is_last: bool) -> bool:
+    def _why_snapshot(
+        self, position: _Position | None, *, is_replacing: bool, is_last: bool
+    ) -> str:
+        """Return why a snapshot must be saved now; empty if none is due."""
+        if position is None:
+            return "the backup has no point from which it can continue"
+        if is_replacing:
+            return "it replaces the saved log, to free disk space"
         if not position.is_sound:
-            return True
+            return "the end of the backup is not known to be restorable"
         if is_last or self._disk.lacks(PAUSE_RESERVES, position.snapshot.size_bytes):
-            return False
+            return ""
+        if position.log_bytes >= max(position.snapshot.size_bytes, _SNAPSHOT_LOG_BYTES):
+            return "the log since the last snapshot is large"
         age_ms = position.end.unix_ms - position.snapshot.unix_ms
-        is_log_large = position.log_bytes >= max(position.snapshot.size_bytes, _SNAPSHOT_LOG_BYTES)
         has_changed = position.log_bytes >= position.snapshot.size_bytes // _CHANGED_PARTS
         # Only a newer snapshot lets older objects expire.
         is_expiring = age_ms >= (self._retention_ms or RETENTION_MS)
-        return is_log_large or is_expiring or (has_changed and age_ms >= _SNAPSHOT_MS)
+        is_old = is_expiring or (has_changed and age_ms >= _SNAPSHOT_MS)
+        return "the last snapshot is old" if is_old else ""
 
     def _save_snapshot(self, head: LogReply, before: _Position | None) -> _Position:
         """Save a snapshot, and between its parts the entries that arrive meanwhile."""
         if self._link_at(head.applied_index) is None:  # write an entry that changes nothing
             self._client.txn(success=[DeleteRange(PREFIX)])
-        replies = snapshot_parts(self._client)
+        with closing(snapshot_parts(self._client)) as replies:
+            return self._save_parts(replies, head.cluster, before)
+
+    def _save_parts(
+        self, replies: Iterator[SnapshotPartReply], cluster: int, before: _Position | None
+    ) -> _Position:
         first = next(replies)
         now = self._client.read_log()  # its time is after that of all entries in the snapshot
-        _check_cluster(now, head.cluster)
+        _check_cluster(now, cluster)
         index = first.index
         name = ObjectName(
             now.lineage, now.cluster, index, index, now.unix_ms, first.revision, 0, Kind.SNAPSHOT
@@ -480,6 +496,7 @@ class Follower:
         def saved_chunks() -> Iterator[bytes]:
             offset = 0
             part = bytearray()
+            has_gap = False
             for reply in itertools.chain([first], replies):
                 yield reply.chunk
                 part += reply.chunk
@@ -488,11 +505,14 @@ class Follower:
                     self._write(name.part(offset), bytes(part))
                     offset = offset + len(part)
                     part = bytearray()
-                    applied = self._client.read_log().applied_index
-                    self._catch_up(position, applied)
+                    has_gap = has_gap or not self._try_to_catch_up(position)
+
+        def ask_for_next_entries() -> None:  # the leader keeps what a reader has asked for last
+            self._client.read_log(position.link.index if position.link else position.end.last + 1)
 
         try:
-            size_bytes = survey(saved_chunks()).size_bytes
+            with kept_alive(ask_for_next_entries):
+                size_bytes = survey(saved_chunks()).size_bytes
         except (ProtocolError, Refused) as error:  # as after a restart of the member
             raise Unavailable(f"the snapshot was interrupted: {error}") from error
         self._unfinished = []  # the next write may succeed although it raises
@@ -500,8 +520,23 @@ class Follower:
         self._write(snapshot, Entries(first.term, (), link))
         self._report("snapshot saved", {"revision": first.revision, "size_bytes": size_bytes})
         self._stuck_since_ms = None
+        if position.end.last < index:  # after a gap
+            return _Position(snapshot, snapshot, first.term, link)
         end = max(snapshot, position.end, key=lambda name: (name.last, name.unix_ms))
         return _Position(snapshot, end, position.term, position.link or link)
+
+    def _try_to_catch_up(self, position: _Position) -> bool:
+        """Save the new entries during a snapshot; return False if no member has them any more.
+
+        The snapshot is then finished anyway. Otherwise, a destination that is slower than the
+        cluster's writes would never get a point that can be restored.
+        """
+        try:
+            self._catch_up(position, self._client.read_log().applied_index)
+        except _EntriesGone as error:
+            self._report("backup has a gap", {"reason": str(error)})
+            return False
+        return True
 
     def _link_at(self, index: int) -> Link | None:
         """Return the link to the last entry up to an index, if the leader still has it."""

@@ -1,8 +1,12 @@
 """`coord backup`: keep a continuous backup, check it, and copy keys out of it."""
 
 import errno
+import signal
+import sys
+import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
 import attrs
@@ -29,6 +33,7 @@ from coord.cli.backups.backup_source import (
 )
 from coord.cli.backups.restore_preview import offer_hold, print_preview
 from coord.cli.connection import Connector, cluster_options, with_client
+from coord.cli.exits import ExitCode
 from coord.cli.lazy_commands import LazyCommands
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import Corruption, MaybeDone, Misuse, Unavailable
@@ -45,6 +50,12 @@ _CANNOT_WRITE = (errno.ENOSPC, errno.EDQUOT, errno.EROFS)
 _ONCE_MERGE_S = 30.0  # somebody waits for the command, and the next one goes on
 _DAY_MS = 86_400_000
 _RETENTION_MS_MIN = 600_000
+_HANGUP_EXIT_CODE = 129
+_SIGNALS_BY_EXIT_CODE: dict[object, str] = {
+    _HANGUP_EXIT_CODE: "HUP",
+    ExitCode.INTERRUPTED: "Ctrl-C",
+    ExitCode.TERMINATED: "TERM",
+}
 
 
 @click.group(
@@ -100,8 +111,8 @@ def follow(
 
     Saves a snapshot and then every write, until stopped.
 
-    On TERM or Ctrl-C, it saves once more before it exits. If PLACE shares its disk with a member,
-    the oldest points are deleted before the member runs out of space.
+    On TERM, HUP or Ctrl-C, it saves once more before it exits. If PLACE shares its disk with a
+    member, the oldest points are deleted before the member runs out of space.
 
     The command continues where the backup ends, and waits if the cluster or the storage is
     unavailable. It exits with an error if the storage is full or denies access, and refuses the
@@ -131,27 +142,60 @@ def follow(
         return Follower(client, archive, backup_options, report, member)
 
     if once:
-        follower = begin()
-        click.echo(f"saved up to {time_text(follower.step().unix_ms)} in {place_of(place)}")
-        follower.tidy(_ONCE_MERGE_S)
+        with _logging_exits(report):
+            follower = begin()
+            click.echo(f"saved up to {time_text(follower.step().unix_ms)} in {place_of(place)}")
+            follower.tidy(_ONCE_MERGE_S)
         if follower.fork:
             raise Corruption(f"{place_of(place)} has a second writer: {follower.fork}")
         return
-    report_to_cluster()
     try:
-        follower = begin()
-        try:
-            _keep_saving(follower, interval_ms, report, report_to_cluster)
-        except (SystemExit, KeyboardInterrupt):
-            _save_last_writes(follower, report)
-            raise
-    except (coord.CoordError, click.UsageError, OSError) as error:
-        report_to_cluster(str(error))
+        with _logging_exits(report):
+            report_to_cluster()
+            follower = begin()
+            try:
+                _keep_saving(follower, interval_ms, report, report_to_cluster)
+            except (SystemExit, KeyboardInterrupt):
+                _save_last_writes(follower, report)
+                raise
+    except Exception as error:
+        report_to_cluster(str(error) or repr(error))
         raise
+
+
+@contextmanager
+def _logging_exits(report: Report) -> Iterator[None]:
+    """Log each way out of the block that would otherwise end the command without a message."""
+    try:
+        with _ended_by_hangup():
+            yield
+    except (SystemExit, KeyboardInterrupt) as stop:
+        code = stop.code if isinstance(stop, SystemExit) else ExitCode.INTERRUPTED
+        name = _SIGNALS_BY_EXIT_CODE.get(code, f"exit code {code}")
+        report("backup ended", {"reason": f"stopped by {name}"})
+        raise
+    except (BrokenPipeError, EOFError) as error:  # click takes these for the end of a terminal
+        raise StorageUnavailable(f"the backup has failed: {error!r}") from error
+
+
+@contextmanager
+def _ended_by_hangup() -> Iterator[None]:
+    """Handle HUP like TERM, unless it is ignored, as under `nohup`."""
+    hangup = getattr(signal, "SIGHUP", None)
+    is_main = threading.current_thread() is threading.main_thread()
+    if hangup is None or not is_main or signal.getsignal(hangup) is not signal.SIG_DFL:
+        yield
+        return
+    signal.signal(hangup, lambda _number, _frame: sys.exit(_HANGUP_EXIT_CODE))
+    try:
+        yield
+    finally:
+        signal.signal(hangup, signal.SIG_DFL)
 
 
 def _save_last_writes(follower: Follower, report: Report) -> None:
     """Try once, so that an outage cannot block a shutdown; a second signal interrupts this."""
+    report("saving the last writes", {})
     try:
         end = follower.step(is_last=True)
     except (Unavailable, MaybeDone) as error:

@@ -1,13 +1,17 @@
 """The first snapshot of a backup, while the members' log moves on."""
 
+import threading
+
 import pytest
 
-from coord.backup import follower
+from coord.backup import follower, replay
 from coord.backup.archive import Archive
 from coord.errors import Unavailable
 from coord.protocol import limits
+from coord.protocol.requests import ReadLog, SnapshotNext
 from coord.wal.spool import Spool
 from tests.coord.backup.one_node import Cluster, faults
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.quick
 
@@ -88,3 +92,53 @@ def test_members_stop_spooling_for_a_follower_that_has_died(
     cluster.lone.pass_ms(2_500)
     await_spool(spool)
     assert not list((tmp_path / "spool").iterdir())
+
+
+def test_it_continues_after_uploads_that_take_longer_than_members_wait(
+    cluster, archive, spool, monkeypatch
+):
+    monkeypatch.setattr("coord.client.snapshot_parts._KEEP_ALIVE_S", 0.001)
+    monkeypatch.setattr(limits, "SNAPSHOT_FETCH_IDLE_MS", 2_000)
+    monkeypatch.setattr("coord.node.clients.backup_feed._READER_MS", 2_000)
+    ask, node_is_free, asked = cluster.lone.ask, threading.Condition(), set()
+
+    def ask_in_turn(frame):
+        with node_is_free:
+            asked.update(map(type, getattr(frame, "ops", ())))
+            node_is_free.notify()
+            return ask(frame)
+
+    def slow_upload():
+        with node_is_free:
+            for _ in range(4):
+                asked.clear()
+                assert node_is_free.wait_for(lambda: {SnapshotNext, ReadLog} <= asked, TIMEOUT_S)
+                cluster.put(b"result", bytes(2_000))
+                cluster.lone.pass_ms(1_100)
+                await_spool(spool)
+
+    monkeypatch.setattr(cluster.lone, "ask", ask_in_turn)
+    during_uploads(archive, monkeypatch, slow_upload)
+    end = cluster.follower(archive).step()
+    assert cluster.events == ["snapshot started", "snapshot saved"]
+    assert cluster.is_restored(archive, end.revision)
+    assert faults(archive) == []
+
+
+def test_it_is_finished_although_the_members_have_dropped_the_next_entries(
+    cluster, archive, monkeypatch
+):
+    monkeypatch.setattr(cluster.lone.node.backups, "_spool", None)
+    revision = cluster.store.revision
+
+    def write_batch():
+        for _ in range(6):
+            cluster.put(b"result", bytes(2_000))
+
+    following = cluster.follower(archive)
+    with monkeypatch.context() as slow:
+        during_uploads(archive, slow, write_batch)
+        following.step()
+    assert cluster.events == ["snapshot started", "backup has a gap", "snapshot saved"]
+    assert replay.restore(archive).store.revision == revision
+    assert cluster.is_restored(archive, following.step().revision)

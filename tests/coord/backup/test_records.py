@@ -153,6 +153,23 @@ def test_a_follower_waits_out_an_outage_but_ends_if_it_cannot_save(cluster, tmp_
     assert os.strerror(number) in told(cluster)[0]
 
 
+@pytest.mark.parametrize("options", [(), ("--once",)])
+@pytest.mark.parametrize("place", ["archive.Archive.set_up", "follower.Follower.step"])
+@pytest.mark.parametrize(
+    ("ending", "code", "said"),
+    [
+        (BrokenPipeError(errno.EPIPE, "Broken pipe"), 4, "Broken pipe"),
+        (EOFError(), 4, "EOFError"),
+        (KeyboardInterrupt(), 130, "stopped by Ctrl-C"),
+        (SystemExit(143), 143, "stopped by TERM"),
+    ],
+)
+def test_a_follower_says_why_it_ends(cluster, tmp_path, options, place, ending, code, said):
+    with patch(f"coord.backup.{place}", side_effect=ending):
+        result = cluster.command("backup", "follow", tmp_path / "backup", *options)
+    assert (result.exit_code, said in result.stderr) == (code, True), result.stderr
+
+
 def test_a_backup_takes_the_place_of_an_emptied_one_and_of_a_shared_record(cluster, hosts):
     one, two, _ = hosts
     two.saves()

@@ -1,6 +1,7 @@
 """A follower process, while the cluster behind its address is restored and then replaced."""
 
 import json
+import signal
 import subprocess
 import sys
 from datetime import UTC, datetime
@@ -62,7 +63,11 @@ def test_a_follower_continues_after_a_restore_and_refuses_another_cluster(tmp_pa
         assert follower.wait(60) == 2, log.read_text()
 
 
-def test_a_follower_saves_once_more_when_it_is_stopped(tmp_path, request):
+@pytest.mark.parametrize("name", ["TERM", "HUP"])
+def test_a_follower_saves_once_more_when_it_is_stopped(tmp_path, request, name):
+    number = signal.Signals[f"SIG{name}"]
+    before = signal.signal(signal.SIGHUP, signal.SIG_DFL)  # the tests may run under `nohup`
+    request.addfinalizer(lambda: signal.signal(signal.SIGHUP, before))
     archive = Archive(str(tmp_path / "backup"))
     log = tmp_path / "follower.log"
     with started_fleet(tmp_path, "n1") as fleet, log.open("w") as errors:
@@ -73,8 +78,9 @@ def test_a_follower_saves_once_more_when_it_is_stopped(tmp_path, request):
         until(lambda: "snapshot saved" in log.read_text())
         with coord.connect(fleet.endpoints(), timeout=TIMEOUT_S) as client:
             client.put("last", "write")
-        follower.terminate()
-        assert follower.wait(TIMEOUT_S) == 143
+        follower.send_signal(number)
+        assert follower.wait(TIMEOUT_S) == 128 + number
+    assert f"stopped by {name}" in log.read_text()
     with guaranteed():
         assert restore(archive).store.current(b"last")
 
