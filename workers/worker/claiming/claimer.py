@@ -53,6 +53,10 @@ class ClaimerOwner(Protocol):
         """The job functions that the worker can run."""
         ...
 
+    def is_held_without(self, job: KeyValue, entry: bytes) -> bool:
+        """Tell whether the worker holds this claim of a job, but not through this entry."""
+        ...
+
     def may_linger(self, *, has_backlog: bool) -> bool:
         """Return whether the next claim can wait for an outcome without leaving a slot idle."""
         ...
@@ -435,6 +439,7 @@ class JobClaimer:
             known=lambda: self._owner.known, room=room, expected=self._expected,
             is_outranked=lambda: self._is_outranked(queue), on_drained=self.update_soon,
             wants=partial(self._owner.wants_left, queue), room_in_call=room_in_call,
+            is_held_without=self._owner.is_held_without,
         )  # fmt: skip
 
     def _on_left_job_claimed(self, kv: KeyValue, wanted: Wanted, entry: bytes) -> None:

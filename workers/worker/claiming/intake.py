@@ -180,7 +180,7 @@ class Intake:
     def _accept(self, queue: str, fetched: Fetched) -> list[HeldJob]:
         """Hold the claimed jobs, and return those that are new.
 
-        Recovery after a lost answer also finds left jobs, so a claim can be reported twice.
+        After a lost answer, a claim can be reported twice.
         """
         jobs = []
         for kv in fetched.kvs:
@@ -191,9 +191,9 @@ class Intake:
                 job = decode_job(kv.value) or Job(NO_JOB, {"value": kv.value}, attempts_max=1)
                 held = self._held.by_claim[claim] = HeldJob(job_id, kv, job, attempts.used(job) + 1)
                 jobs.append(held)
-            if fetched.taken is not None and held.taken is None:
-                held.note_taken(fetched.taken)
-                self._held.taken += 1
+                if fetched.taken is not None:
+                    held.note_taken(fetched.taken)
+                    self._held.taken += 1
         return jobs
 
     def _count_losses(self, jobs: list[HeldJob], lost_jobs: list[HeldJob]) -> list[HeldJob]:

@@ -15,6 +15,7 @@
 
 from collections.abc import Callable, Collection, Mapping
 
+from coord.protocol.model import KeyValue
 from coord.workers.jobs.fleet.functions import KnownFunctions
 from coord.workers.worker.claiming.circuit_breaker import CircuitBreaker
 from coord.workers.worker.claiming.claimer import Fetched, JobClaimer
@@ -22,6 +23,7 @@ from coord.workers.worker.claiming.kept_slots import KeptSlots
 from coord.workers.worker.held_job import (
     Claim,
     HeldJob,
+    claim_of,
 )
 from coord.workers.worker.running.runner import Runner
 from coord.workers.worker.session_context import SessionContext
@@ -67,6 +69,11 @@ class FreeCapacity:
     def claims(self) -> Collection[Claim]:
         """The claims of the held jobs."""
         return self._held.by_claim
+
+    def is_held_without(self, job: KeyValue, entry: bytes) -> bool:
+        """Tell whether the worker holds this claim of a job, but not through this entry."""
+        held = self._held.by_claim.get(claim_of(job))
+        return held is not None and (held.taken is None or held.taken[1] != entry)
 
     @property
     def known(self) -> KnownFunctions:

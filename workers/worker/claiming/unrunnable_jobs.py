@@ -149,6 +149,7 @@ class LeftJobs:
         on_drained: Callable[[], object] = int,
         wants: Callable[[str], bool] = lambda _: True,
         room_in_call: Callable[[], int] = int,
+        is_held_without: Callable[[KeyValue, bytes], bool] = lambda _job, _entry: False,
     ) -> None:
         """Prepare; nothing is sent.
 
@@ -167,6 +168,7 @@ class LeftJobs:
             on_drained: called when `has_released` has become false.
             wants: tells whether to claim the jobs of a function now, although it can run them.
             room_in_call: returns how many jobs would fill a call of a batch function; 0 for none.
+            is_held_without: tells whether the worker has got a job, but not through this entry.
         """
         self._client = client
         self._session = session
@@ -187,6 +189,7 @@ class LeftJobs:
         self._known = known
         self._room = room
         self._room_in_call = room_in_call
+        self._is_held_without = is_held_without
         self._expected = expected
         self._wanted = Mirror(client, queue_keys.wanted)
         self._claim_tasks: dict[bytes, asyncio.Task[None] | None] = {}
@@ -425,7 +428,12 @@ class LeftJobs:
                 lambda: self._client.txn(guards, [*txn_ops, *extra_ops, *reads], reads)
             )
             for entry, job_kv in zip(entries, map(only, reply.replies[-len(reads) :]), strict=True):
-                if job_kv is not None and job_kv.lease == lease:
+                # The outcome of a job deletes only the entry through which the job was claimed.
+                if (
+                    job_kv
+                    and job_kv.lease == lease
+                    and not self._is_held_without(job_kv, entry.key)
+                ):
                     self._take(job_kv, wanted, entry.key)
                 else:
                     missed_entries.append(entry)
@@ -457,9 +465,13 @@ class LeftJobs:
             )
             if entry_kv is None or entry_kv.create_revision != entry.create_revision:
                 return
-            job = decode_job(kv.value) if kv else None
+            if kv is None:  # it may run here: after a lost answer, its entry is reported again
+                is_gone = ops.missing(self._at.parked + item)
+                await self._claim(wanted, [entry], self._at.parked, [is_gone])
+                return
+            job = decode_job(kv.value)
             txn = PendingTxn((), (ops.delete(entry.key),))
-            if kv is not None and job is not None:
+            if job is not None:
                 kept = use_kept_admission(self._places, job_id, kv, job, self._session.lease)
                 guards = (_still_claimed(entry), *self._guards, *kept.compare)
                 missed, _ = await self._claim_jobs(
