@@ -168,7 +168,8 @@ class Follower:
                 self._report("backup has a gap", {"reason": str(error)})
                 position = None
         # Save a snapshot if needed. After a snapshot, pruning or a new listing, plan the upkeep.
-        if reason := self._why_snapshot(position, is_replacing=is_replacing, is_last=is_last):
+        reason = self._why_snapshot(position, is_replacing=is_replacing, is_last=is_last)
+        if position is None or reason:
             self._report("snapshot started", {"reason": reason})
             self._reserves_to_leave = REPLACE_RESERVES if is_replacing else PAUSE_RESERVES
             try:

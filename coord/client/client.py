@@ -497,7 +497,7 @@ class Client(NodeCalls):
             prefix: as in `get`.
             from_key: as in `get`.
             start_revision: the first revision to report. 0 reports changes from now on: none
-                that this client has already written or read.
+                that any client has already written or read. Such a watch needs a leader to start.
             prev_kv: events include the previous key and value.
             no_put: skip puts.
             no_delete: skip deletes.

@@ -335,7 +335,15 @@ class World:
     def _applications(self, addresses: list[str]) -> Sequence[Application]:
         """Create the users of the cluster; called once, when everything else exists."""
         clients = [
-            SimClient(f"c{n}", self.schedule, self.network, addresses, self.swarm, self.history)
+            SimClient(
+                f"c{n}",
+                self.schedule,
+                self.network,
+                addresses,
+                self.swarm,
+                self.history,
+                has_late_watch=True,
+            )
             for n in range(1, self.swarm.clients + 1)
         ]
         if not self.swarm.users:

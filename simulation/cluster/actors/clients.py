@@ -115,8 +115,11 @@ class SimClient:
         history: History,
         workload: Workload | None = None,
         watches: int = 2,
+        *,
+        has_late_watch: bool = False,
     ) -> None:
         self._watch_count = watches
+        self._has_late_watch = has_late_watch
         self.name = name
         self.idle_lanes = 0
         self.watches: list[WatchRecord] = []
@@ -169,7 +172,7 @@ class SimClient:
             self._think()
         for _ in range(self._watch_count):
             self._schedule.after(self._rng.uniform(0, 1_000) * self._swarm.time_scale, self._watch)
-        if self._watch_count:  # and one from now, while members may be behind or restarting
+        if self._has_late_watch:  # from now, while members may be behind or restarting
             delay_ms = self._rng.uniform(0, self._swarm.fault_ms)
             self._schedule.after(delay_ms, lambda: self._watch(start_revision=0))
         self._forge_later()

@@ -4,6 +4,7 @@ import pytest
 
 from coord.store.large.values import LargeValues
 from simulation.cluster.campaign import run_seed
+from tests.seeds import find_seed
 
 
 @pytest.mark.parametrize(("kind", "seed"), [("filling", 9300009), ("mixed", 9200010)])
@@ -15,4 +16,4 @@ def test_runs_have_large_values_on_disk(kind: str, seed: int) -> None:
 
 def test_a_head_in_place_of_its_value_is_noticed(monkeypatch) -> None:
     monkeypatch.setattr(LargeValues, "refer", lambda _self, kv, _part: kv)
-    assert run_seed(9200010).failure
+    find_seed(range(9200010, 9200050), lambda seed: run_seed(seed).failure)

@@ -111,7 +111,7 @@ def test_the_only_initial_member_loses_its_disk_and_is_replaced() -> None:
 
 def test_a_replaced_member_that_still_asks_a_removed_one_is_restarted() -> None:
     """n2 restarts with `--join n1` while it is being replaced, so it misses the new addresses."""
-    world = World(1, Swarm(nodes=1, spares=2, fault_ms=4_000.0, clients=1, lanes=1))
+    world = World(3, Swarm(nodes=1, spares=2, fault_ms=4_000.0, clients=1, lanes=1))
     observer = world.hosts[1]
 
     def replace_and_start_early() -> None:

@@ -70,7 +70,7 @@ PLANTED = {
         lambda _: None,
     ),
     "a read of the past ignores the archive": (
-        "disks", "Range", "store.archive.Archive.value_at", lambda *args: args[-1],
+        "disks", "Range", "store.mvcc.archive.Archive.value_at", lambda *args: args[-1],
     ),
     "founders ignore later members": (
         "founders", "second cluster", "node.membership.bootstrap.Bootstrap._may_have_grown",
