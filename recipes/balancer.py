@@ -45,7 +45,7 @@ class Balancer:
     Args:
         instances: the result of `Registry.follow` or `blocking.Registry.follow`, already entered.
         policy: how to choose.
-        pause_s: how long a failed instance is paused, in seconds.
+        pause: how long a failed instance is paused.
         now_s: a monotonic clock.
     """
 

@@ -40,8 +40,8 @@ class Latch(View):
         client: sends the requests.
         prefix: the prefix of the election, as for `Election`.
         value: the value that observers see while this latch is the leader.
-        ttl_ms: time to live of the session in milliseconds. If this process dies, another leads
-            after this time at the latest.
+        ttl: time to live of the session. If this process dies, another leads after this time at the
+            latest.
         on_leading: called with the new leadership each time this latch begins to lead. An
             `async def` may run for as long as it leads, and is cancelled when that ends.
         on_ended: called when a leadership has ended; an `async def` is awaited.

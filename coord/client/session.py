@@ -87,7 +87,7 @@ class Session:
     then. A `patient` session is lost only when the cluster says so.
 
     If your code blocks the event loop, a background thread renews the lease for up to
-    `blocked_ms_max`. If the session is lost anyway, `lost.cause` reports that the loop was blocked.
+    `max_blocked`. If the session is lost anyway, `lost.cause` reports that the loop was blocked.
 
     Use as `async with client.session() as session`, or `session = await client.session()`.
 

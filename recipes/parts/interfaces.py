@@ -130,7 +130,7 @@ class SessionStore(KeyStore, Protocol):
     """A KeyStore that can also create sessions."""
 
     def session(self, *, ttl: float = 10) -> AbstractAsyncContextManager[KeptLease]:
-        """Return a context: a session with a lease of `ttl_ms` milliseconds, revoked on exit."""
+        """Return a context: a session with a lease of `ttl` seconds, revoked on exit."""
         ...
 
 

@@ -241,7 +241,7 @@ class Kit(_Common):
         Database errors are raised to the caller.
 
         Raises:
-            StillRunning: a coroutine job is waiting, and nothing has happened for `patience_s`.
+            StillRunning: a coroutine job is waiting, and nothing has happened for `patience`.
             NotDeterministic: a durable function would behave differently on a replay.
         """
         self._driver.drive(self._world.run())
@@ -353,7 +353,7 @@ class AsyncKit(_Common):
         Database errors are raised to the caller.
 
         Raises:
-            StillRunning: a coroutine job is waiting, and nothing has happened for `patience_s`.
+            StillRunning: a coroutine job is waiting, and nothing has happened for `patience`.
             NotDeterministic: a durable function would behave differently on a replay.
         """
         await self._world.run()

@@ -42,7 +42,7 @@ BAD: dict[str, Callable[[Client], Any]] = {
     "a long read": lambda client: client.txn(success=[_LONG_READ] * 1024),
     "a long subfolder": lambda client: client.watch("k", subfolder="s" * 5000),
     "no time": lambda client: client.put("k", timeout=0),
-    "time that is none": lambda client: client.put("k", timeout=math.nan / 1000),
+    "time that is none": lambda client: client.put("k", timeout=math.nan),
     "time as text": lambda client: client.get("k", timeout="5"),  # type: ignore[arg-type]
 }
 
@@ -88,10 +88,10 @@ def test_addresses_that_are_no_text_are_refused(endpoints: Any) -> None:
         aio.connect(endpoints)
 
 
-@pytest.mark.parametrize("timeout_ms", [0, -1, math.nan, "5", None])
-def test_invalid_client_timeout_is_rejected(timeout_ms: Any) -> None:
+@pytest.mark.parametrize("timeout", [0, -1, math.nan, "5"])
+def test_invalid_client_timeout_is_rejected(timeout: Any) -> None:
     with pytest.raises(Misuse, match="timeout"):
-        aio.connect("h:1", timeout=timeout_ms / 1000)
+        aio.connect("h:1", timeout=timeout)
 
 
 def test_the_deepest_nesting_that_is_allowed_is_answered() -> None:

@@ -175,9 +175,9 @@ def test_the_session_of_a_stopped_loop_ends(endpoints) -> None:
 @pytest.mark.parametrize("limit", [-1, float("nan"), "1"])
 def test_an_invalid_limit_is_refused(limit) -> None:
     with pytest.raises(Misuse, match="max_blocked"):
-        aio.connect("127.0.0.1:1", max_blocked=limit / 1000)
+        aio.connect("127.0.0.1:1", max_blocked=limit)
     with pytest.raises(Misuse, match="max_blocked"):
-        aio.connect("127.0.0.1:1").session(max_blocked=limit / 1000)
+        aio.connect("127.0.0.1:1").session(max_blocked=limit)
 
 
 PROGRAM = """

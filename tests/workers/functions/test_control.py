@@ -10,12 +10,14 @@ from coord.workers.functions.context import Retry, Snooze
 from coord.workers.jobs.calls.checks import TIME_MS_MAX
 
 
-@pytest.mark.parametrize("after_ms", [-1, 1.5, math.nan, 2**70, TIME_MS_MAX + 1, "5", True])
-def test_an_invalid_wait_duration_raises_misuse(after_ms: Any) -> None:
+@pytest.mark.parametrize(
+    "after", [-1, math.inf, math.nan, 2**70, f"{TIME_MS_MAX + 1}ms", "5", True]
+)
+def test_an_invalid_wait_duration_raises_misuse(after: Any) -> None:
     with pytest.raises(Misuse, match="after"):
-        Snooze(after=after_ms / 1000)
+        Snooze(after=after)
     with pytest.raises(Misuse, match="after"):
-        Retry(after=after_ms / 1000)
+        Retry(after=after)
 
 
 def test_any_wait_up_to_ten_years_will_do() -> None:
