@@ -54,7 +54,10 @@ def test_numbers_out_of_range_are_refused() -> None:
     assert code_of(ops.get, "k", limit=-1) is ErrorCode.INVALID_OPTION
     assert code_of(ops.get, "k", value_prefix=bytes(4097)) is ErrorCode.INVALID_OPTION
     assert code_of(ops.grant, 0) is ErrorCode.INVALID_OPTION
-    assert code_of(ops.grant, f"{limits.LEASE_TTL_MS_MAX + 1}ms") is ErrorCode.LEASE_TTL_TOO_LARGE
+    assert (
+        code_of(lambda: ops.grant(ttl=(limits.LEASE_TTL_MS_MAX + 1) / 1000))
+        is ErrorCode.LEASE_TTL_TOO_LARGE
+    )
     assert code_of(ops.claim, "a", "b", 1, 0) is ErrorCode.INVALID_OPTION
     assert code_of(ops.claim, "a", "b", 1, limits.CLAIM_KEYS_MAX + 1) is ErrorCode.INVALID_OPTION
 

@@ -29,7 +29,7 @@ from coord.workers.schedules.schedule import rule_of
         lambda duration: App().job(name="f", retry_for=duration)(lambda: None).default_options,
         lambda duration: Unique(window=duration),
         lambda duration: Limit(rate=1, period=duration),
-        lambda duration: Snooze(after=duration / 1000).after_ms,
+        lambda duration: Snooze(duration).after_ms,
         lambda duration: coord.ops.grant(ttl=duration),
         Backoff,
     ],

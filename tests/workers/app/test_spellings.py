@@ -58,12 +58,12 @@ def test_values_are_equal_in_either_spelling() -> None:
     assert Unique(window=HOUR) == Unique(window_ms=HOUR_MS)
     assert Limit(rate=1, period=HOUR) == Limit(rate=1, period_ms=HOUR_MS)
     assert (
-        Snooze(after=HOUR / 1000).after_ms
+        Snooze(HOUR).after_ms
         == Snooze(after=3600).after_ms
         == Snooze(after=HOUR_MS / 1000).after_ms
     )
     written = parse_condition('{"type": "waited", "queue": "q", "duration": 3600}')
-    assert written == Waited("q", for_ms=HOUR) == Waited("q", for_ms=HOUR_MS)
+    assert written == Waited("q", HOUR) == Waited("q", for_ms=HOUR_MS)
 
 
 @pytest.mark.parametrize(

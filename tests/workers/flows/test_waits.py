@@ -158,7 +158,7 @@ def test_three_levels_finish_in_one_slot(
 
 def test_the_ending_of_a_child_is_kept_for_its_parent_alone(shop: Shop, kit: Kit) -> None:
     child = shop.app.job(name="child", result_ttl=0)(lambda: bytes(700_000))
-    late = shop.app.job(name="late", delay=5 * 86_400_000 / 1000)(lambda: shop.note("late"))
+    late = shop.app.job(name="late", delay="5d")(lambda: shop.note("late"))
 
     async def parent(flow: Any) -> Any:
         handle = await shop.enqueue(child)
@@ -166,7 +166,7 @@ def test_the_ending_of_a_child_is_kept_for_its_parent_alone(shop: Shop, kit: Kit
         await do(flow.sleep(days=3))
         return len(await do(handle.result()))
 
-    handle = shop.durable(parent, result_ttl=10 * 86_400_000 / 1000).enqueue()
+    handle = shop.durable(parent, result_ttl="10d").enqueue()
     kit.advance(days=5)
     assert (handle.result(), shop.effects) == (700_000, ["late"])
     shop.app.jobs.delete(handle.id)
@@ -179,7 +179,7 @@ def test_results_as_they_end_and_within_a_time_limit(shop: Shop, kit: Kit) -> No
         return number
 
     async def parent(flow: Any) -> Any:
-        calls = [same.options(delay=1_000 * n / 1000).call(n) for n in (3, 1, 9, 2)]
+        calls = [same.options(delay=n).call(n) for n in (3, 1, 9, 2)]
         told = await shop.results(await shop.enqueue_many(calls), as_ended=True, timeout=5)
         await do(flow.sleep(seconds=10))
         return [type(each.error).__name__ if each.error else each.result() for each in told]

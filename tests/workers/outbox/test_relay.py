@@ -79,7 +79,7 @@ def test_only_committed_rows_are_enqueued_in_order(kit, db, url):
 
 
 def test_a_row_is_enqueued_once_although_the_relay_fails_in_between(kit, db, url, monkeypatch):
-    outbox.add(db, ship.options(result_ttl=400 * 86_400_000 / 1000).call(1))
+    outbox.add(db, ship.options(result_ttl="400d").call(1))
     db.commit()
     enqueue_rows = relay_module.enqueue_rows
 

@@ -360,7 +360,7 @@ def test_jobs_with_other_time_limits_share_no_call(table: Table) -> None:
     put = table.declare()
     with Kit(table.app) as kit:
         for n in range(4):
-            put.options(hard_limit=60_000 * (n % 2) / 1000).enqueue(n)
+            put.options(hard_limit=60 * (n % 2)).enqueue(n)
         kit.advance(seconds=5)
         assert sorted(table.calls) == [[0, 2], [1, 3]]
 

@@ -19,7 +19,7 @@ async def test_each_job_is_found_once_in_order(seed, monkeypatch):
     monkeypatch.setattr(newest, "FIRST_READ", 2)
     monkeypatch.setattr(newest, "SCANNED_MAX", chance.choice([3, 30, 1000]))
     store = JobStore(client := LocalCluster().client())
-    worker = HandWorker(client, (await client.grant(ttl=(10**6) / 1000)).lease, store.places)
+    worker = HandWorker(client, (await client.grant(ttl=1000)).lease, store.places)
     ids = []
     for number in range(120):
         job = Job("f", {"n": number}, due_unix_ms=chance.choice([0, 0, 1 << 42]))
