@@ -40,7 +40,7 @@ export PATH := $(PATH):$(CURDIR)/build/programs/bin
 NEWEST_ENV := build/newest-python
 test-newest: TESTS = tests/celery tests/workers/outbox tests/workers/flows/test_values.py \
     tests/workers/functions/test_type_notes.py tests/workers/functions/test_values_arrive.py \
-    $(addprefix tests/web/test_,databases.py django.py django_transactions.py transactions.py)
+    $(addprefix tests/web/test_,databases.py django.py django_transactions.py transactions.py worker_connections.py)
 SHELL_SCRIPTS = $(shell grep -rlIE '^.!/.*[/ ](ba)?sh\b' --exclude-dir=node_modules --exclude='*.py' --exclude='*.md' \
     .ci benchmarks coord deploy docs examples simulation tests)
 MACOS := MASK=darwin PYTHONPATH=$(CURDIR)/tests/platforms/mask
