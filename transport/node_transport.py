@@ -7,6 +7,9 @@ from coord.transport.settings import LinkSettings
 from coord.transport.tcp_counts import TcpCounts
 from coord.transport.zmtp_poller import Poller
 
+_PEER_FILES_SHARE = 16  # one in so many descriptors is for the incoming connections of peers
+_PEER_CONNECTIONS_MIN = 16  # more than a cluster can have members
+
 
 class PeerLink(NamedTuple):
     """The connection to a peer."""
@@ -59,12 +62,17 @@ class PeerPort(PeerTransport, Protocol):
         """The state of the connection to each peer."""
         ...
 
+    def limit_connections(self, most: int) -> None:
+        """Accept no new connections while so many are open."""
+        ...
+
 
 class ClientPort(ClientListener, Protocol):
     """The port for clients. Any thread may read the properties."""
 
     address: str
     """Where it listens, with the assigned port if port 0 was requested."""
+    descriptors_per_connection: int
 
     @property
     def connection_count(self) -> int:
@@ -96,6 +104,17 @@ class NodeTransport(NamedTuple):
     peers: PeerPort
     listener: ClientPort
     poller: Poller
+
+    def limit_files(self, files_max: int) -> None:
+        """Let new connections wait rather than take more descriptors, on both ports together.
+
+        Clients get at least half of them, and there is always room for all members.
+        """
+        each = self.listener.descriptors_per_connection
+        connections = files_max // each
+        peers = max(connections // _PEER_FILES_SHARE, _PEER_CONNECTIONS_MIN)
+        self.peers.limit_connections(peers)
+        self.listener.limit_connections(max(connections - peers, connections // 2))
 
     def close(self) -> None:
         """Release the addresses; queued answers to clients may still be sent."""

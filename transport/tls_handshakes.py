@@ -8,7 +8,7 @@ order would complete no handshake at all.
 
 from collections.abc import Callable
 
-from coord.transport.zmtp_connection import Connection
+from coord.transport.accepted import Accepted
 from coord.transport.zmtp_poller import monotonic_ms
 
 _ROUND_MS = 5.0  # at least one step is done, however long it takes
@@ -22,29 +22,29 @@ With many connections, the computation takes time, and giving up would only repe
 class Handshakes:
     """The connections whose handshake can continue; processed by the Poller."""
 
-    def __init__(self, go_on: Callable[[Connection, float], object]) -> None:
+    def __init__(self, go_on: Callable[[Accepted, float], object]) -> None:
         """Create an empty schedule.
 
         Args:
             go_on: performs one step of a handshake, given the time.
         """
         self._step = go_on
-        self._waiting: dict[Connection, None] = {}
+        self._waiting: dict[Accepted, None] = {}
 
     @property
     def has_arrived(self) -> bool:
         """Whether any connection is waiting."""
         return bool(self._waiting)
 
-    def __contains__(self, connection: Connection) -> bool:
+    def __contains__(self, connection: Accepted) -> bool:
         """Whether a connection is waiting."""
         return connection in self._waiting
 
-    def add(self, connection: Connection) -> None:
+    def add(self, connection: Accepted) -> None:
         """Add a connection; one that is already waiting keeps its position."""
         self._waiting.setdefault(connection)
 
-    def discard(self, connection: Connection) -> None:
+    def discard(self, connection: Accepted) -> None:
         """Remove a closed connection."""
         self._waiting.pop(connection, None)
 

@@ -15,6 +15,7 @@ from coord.transport.settings import LinkSettings
 from coord.transport.tcp_counts import TcpBytes, TcpCounts, tcp_bytes, tcp_counts
 from coord.transport.zeromq_monitor import Monitor
 from coord.transport.zeromq_socket import (
+    NEVER_MS,
     NO_TLS,
     NOBLOCK,
     POLLIN,
@@ -34,7 +35,6 @@ _EVENTS = (
     | zmq.EVENT_CONNECT_RETRIED
     | zmq.EVENT_DISCONNECTED
 )
-_NEVER_MS = 24 * 3600 * 1000
 _SLOW_LINK_FACTOR = 30  # heartbeat timeouts that one message may take over TCP
 _HEARTBEAT_BYTES_MAX = 1024  # more data between two checks is part of a message
 _LONG_MS = 1_000.0  # an attempt without an answer for so long is worth telling
@@ -123,7 +123,7 @@ class ZmqOutgoing:
             raise TransportError(f"cannot connect to {self.address!r}: {error}") from error
         self.socket.setsockopt(zmq.IMMEDIATE, 1)  # do not queue messages without a connection
         # Not -1, with which libzmq removes the endpoint later, perhaps during the next attempt.
-        self.socket.setsockopt(zmq.RECONNECT_IVL, _NEVER_MS)
+        self.socket.setsockopt(zmq.RECONNECT_IVL, NEVER_MS)
         self.socket.setsockopt(zmq.HANDSHAKE_IVL, 0)  # tend() times the whole attempt
         if self._has_heartbeats:
             factor = 1 if self._parsed.is_local else _SLOW_LINK_FACTOR

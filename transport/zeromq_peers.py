@@ -1,4 +1,6 @@
-"""One-way messages between nodes with libzmq: a PULL socket, and a PUSH socket for each peer."""
+"""One-way messages between nodes with libzmq: a PULL and a PUSH socket for each peer."""
+
+from contextlib import ExitStack
 
 import zmq
 
@@ -7,9 +9,10 @@ from coord.transport.framing import HEADER_BYTES, PEER_HEADER, Channel, FramingE
 from coord.transport.node_transport import PeerLink, peer_state
 from coord.transport.settings import LinkSettings
 from coord.transport.traffic import OnRoundTrip
+from coord.transport.zeromq_incoming import ZmqEngine
 from coord.transport.zeromq_outgoing import ZmqOutgoing
-from coord.transport.zeromq_port import ZmqPort
 from coord.transport.zeromq_socket import new_context
+from coord.transport.zmtp_listener import Listener
 from coord.transport.zmtp_poller import Poller, monotonic_ms
 
 # Closing does not wait for writes, and a member's last message says why it has stopped.
@@ -32,14 +35,16 @@ class ZmqPeers:
         Raises:
             TransportError: the address is in use, invalid or not supported; nothing is left open.
         """
-        self._context = new_context()
-        try:
-            self._port = ZmqPort(
-                self._context, zmq.PULL, address, Channel.PEER, settings, poller, on_refused
+        engine = ZmqEngine(zmq.PULL, settings, poller)
+        with ExitStack() as opened:
+            opened.callback(engine.close)
+            self._port = Listener(
+                address, Channel.PEER, b"PULL", b"PUSH", settings, poller, on_refused, engine
             )
-        except Exception:
-            self._context.destroy()
-            raise
+            opened.callback(self._port.close)
+            self._context = new_context()
+            opened.pop_all()
+        self._sent_bytes = 0
         self._settings = settings
         self._poller = poller
         self._on_round_trip = on_round_trip
@@ -51,8 +56,8 @@ class ZmqPeers:
 
     @property
     def traffic(self) -> tuple[int, int]:
-        """Bytes of the messages received from peers and sent to them."""
-        return self._port.traffic.received_bytes, self._port.traffic.sent_bytes
+        """Bytes received from peers and sent to them; on outgoing connections, only messages."""
+        return self._port.traffic.received_bytes, self._port.traffic.sent_bytes + self._sent_bytes
 
     @property
     def are_up(self) -> dict[int, bool]:
@@ -82,22 +87,17 @@ class ZmqPeers:
         link = self._links.get(to)
         if link is None or not link.send(PEER_HEADER, payload):
             return False
-        self._port.traffic.sent_bytes += HEADER_BYTES + len(payload)
+        self._sent_bytes += HEADER_BYTES + len(payload)
         return True
 
     def receive(self, max_messages: int) -> list[bytes]:
         """Return up to `max_messages` received messages; never blocks."""
-        arrived: list[bytes] = []
-        self._port.collect()
-        for _ in range(max_messages):
-            if (arrival := self._port.take()) is None:
-                break
-            connection, _, payload, fault = arrival
-            if fault:
-                self._port.strangers.report(fault, connection.remote if connection else "unknown")
-            else:
-                arrived.append(payload)
-        return arrived
+        port = self._port
+        return [port.take()[1] for _ in range(min(max_messages, len(port.inbox)))]
+
+    def limit_connections(self, most: int) -> None:
+        """Let new incoming connections wait while so many are open."""
+        self._port.connections_max = most
 
     def set_peers(self, addresses: dict[int, str]) -> None:
         """Connect to exactly these peers; existing connections to them are kept.

@@ -21,6 +21,7 @@ RCVMORE = int(zmq.RCVMORE)
 EVENTS = int(zmq.EVENTS)
 POLLIN = int(zmq.POLLIN)
 POLLOUT = int(zmq.POLLOUT)
+NEVER_MS = 24 * 3600 * 1000
 NO_TLS = "libzmq has no TLS; use the native transport (COORD_TRANSPORT=native, on Linux or macOS)"
 
 _TTL_UNIT_MS = 100  # ZMTP's unit for the time to live of a heartbeat

@@ -4,10 +4,10 @@ Invalid messages are reported to the node with their route, so that it can answe
 connection stays open.
 """
 
+from coord.transport.accepted import Accepted, Engine
 from coord.transport.base import OnRefused, Refusal, SendResult
 from coord.transport.framing import Channel, FramingError, size_fault
 from coord.transport.settings import LinkSettings
-from coord.transport.zmtp_connection import Connection
 from coord.transport.zmtp_listener import Listener
 from coord.transport.zmtp_poller import Poller
 
@@ -18,9 +18,14 @@ class ZmtpListener:
     """ClientListener over ZMTP. For one thread, the one that waits on the poller."""
 
     def __init__(
-        self, address: str, settings: LinkSettings, poller: Poller, on_refused: OnRefused
+        self,
+        address: str,
+        settings: LinkSettings,
+        poller: Poller,
+        on_refused: OnRefused,
+        engine: Engine | None = None,
     ) -> None:
-        """Listen on `address`.
+        """Listen on `address`; for `engine`, see Listener.
 
         Raises:
             TransportError: the address is in use or invalid; nothing is left open.
@@ -33,11 +38,13 @@ class ZmtpListener:
             settings=settings,
             poller=poller,
             on_refused=on_refused,
+            engine=engine,
         )
         self._listener.on_unfit = self._refuse
         self._on_refused = on_refused
         self._send_bytes_max = settings.send_bytes_max
         self.address = self._listener.address
+        self.descriptors_per_connection = self._listener.descriptors_per_connection
         self.refused_count = 0
 
     @property
@@ -112,6 +119,6 @@ class ZmtpListener:
         """Stop listening; queued messages are still sent for a fifth of a second."""
         self._listener.close(_CLOSE_LINGER_MS)
 
-    def _refuse(self, connection: Connection, fault: str) -> None:
+    def _refuse(self, connection: Accepted, fault: str) -> None:
         self.refused_count += 1
         self._on_refused(Refusal(port="client", reason=fault, route=connection.route))

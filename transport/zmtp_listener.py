@@ -5,6 +5,8 @@ senders wait. When there is space again, the connections that had to wait are re
 order in which they started to wait, so that busy senders cannot block others. A connection that is
 silent for too long or violates the protocol is closed. If it never used the protocol, it is
 reported to `on_refused` with its address.
+
+Both transports use this port, and so have the same limits. For libzmq, it is given an `Engine`.
 """
 
 import errno
@@ -17,6 +19,7 @@ from collections import deque
 from collections.abc import Callable
 
 from coord.transport import tls_identity
+from coord.transport.accepted import Accepted, Engine
 from coord.transport.addresses import (
     bound_address,
     close_listener,
@@ -53,7 +56,7 @@ _ROUTE_RANDOM_BYTES = 4
 _HALVES = f"too much data in incomplete messages: at most {_HALVES_BYTES_MAX} bytes in total"
 _MUTE = "used another protocol, or sent nothing in time"
 
-OnUnfit = Callable[[Connection, str], None]
+OnUnfit = Callable[[Accepted, str], None]
 """Called for an invalid message, with the reason."""
 
 
@@ -69,6 +72,7 @@ class Listener:
         settings: LinkSettings,
         poller: Poller,
         on_refused: OnRefused,
+        engine: Engine | None = None,
     ) -> None:
         """Start listening.
 
@@ -80,12 +84,15 @@ class Listener:
             settings: limits and timeouts.
             poller: watches all descriptors; its wait() accepts connections and reads.
             on_refused: called for refused connections.
+            engine: speaks the protocol, without TLS; by default, coord's own code does.
 
         Raises:
             TransportError: the address is in use or invalid, or the TLS files cannot be used;
                 nothing is left open.
         """
         self._written = parse(address)
+        self._engine = engine
+        self.descriptors_per_connection = engine.descriptors_per_connection if engine else 1
         self._header = header(channel)
         self._channel = channel
         self._kind = kind
@@ -103,10 +110,10 @@ class Listener:
             fault, connection.remote
         )
         self._scratch = memoryview(bytearray(SCRATCH_BYTES if self._tls else READ_BYTES))
-        self._connections: dict[int, Connection] = {}
+        self._connections: dict[int, Accepted] = {}
         self.connections_max = sys.maxsize
         """The maximum number of connections; further ones wait to be accepted."""
-        self.routes: dict[bytes, Connection] = {}
+        self.routes: dict[bytes, Accepted] = {}
         """Connections that have completed the ZMTP handshake, by route."""
         # Random, so that no route of this process is one from before a restart.
         self._route_prefix = os.urandom(_ROUTE_RANDOM_BYTES)
@@ -117,11 +124,11 @@ class Listener:
         self.traffic = Traffic()
         """Traffic of all accepted connections."""
         self._halves_bytes = 0  # total size of incomplete messages
-        self._unsent: set[Connection] = set()
-        self.send_buffers: SendBuffers[Connection] = SendBuffers()
+        self._unsent: set[Accepted] = set()
+        self.send_buffers: SendBuffers[Accepted] = SendBuffers()
         self._handshakes = Handshakes(self._read)
         # Readable connections that were not read yet, in order.
-        self._unread: dict[Connection, None] = {}
+        self._unread: dict[Accepted, None] = {}
         self._round = 0
         self._read_until_ms = 0.0  # for this iteration of the poller
         self._is_closed = False
@@ -139,8 +146,8 @@ class Listener:
 
     @property
     def has_arrived(self) -> bool:
-        """Whether there is something in the inbox."""
-        return bool(self.inbox)
+        """Whether there is something in the inbox, or an engine has something for it."""
+        return bool(self.inbox) or (self._engine is not None and bool(self._unread))
 
     @property
     def accepts(self) -> bool:
@@ -153,7 +160,7 @@ class Listener:
         self._inbox_bytes -= len(taken[1])
         return taken
 
-    def queue(self, connection: Connection, payload: bytes) -> bool:
+    def queue(self, connection: Accepted, payload: bytes) -> bool:
         """Queue a message for flush(); False: the queue is full, or the connection has ended."""
         if connection.is_full:
             self._flush_one(connection)
@@ -176,6 +183,8 @@ class Listener:
             unsent, self._unsent = self._unsent, set()
             for connection in unsent:
                 self._flush_one(connection)
+        if self._engine is not None and self._unread:  # the poller does not report these again
+            self._read_waiting()
 
     def close(self, linger_ms: float = 0.0) -> None:
         """Stop listening; queued data is still sent for this time. May be called again."""
@@ -197,6 +206,8 @@ class Listener:
             self._end(connection)
         self._poller.forget(self)
         self._poller.forget(self._handshakes)
+        if self._engine is not None:
+            self._engine.close()
 
     # --- letting in -------------------------------------------------------------------------
 
@@ -215,7 +226,12 @@ class Listener:
                     self._pause_accepting(_shortage_of(error), now_ms)
                     return
                 continue  # it disconnected before it was accepted
-            self._let_in(stream, peer_name, now_ms)
+            try:
+                self._let_in(stream, peer_name, now_ms)
+            except OSError as error:  # an engine needs further descriptors
+                stream.close()
+                self._pause_accepting(_shortage_of(error), now_ms)
+                return
 
     def _pause_accepting(self, lacking: str, now_ms: float) -> None:
         """Leave connections in the system's queue; trying again at once would be a busy loop."""
@@ -229,19 +245,7 @@ class Listener:
         except OSError:
             stream.close()  # it has disconnected
             return
-        decoder = Decoder(self._welcome, self._settings.receive_bytes_max + HEADER_BYTES)
-        transport_stream, watch_room = self._spoken_over(stream)
-        connection = Connection(
-            stream=transport_stream,
-            kind=self._kind,
-            decoder=decoder,
-            settings=self._settings,
-            scratch=self._scratch,
-            interest=watch_room,
-            now_ms=now_ms,
-            is_server=True,
-            traffic=self.traffic,
-        )
+        connection = self._open(stream, now_ms)
         connection.remote = remote_of(stream, peer_name)
         self._route_count += 1
         # Never reused, unlike descriptors: a late answer must not reach another client.
@@ -255,6 +259,22 @@ class Listener:
             return
         self._connections[connection.fileno] = connection
         self._flush_one(connection)
+
+    def _open(self, stream: network.socket, now_ms: float) -> Accepted:
+        if self._engine is not None:
+            return self._engine.open(stream, self.traffic, self)
+        transport_stream, watch_room = self._spoken_over(stream)
+        return Connection(
+            stream=transport_stream,
+            kind=self._kind,
+            decoder=Decoder(self._welcome, self._settings.receive_bytes_max + HEADER_BYTES),
+            settings=self._settings,
+            scratch=self._scratch,
+            interest=watch_room,
+            now_ms=now_ms,
+            is_server=True,
+            traffic=self.traffic,
+        )
 
     def _new_tls(self, on_refused: OnRefused) -> TlsContext:
         port = self._channel.name.lower()
@@ -286,25 +306,36 @@ class Listener:
 
     # --- reading ----------------------------------------------------------------------------
 
-    def _on_ready(self, connection: Connection, state: int) -> bool:
+    def _on_ready(self, connection: Accepted, state: int) -> bool:
         if state & WRITABLE:
             self._flush_one(connection)
         if state & ~WRITABLE:
-            now_ms = monotonic_ms()
-            if self._round != self._poller.round:
-                self._round = self._poller.round
-                self._read_until_ms = now_ms + _READ_MS
-            unread = self._unread
-            unread[connection] = None  # a waiting connection keeps its position
-            while unread and self._may_read(now_ms):
-                first = next(iter(unread))
-                del unread[first]
-                self._read_on(first, now_ms)
-                if unread:
-                    now_ms = monotonic_ms()
+            self.read_now(connection)
         return not state & WRITABLE and connection.route in self.routes
 
-    def _on_tls_ready(self, connection: Connection, state: int) -> bool:
+    def read_now(self, connection: Accepted) -> None:
+        """Read from a connection, after those that have been waiting, if the inbox has room."""
+        self.read_later(connection)
+        self._read_waiting()
+
+    def read_later(self, connection: Accepted) -> None:
+        """Add a connection to those that wait to be read; one that waits keeps its position."""
+        self._unread[connection] = None
+
+    def _read_waiting(self) -> None:
+        now_ms = monotonic_ms()
+        if self._round != self._poller.round:
+            self._round = self._poller.round
+            self._read_until_ms = now_ms + _READ_MS
+        unread = self._unread
+        while unread and self._may_read(now_ms):
+            first = next(iter(unread))
+            del unread[first]
+            self._read_on(first, now_ms)
+            if unread:
+                now_ms = monotonic_ms()
+
+    def _on_tls_ready(self, connection: Accepted, state: int) -> bool:
         if connection.is_ready:
             return self._on_ready(connection, state)
         if state & WRITABLE:
@@ -320,7 +351,7 @@ class Listener:
             and now_ms < self._read_until_ms
         )
 
-    def _read_on(self, connection: Connection, now_ms: float) -> None:
+    def _read_on(self, connection: Accepted, now_ms: float) -> None:
         """Read from one connection, up to the limit per iteration."""
         for _ in range(_READS_PER_TURN):
             if not self._read(connection, now_ms):
@@ -329,7 +360,7 @@ class Listener:
             if not self._may_read(now_ms):
                 return
 
-    def _read(self, connection: Connection, now_ms: float) -> bool:
+    def _read(self, connection: Accepted, now_ms: float) -> bool:
         """Read once; return whether there may be more."""
         held_bytes = connection.held_bytes
         try:
@@ -398,19 +429,19 @@ class Listener:
             for connection in list(self._connections.values()):
                 self._end(connection)
 
-    def _is_shaking(self, connection: Connection, now_ms: float) -> bool:
+    def _is_shaking(self, connection: Accepted, now_ms: float) -> bool:
         """Whether a slow connection is still within the time limit of a TLS handshake."""
         if not connection.is_shaking and connection not in self._handshakes:
             return False
         return not connection.is_silent(now_ms, PATIENCE * self._settings.handshake_ms)
 
-    def _flush_one(self, connection: Connection) -> None:
+    def _flush_one(self, connection: Accepted) -> None:
         try:
             connection.flush()
         except ConnectionEnded as ended:
             self._end(connection, str(ended))
 
-    def _end(self, connection: Connection, reason: str = "") -> None:
+    def _end(self, connection: Accepted, reason: str = "") -> None:
         if self._connections.get(connection.fileno) is not connection:
             return  # already closed; its descriptor may belong to another connection
         del self._connections[connection.fileno]

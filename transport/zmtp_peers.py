@@ -97,6 +97,10 @@ class ZmtpPeers:
             return []
         return [listener.take()[1] for _ in range(min(max_messages, len(listener.inbox)))]
 
+    def limit_connections(self, most: int) -> None:
+        """Let new incoming connections wait while so many are open."""
+        self._listener.connections_max = most
+
     def set_peers(self, addresses: dict[int, str]) -> None:
         """Connect to exactly these peers; existing connections to them are kept.
 

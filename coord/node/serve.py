@@ -65,7 +65,7 @@ _REFUSALS_MAX = 100  # maximum number of refusals waiting to be logged
 # The log thread needs the interpreter lock after each sync. A busy loop releases it often, but so
 # briefly that with the default switch interval of 5 ms, the thread had to wait for up to 600 ms.
 _SWITCH_S = 50e-6
-_OWN_FILES = 64  # descriptors that clients may not take: the log and the other members need them
+_OWN_FILES = 64  # descriptors that callers may not take: the log and outgoing links need them
 _PART_FILES_SHARE = 8  # and one in so many, for part files
 _STALL_MS = 30.0  # longer loop iterations are logged
 
@@ -204,7 +204,7 @@ class _Process:
         )
         if files_max > 0:
             own_files = _OWN_FILES + files_max // _PART_FILES_SHARE
-            self._transport.listener.limit_connections(max(files_max - own_files, files_max // 2))
+            self._transport.limit_files(max(files_max - own_files, files_max // 2))
         self._stop = _Stop()
         self._stop.install(self._transport.poller.wake)
 

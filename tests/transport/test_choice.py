@@ -28,7 +28,8 @@ def test_clients_and_nodes_follow_the_variable(monkeypatch, written, prefix):
         closing(open_node_transport(ANY_PORT, ANY_PORT)) as node,
     ):
         names = [type(part).__name__ for part in (dialer, node.peers, node.listener)]
-    assert names == [f"{prefix}Dialer", f"{prefix}Peers", f"{prefix}Listener"]
+    assert names == [f"{prefix}Dialer", f"{prefix}Peers", "ZmtpListener"]
+    assert (node.listener.descriptors_per_connection > 1) == (prefix == "Zmq")
 
 
 def test_without_epoll_and_kqueue_only_libzmq_is_possible(monkeypatch):

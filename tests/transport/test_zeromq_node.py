@@ -1,16 +1,19 @@
 """What a node with libzmq must add to the library, beyond the contracts of all transports."""
 
 import os
+import resource
+import select
 import socket
 import subprocess
 import sys
-from contextlib import closing, suppress
+import tempfile
+from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 import zmq
 
-from coord.transport import zeromq_port
 from coord.transport.base import LinkEvent, SendResult, TransportError
 from coord.transport.framing import CLIENT_HEADER
 from coord.transport.link_fault import ACCEPTED_ONLY
@@ -26,7 +29,6 @@ pytestmark = pytest.mark.integration
 ANY_PORT = "tcp://127.0.0.1:0"
 SETTINGS = LinkSettings(receive_bytes_max=1000, reconnect_ms=10, reconnect_ms_max=20)
 HELLO = GREETING + ready(b"DEALER")
-only_linux = pytest.mark.skipif(sys.platform != "linux", reason="this machine counts no bytes")
 
 
 @pytest.fixture
@@ -67,10 +69,14 @@ def _raw_route(node, stream):
 
 def _shake_hands(node, stream):
     stream.sendall(HELLO)
-    node.turn(0)
-    answer = b""
-    while b"READY" not in answer:
-        answer += stream.recv(200)
+    answer = bytearray()
+
+    def is_answered():
+        if select.select([stream], [], [], 0)[0]:
+            answer.extend(stream.recv(200))
+        return b"READY" in answer
+
+    node.settle(is_answered)
 
 
 def _has_ended(stream):
@@ -90,8 +96,6 @@ def test_a_client_that_reuses_a_routing_id_does_not_inherit_the_route(node, deal
     first.close(0)
     node.settle(lambda: listener.connection_count == 0)
     assert listener.remote(old_route) == ""
-    # libzmq ignores a second connection with an ID until it has forgotten the first one.
-    node.settle(lambda: _is_forgotten(listener._router, b"me"))
     second = dealer(routing_id=b"me")
     new_route = _route_of(node, second.send)
     assert new_route != old_route
@@ -101,20 +105,13 @@ def test_a_client_that_reuses_a_routing_id_does_not_inherit_the_route(node, deal
     assert second.recv() == CLIENT_HEADER + b"yours"
 
 
-def _is_forgotten(router, routing_id):
-    with suppress(zmq.ZMQError):
-        router.send_multipart([routing_id, b""], zmq.NOBLOCK)
-        return False
-    return True
-
-
 def test_a_client_has_its_address_and_is_counted(node):
     listener = node.transport.listener
     with node.raw() as stream:
         route = _raw_route(node, stream)
         assert listener.remote(route) == "{}:{}".format(*stream.getsockname())
         assert listener.send(route, b"abc") is SendResult.SENT
-        assert (listener.connection_count, listener.traffic) == (1, (6, 7))
+        assert (listener.connection_count, listener.traffic[0]) == (1, len(HELLO) + 8)
     node.settle(lambda: listener.connection_count == 0)
     assert node.refusals == []
 
@@ -145,20 +142,6 @@ def test_a_stranger_is_disconnected_and_reported(node, sent):
     assert node.received == []
 
 
-def test_clients_beyond_the_limit_are_disconnected(node):
-    listener = node.transport.listener
-    listener.limit_connections(1)
-    with node.raw() as first:
-        route = _raw_route(node, first)
-        with node.raw() as second:
-            second.sendall(HELLO)
-            node.settle(lambda: _has_ended(second))
-        assert not listener.accepts
-        assert listener.send(route, b"still here") is SendResult.SENT
-    node.settle(lambda: listener.accepts)
-    assert "file descriptors exhausted" in node.refusals[0].reason
-
-
 def test_unsent_bytes_are_limited_and_a_client_that_never_reads_is_disconnected(node, monkeypatch):
     listener = node.transport.listener
     listener.limit_unsent(2_000_000)
@@ -179,7 +162,7 @@ def test_unsent_bytes_are_limited_and_a_client_that_never_reads_is_disconnected(
 def test_a_busy_node_survives_a_sender_that_dies_with_a_backlog_and_a_heartbeat(port, kind):
     # In a process of its own, because libzmq would abort it.
     script = f"""
-import socket, struct
+import select, socket, struct
 from coord.transport.framing import CLIENT_HEADER, PEER_HEADER
 from coord.transport.zeromq_node import open_node_transport
 from coord.transport.zmtp_wire import GREETING, ping, ready
@@ -193,7 +176,9 @@ def connect():
     stream.sendall(GREETING + ready({kind!r}))
     answer = b""
     while b"READY" not in answer:
-        answer += stream.recv(200)
+        node.poller.wait(1)
+        if select.select([stream], [], [], 0)[0]:
+            answer += stream.recv(200)
     return stream
 
 header = {"CLIENT_HEADER" if port == "listener" else "PEER_HEADER"}
@@ -212,45 +197,7 @@ node.close()
     subprocess.run([sys.executable, "-c", script], timeout=TIMEOUT_S, check=True)
 
 
-def test_a_full_inbox_ends_only_the_connection_with_the_largest_backlog(node):
-    listener = node.transport.listener
-    listener._port._inbox.bytes_max = 100_000
-    with node.raw() as modest, node.raw() as flooding:
-        modest_route = _raw_route(node, modest)
-        _shake_hands(node, flooding)
-        modest.sendall(b"\x00\x06" + CLIENT_HEADER + b"me")
-        flooding.sendall((b"\x00\x04" + CLIENT_HEADER) * 200)
-        until(lambda: node.transport.poller.wait(5) and node.refusals)
-        assert "bytes were unread" in node.refusals[0].reason
-        node.settle(lambda: _has_ended(flooding) and (modest_route, b"me") in node.received)
-        assert listener.send(modest_route, b"still here") is SendResult.SENT
-
-
-def test_a_backlog_does_not_delay_other_clients(node):
-    listener = node.transport.listener
-    with node.raw() as busy, node.raw() as other:
-        _shake_hands(node, busy)
-        _shake_hands(node, other)
-        busy.sendall((b"\x00\x04" + CLIENT_HEADER) * 100)
-        until(lambda: listener.receive(0, 0) or listener.traffic[0] == 400)
-        other.sendall(b"\x00\x06" + CLIENT_HEADER + b"me")
-        until(lambda: listener.receive(0, 0) or listener.traffic[0] == 406)
-        assert [payload for _, payload in listener.receive(3, 1000)] == [b"", b"me", b""]
-
-
-def test_ending_an_old_connection_leaves_the_next_user_of_its_descriptor_alone(node):
-    port = node.transport.listener._port
-    with node.raw() as stream:
-        route = _raw_route(node, stream)
-        (descriptor,) = port.connections
-        port.end(zeromq_port.Incoming(descriptor, "an earlier client"), "a reason")
-        assert not os.get_blocking(descriptor)  # or libzmq's thread would wait for this client
-        assert node.transport.listener.send(route, b"still here") is SendResult.SENT
-
-
-@only_linux
-def test_a_message_with_endless_parts_ends_its_connection(node, monkeypatch):
-    monkeypatch.setattr(zeromq_port, "_SYSTEM_BUFFER_BYTES", 0)
+def test_a_message_with_endless_parts_ends_its_connection(node):
     with node.raw() as stream:
         _shake_hands(node, stream)
 
@@ -262,6 +209,37 @@ def test_a_message_with_endless_parts_ends_its_connection(node, monkeypatch):
         node.settle(is_cut)
         node.settle(lambda: _has_ended(stream))
     assert "without completing a message" in node.refusals[0].reason
+
+
+def test_without_abstract_names_the_relay_leaves_no_file(node, dealer, monkeypatch):
+    monkeypatch.setattr("coord.transport.zeromq_incoming.sys", SimpleNamespace(platform="darwin"))
+    with tempfile.TemporaryDirectory() as folder:
+        monkeypatch.setattr(tempfile, "tempdir", folder)
+        assert _route_of(node, dealer().send)
+        assert os.listdir(folder) == []
+
+
+@pytest.mark.parametrize("free_count", [1, 2])
+def test_a_lack_of_descriptors_pauses_accepting(node, free_count):
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    with node.raw(), ExitStack() as restore:
+        free = [os.dup(0) for _ in range(free_count)]
+        for descriptor in free:
+            os.close(descriptor)
+        restore.callback(resource.setrlimit, resource.RLIMIT_NOFILE, limits)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (free[-1] + 1, limits[1]))
+        node.settle(lambda: not node.transport.listener.accepts)
+    assert "file descriptors exhausted" in node.refusals[0].reason
+    with node.raw() as stream:
+        assert _raw_route(node, stream)
+
+
+def test_the_last_messages_of_a_closed_connection_arrive(node):
+    with node.raw() as stream:
+        _shake_hands(node, stream)
+        stream.sendall((b"\x00\x04" + CLIENT_HEADER) * 1000)
+    node.settle(lambda: len(node.received) == 1000)
+    node.settle(lambda: node.transport.listener.connection_count == 0)
 
 
 @pytest.mark.parametrize(
@@ -295,6 +273,10 @@ def test_a_client_tries_every_address_of_a_name(node, monkeypatch):
 
 
 def test_a_client_says_why_it_is_down_and_keeps_trying_after_a_protocol_error(node):
+    def events_at(transport, channel):
+        transport.poller.wait(1)
+        return channel.link_events()
+
     with closing(ZmqDialer(replace(SETTINGS, handshake_ms=300))) as dialer:
         with socket.socket() as mute:
             mute.bind(("127.0.0.1", 0))
@@ -304,9 +286,7 @@ def test_a_client_says_why_it_is_down_and_keeps_trying_after_a_protocol_error(no
             mute.listen()
             node.settle(lambda: channel.link_events() or ACCEPTED_ONLY in channel.fault)
         with closing(open_node_transport(address, ANY_PORT)) as wrong:
-            wrong.poller.wait(0)
-            node.settle(lambda: channel.link_events() or "handshake failed" in channel.fault)
+            until(lambda: events_at(wrong, channel) or "handshake failed" in channel.fault)
         with closing(open_node_transport(ANY_PORT, address)) as right:
-            right.poller.wait(0)
-            node.settle(lambda: channel.link_events() == [LinkEvent.UP])
+            until(lambda: events_at(right, channel) == [LinkEvent.UP])
             assert channel.fault == ""

@@ -41,13 +41,14 @@ PLANTED = {
         "ranges", "memory: .* unpacks", "store.selection.Selection.add", _gather_all,
     ),
     "a failed transaction unpacks what it deleted": (
-        "ranges", "memory: .* unpacks", "store.keyspace.Keyspace._undo_run", _undo_and_unpack,
+        "ranges", "memory: .* unpacks", "store.mvcc.keyspace.Keyspace._undo_run", _undo_and_unpack,
     ),
     "a compare never pauses": (
-        "ranges", "without a heartbeat", "store.txn.holds", _compare_without_pause(holds),
+        "ranges", "without a heartbeat", "store.operations.txn.holds",
+        _compare_without_pause(holds),
     ),
     "a start unpacks deleted keys": (
-        "ranges", "a start takes", "store.replay._Deletes.is_run", lambda _: False,
+        "ranges", "a start takes", "store.loading.replay._Deletes.is_run", lambda _: False,
     ),
     "growth is never refused": (
         "backlog", "is killed", "node.clients.growth.GrowthFilter.allows", lambda *_: True,
@@ -60,7 +61,7 @@ PLANTED = {
         lambda *_: False,
     ),
     "a restore counts on from its file": (
-        "restore", "revision went back", "store.restart.start_revision", lambda *_: 0,
+        "restore", "revision went back", "store.snapshots.restart.start_revision", lambda *_: 0,
     ),
     "a snapshot is removed while it is sent": (
         "transfer", "caught up", "wal.snapshot_files.SnapshotFiles._is_pinned", lambda *_: False,
