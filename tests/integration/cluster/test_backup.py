@@ -1,17 +1,19 @@
 """A follower process, while the cluster behind its address is restored and then replaced."""
 
 import json
+import os
 import signal
 import subprocess
 import sys
 from datetime import UTC, datetime
+from random import Random
 
 import pytest
 from click.testing import CliRunner
 
 import coord
 from coord.backup.archive import Archive
-from coord.backup.replay import restore
+from coord.backup.replay import keys_hash, restore
 from coord.cli.main import main
 from coord.process.clock import unix_ms
 from coord.testing.local_cluster import stop
@@ -20,6 +22,24 @@ from tests.violations import guaranteed
 from tests.waiting import TIMEOUT_S, until
 
 pytestmark = pytest.mark.integration
+
+# The command, with one upload of a snapshot's part that takes until its standard input is closed.
+PAUSING_FOLLOWER = """
+import itertools, sys
+from coord.backup.archive import Archive
+from coord.cli.main import main
+
+write, parts, paused_part = Archive.write, itertools.count(), int(sys.argv.pop(1))
+
+def pausing_write(self, name, content):
+    if isinstance(content, bytes) and next(parts) == paused_part:
+        print("uploading", file=sys.stderr, flush=True)
+        sys.stdin.read()
+    write(self, name, content)
+
+Archive.write = pausing_write
+main()
+"""
 
 
 def test_a_follower_continues_after_a_restore_and_refuses_another_cluster(tmp_path, request):
@@ -83,6 +103,50 @@ def test_a_follower_saves_once_more_when_it_is_stopped(tmp_path, request, name):
     assert f"stopped by {name}" in log.read_text()
     with guaranteed():
         assert restore(archive).store.current(b"last")
+
+
+@pytest.fixture(scope="module")
+def filled_fleet(tmp_path_factory):
+    """Three members with data for six parts of a snapshot."""
+    with started_fleet(tmp_path_factory.mktemp("fleet"), "n1", "n2", "n3") as fleet:
+        with coord.connect(fleet.endpoints(), timeout=TIMEOUT_S) as client:
+            for number in range(48):
+                client.put(f"report/{number}", os.urandom(500_000))
+        yield fleet
+
+
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(seed, marks=pytest.mark.campaign) for seed in range(1, 50))]
+)
+def test_a_first_backup_survives_the_kill_of_the_leader(filled_fleet, tmp_path, request, seed):
+    fleet, rng = filled_fleet, Random(seed)
+    part_count, returns_early = rng.randint(0, 4), rng.random() < 0.5
+    fleet.await_voters("n1", "n2", "n3")
+    leader, place, log = fleet.leader(), tmp_path / "backup", tmp_path / "follower.log"
+    follow = ["backup", "follow", str(place), "--interval=0.1", "--timeout=3"]
+    command = [sys.executable, "-c", PAUSING_FOLLOWER, str(part_count), *follow]
+    with log.open("w") as errors:
+        follower = subprocess.Popen(
+            [*command, f"--endpoints={fleet.endpoints()}"], stdin=subprocess.PIPE, stderr=errors
+        )
+    request.addfinalizer(lambda: stop(follower))
+    with follower.stdin:
+        until(lambda: "uploading" in log.read_text(), log.read_text)
+        fleet.kill(leader)
+    if returns_early:
+        fleet.start_again(leader)
+    with coord.connect(fleet.endpoints(), timeout=TIMEOUT_S) as client:
+        until(lambda: "snapshot saved" in log.read_text(), log.read_text)
+        if not returns_early:
+            fleet.start_again(leader)
+        revision = client.put("last", str(seed)).revision
+        archive = Archive(str(place))
+        until(lambda: any(name.revision >= revision for name in archive.names()), log.read_text)
+        follower.terminate()
+        assert follower.wait(TIMEOUT_S) == 143, log.read_text()
+        with guaranteed():
+            restored = restore(archive, revision=revision).store
+            assert keys_hash(restored) == client.hash_state(revision=revision).digest
 
 
 def test_one_queue_is_restored_without_touching_another(tmp_path):
