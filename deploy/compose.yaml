@@ -77,7 +77,6 @@ services:
     working_dir: /srv/app
     environment:
       COORD_ENDPOINTS: /secrets/worker/worker.conn
-      COORD_FINISH_UNRESTARTABLE: "1"
       HOME: /home/coord
       STATE_DIRECTORY: /home/coord
     volumes:

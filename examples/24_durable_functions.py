@@ -165,7 +165,7 @@ async def agent(flow: AsyncFlow, task: str) -> str:
     return await flow.repeat(turn, [task])
 
 
-@app.job(undo_for=[Declined])
+@app.job
 def trip(flow: Flow, who: str) -> None:
     """7. A saga: if the card is declined, the earlier steps are undone."""
     flight = flow.step(book, "flight", 400)

@@ -190,7 +190,7 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
         batches: when a call starts, for each batch function.
         subscriptions: the subscriptions of its event handlers.
         handles_outcomes: whether a hook wants to be told of stored outcomes.
-        not_restartable: the functions that are declared with `restartable=False`.
+        not_restartable: the functions that are not declared with `restartable=True`.
         declared_in: the file that creates the application; "" if unknown.
         exclusive: the functions that are declared with `exclusive=True`.
         source, digest: the name of its declarations and of their release; see `manifest.releases`.
@@ -318,6 +318,8 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
         got_term: whether its process got TERM meanwhile, as its programs then probably did.
         is_requested: whether the job has raised `Retry`.
         uses_index: whether the process has called `process_index` by now.
+        is_bug: whether the error indicates a bug, so that waiting does not help.
+        is_deliberate: whether the application has failed on purpose; see `flows.replay.failures`.
     """
 
     run: int
@@ -337,6 +339,8 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
     got_term: bool = False
     is_requested: bool = False
     uses_index: bool = False
+    is_bug: bool = False
+    is_deliberate: bool = False
 
 
 class Snoozed(msgspec.Struct, frozen=True, array_like=True, tag=15):

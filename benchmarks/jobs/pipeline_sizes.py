@@ -33,7 +33,7 @@ def are_in_order(records: list[int]) -> int:
     return len(records) if records == list(range(len(records))) else -1
 
 
-@app.job(queue="uploads", partition="{day}/{shop}")
+@app.job(queue="uploads", partition="{day}/{shop}", latest_wins=False)
 def upload(ctx: Context, day: date, shop: int, shops: int) -> None:
     """Stand for the upload of one shop, and let another one arrive a second later."""
     if shop + 10 < shops:

@@ -30,7 +30,7 @@ class Shop:
         self._counts: Counter[str] = Counter()
         self._readings: list[Counter[str]] = []
 
-        @self.app.job(name="upload", queue="uploads", partition="{day}")
+        @self.app.job(name="upload", queue="uploads", partition="{day}", latest_wins=False)
         def upload(day: date) -> None:
             pass
 

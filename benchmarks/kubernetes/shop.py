@@ -58,7 +58,7 @@ async def ask_provider() -> None:
         await asyncio.sleep(2)
 
 
-@app.job(queue="uploads", partition="{day}/{shop}")
+@app.job(queue="uploads", partition="{day}/{shop}", latest_wins=False)
 def upload(day: date, shop: str, sales: int) -> None:
     """Store the sales of one shop."""
     record("sales", sales)

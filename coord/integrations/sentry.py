@@ -31,6 +31,7 @@ from coord.workers.errors import SoftLimitExceeded
 from coord.workers.functions.call import Call
 from coord.workers.functions.context import Context, Retry, Suspension
 from coord.workers.functions.hooks import EndedJob, Hooks, Loss, RunningStep
+from coord.workers.jobs.calls.checks import ATTEMPTS_DEFAULT
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.encoded import describe_encoded_args, describe_encoded_values
 from coord.workers.jobs.fields.headers import SCHEDULE_JITTER, SCHEDULE_RULE, trace_id_of
@@ -163,7 +164,13 @@ class Sentry(Hooks):
         is_bare_retry = isinstance(error, Retry) and not (
             error.cause or error.__cause__ or error.__context__
         )
-        return context.is_fatal(error) or (self._every_attempt and not is_bare_retry)
+        # A patient job would otherwise fail unnoticed for six hours.
+        is_fifth_failure = context.job.backoff.patient and context.attempt == ATTEMPTS_DEFAULT
+        return (
+            context.is_fatal(error)
+            or is_fifth_failure
+            or (self._every_attempt and not is_bare_retry)
+        )
 
     def _report_step(self, context: Context, step: RunningStep, error: BaseException) -> None:
         is_repeated = context.attempt > context.max_attempts  # by a function that is suspended

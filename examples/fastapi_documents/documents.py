@@ -36,7 +36,7 @@ outbox = Outbox(jobs, database=engine)
 outbox.define_table(Base.metadata)
 
 
-@jobs.job(retry_for="1h")
+@jobs.job
 async def count_words(document_id: int) -> None:
     async with sessions.begin() as session:
         document = await session.get_one(Document, document_id)

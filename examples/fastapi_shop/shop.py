@@ -12,7 +12,6 @@ outcome.
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from datetime import timedelta
 from html import escape
 from pathlib import Path
 from typing import Annotated
@@ -79,9 +78,7 @@ def refund(order: int, payment: str) -> None:
 
 @jobs.job(
     unique=Unique(key="{order}", policy="keep"),  # lets a request find the job
-    retry_for=timedelta(hours=6),  # survives an outage of the bank
     no_retry_for=[bank.Declined],  # but a declined card is tried once
-    undo_for=[],  # errors do not trigger a refund; the order waits for a fix
 )
 def fulfil(flow: Flow, order: int, cents: int, card: str) -> None:
     try:

@@ -58,7 +58,7 @@ class Export(Base):
     content: Mapped[str | None]
 
 
-@jobs.job(retry_for="1h")
+@jobs.job
 def write_export(ctx: Context, export_id: int, pages: int) -> None:
     lines = []
     for page in range(1, pages + 1):

@@ -22,7 +22,6 @@ app = App(strict=True)
 @app.job(
     queue="push",
     expires_after=timedelta(minutes=30),  # give up if no worker has started it by then
-    retry_for=timedelta(minutes=10),  # keep retrying; the default five attempts take only seconds
     total_limit=timedelta(minutes=10),  # stop this long after the first start
 )
 def push(

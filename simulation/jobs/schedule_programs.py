@@ -127,7 +127,12 @@ async def _act(actor: Actor, store: ScheduleStore, name: str) -> None:
 
 def _drawn(actor: Actor, name: str) -> Schedule:
     rng = actor.rng
-    schedule = Schedule(name, JOB, rng.choice(RULES), overlap=rng.choice(list(Overlap)))
+    schedule = Schedule(
+        name,
+        JOB,
+        rng.choice(RULES),
+        overlap=rng.choice([policy for policy in Overlap if policy is not Overlap.MERGE]),
+    )
     return msgspec.structs.replace(schedule, **_changes(actor))
 
 

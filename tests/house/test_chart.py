@@ -265,8 +265,7 @@ def test_the_lists_of_a_worker_add_to_the_defaults():
     workers = {"a": own, "b": own | {"mergeLists": False}, "c": MAIL | {"extraEnv": []}, "d": MAIL}
     defaults = {"extraEnv": [key, old], "envFrom": [first]}
     found = worker_containers({"workerDefaults": defaults, "workers": workers})
-    assert {worker["env"][1]["name"] for worker in found} == {"COORD_FINISH_UNRESTARTABLE"}
-    assert [worker["env"][2:] for worker in found] == [[key, new], [new], [], [key, old]]
+    assert [worker["env"][1:] for worker in found] == [[key, new], [new], [], [key, old]]
     assert [each["envFrom"] for each in found] == [[first, second], [second], [first], [first]]
 
 

@@ -21,7 +21,7 @@ from coord.workers import App, PipelineBuilder, all_done
 
 app = App()
 
-@app.job(queue="uploads", partition="{day}/{shop}")
+@app.job(queue="uploads", partition="{day}/{shop}", latest_wins=False)
 def upload(day: date, shop: str, sold: int) -> None:
     Path(f"{shop}.sold").write_text(str(sold))
 

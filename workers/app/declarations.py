@@ -16,7 +16,7 @@ from attrs import evolve, frozen
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app import limit_names, unmatched_names
 from coord.workers.app.project import find_calling_modules
-from coord.workers.app.schedules import Schedules, apply_declared_settings
+from coord.workers.app.schedules import Schedules, apply_declared_settings, check_unique_key
 from coord.workers.functions.call import Call
 from coord.workers.functions.function import JobType
 from coord.workers.functions.lazy import lazy
@@ -111,6 +111,7 @@ class Declarations(Schedules):
             if isinstance(call_or_pipeline, Pipeline):
                 schedule = Schedule.of_pipeline(schedule_name, call_or_pipeline, rule)
             else:
+                check_unique_key(schedule_name, call_or_pipeline)
                 schedule = schedule_for(
                     schedule_name, rule, evolve(call_or_pipeline, codecs=None).new_job(0)
                 )

@@ -123,7 +123,7 @@ class Registry(Producer):
         suspend_for: Iterable[type[BaseException]] = (),
         version: int | None = None,
         plain_result: bool = False,
-        restartable: bool = True,
+        restartable: bool = False,
         exclusive: bool = False,
         progress_timeout: Duration | None = None,
         **options: Unpack[OptionChanges],
@@ -141,7 +141,7 @@ class Registry(Producer):
         suspend_for: Iterable[type[BaseException]] = (),
         version: int | None = None,
         plain_result: bool = False,
-        restartable: bool = True,
+        restartable: bool = False,
         exclusive: bool = False,
         progress_timeout: Duration | None = None,
         **options: Any,
@@ -156,7 +156,8 @@ class Registry(Producer):
 
         - `queue`: the job's queue; by default "default".
         - `priority`: 0 to 9, where higher runs sooner; by default 4.
-        - `max_attempts`: the number of attempts; by default 5, which take about 15 seconds.
+        - `max_attempts`: the number of attempts. By default, a job is retried for six hours, or
+          gets five attempts if its error indicates a bug.
         - `retry_for`: keep retrying for this duration, instead of counting attempts.
         - `delay`, `at`: start after this duration, or at this `datetime` with a time zone.
         - `expires_after`: do not run the job if it has not started within this duration.
@@ -174,15 +175,15 @@ class Registry(Producer):
             no_retry_for: exception types, including their subclasses, after which the job is not
                 retried, like after `NoRetry`.
             undo_for: the exception types that make a durable function fail and run its undos. Any
-                other exception suspends it. None means all exceptions except those that indicate a
-                bug.
+                other exception suspends it. None means `NoRetry`, `no_retry_for`, the timeout of a
+                wait, and the exception classes of your application.
             suspend_for: exception types that indicate a bug in a durable function, as NameError
                 does. The job keeps its completed steps and waits until you deploy a fix.
             version: the version of a durable function, from 1; see `Flow.version`.
             plain_result: store the result without codecs, so that a pipeline can pass it to the
                 next stage.
-            restartable: if False, a job with one attempt and no checkpoint never starts twice. If
-                it is interrupted, for example by a worker shutdown, it fails permanently.
+            restartable: let a stopping worker interrupt a job with one attempt, and run it again.
+                By default, the worker waits for such a job, unless it has a checkpoint.
             exclusive: prevent two attempts of a job from overlapping. A worker that loses contact
                 with the cluster interrupts the job before the worker's lease can expire.
             progress_timeout: stop and retry an attempt that reports no new progress and no
@@ -249,6 +250,7 @@ class Registry(Producer):
                 wait=self.wait,
                 restartable=restartable,
                 exclusive=exclusive,
+                declaration=declaration,
                 progress_timeout_ms=_parse_progress_timeout_ms(progress_timeout),
                 store=self.store,
             )
@@ -356,6 +358,7 @@ class Registry(Producer):
                 plain_result=plain_result,
                 wait=self.wait,
                 batch=batch,
+                declaration=Declaration(self, 0, no_retry_types, module=function.__module__),
                 progress_timeout_ms=_parse_progress_timeout_ms(progress_timeout),
                 store=self.store,
             )
@@ -432,6 +435,7 @@ class Registry(Producer):
         job = self._jobs[name] = JobType(
             self, name, function, signature, options, queues=queues, module=recorded_module
         )
+        job._no_retry_for = runnable.no_retry_for
         self._runnables[name] = evolve(
             runnable, options=options, queues=queues, unprotected=self._unprotected, module=module
         )

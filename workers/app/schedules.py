@@ -55,7 +55,7 @@ class Schedules(Stores):
             when: a cron line such as "0 3 * * *", a timedelta for an interval, a datetime for a
                 single time, or a rule.
             call: a pipeline, a call with its options, or a job function to call without arguments.
-                The schedule's overlap policy is used instead of the job's unique key.
+                A scheduled job waits while another job has its unique key.
             zone: the time zone of the rule, its calendar and its runs.
             by: who changes the schedule, for the history; by default, the user of the cluster or
                 of this process.
@@ -118,7 +118,7 @@ class Schedules(Stores):
             when: a cron line such as "0 3 * * *", a timedelta for an interval, a datetime for a
                 single time, or a rule.
             call: a pipeline, a call with its options, or a job function to call without arguments.
-                The schedule's overlap policy is used instead of the job's unique key.
+                A scheduled job waits while another job has its unique key.
             zone: the time zone of the rule, its calendar and its runs.
             by: who changes the schedule, for the history; by default, the user of the cluster or
                 of this process.
@@ -205,6 +205,7 @@ class Schedules(Stores):
             call = evolve(
                 apply_enqueue_hooks(call, hooks), codecs=call.codecs or self.codecs, module=""
             )
+            check_unique_key(name, call)
             schedule = schedule_for(name, rule, call.new_job(0))
         kind = manifests.schedules
         why = why or settings.get("note", "")
@@ -239,7 +240,12 @@ def apply_declared_settings(
     schedule: Schedule, settings: Mapping[str, Any], catalog: "Catalog"
 ) -> tuple[Schedule, dict[str, Any]]:
     """Apply a declaration's settings to a schedule; also return the validated settings."""
-    from coord.workers.schedules.settings import OF_THE_EDIT, checked_settings, with_settings
+    from coord.workers.schedules.settings import (
+        OF_THE_EDIT,
+        checked_settings,
+        with_default_overlap,
+        with_settings,
+    )
 
     stated = checked_settings(
         {name: value for name, value in settings.items() if name not in OF_THE_EDIT}
@@ -258,7 +264,25 @@ def apply_declared_settings(
             "pass it only once"
         )
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
-    return with_settings(schedule.name, schedule, stated, catalog), stated
+    return with_settings(schedule.name, schedule, with_default_overlap(stated), catalog), stated
+
+
+def check_unique_key(name: str, call: Call[Any]) -> None:
+    """Raise Misuse if a schedule cannot apply the unique key of its call; see `scheduled_keys`."""
+    unique = call.options.unique
+    if unique is None or not unique.applies_to_schedules:
+        return
+    if call.declared and call.declared.unique != unique:
+        reason = "is not the one that its function declares"
+    elif callable(unique.key) or (call.codecs and call.codecs.encrypts):
+        reason = "is computed by a function, or from encrypted arguments"
+    else:
+        return
+    raise Misuse(
+        f"schedule {name}: the unique key of {call.name} cannot be applied, because it {reason}; "
+        f"schedule {call.name}.options(unique=None) to run without it",
+        ErrorCode.INVALID_OPTION,
+    )
 
 
 class _Untraced(Hooks):

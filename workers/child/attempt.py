@@ -42,7 +42,8 @@ from coord.workers.child_protocol import (
 )
 from coord.workers.codecs.chain import OUTPUT, Codecs
 from coord.workers.errors import BadArguments, SoftLimitExceeded, WorkerStopping
-from coord.workers.functions.context import Misfit, NoRetry, Retry, Skip, Snooze
+from coord.workers.flows.replay.failures import is_deliberate, is_lasting
+from coord.workers.functions.context import Declaration, Misfit, NoRetry, Retry, Skip, Snooze
 from coord.workers.functions.hooks import process_index_was_read
 from coord.workers.functions.runnable import is_coroutine as is_coroutine
 from coord.workers.jobs.calls.checks import TIME_MS_MAX
@@ -53,6 +54,7 @@ from coord.workers.jobs.job import (
 
 CAUSE_CHARS_MAX = 8000
 _LINE_CHARS_MAX = 2000  # an exception message may contain large data
+_UNDECLARED = Declaration(None, 0, ())
 
 
 class NotRunnable(Exception):
@@ -201,7 +203,9 @@ class Execution:
             return msgspec.structs.replace(failure, is_requested=True)
         can_retry = not self.context.is_hopeless(error)
         if isinstance(error, NoRetry):
-            return self.failed(_describe_with_cause(error), again=can_retry)
+            return self._classified(
+                self.failed(_describe_with_cause(error), again=can_retry), error
+            )
         if isinstance(error, Misfit) or (
             isinstance(error, BadArguments) and application_trace(error) is None
         ):
@@ -212,7 +216,16 @@ class Execution:
             cause = f"soft limit of {self.job.soft_limit_ms} ms exceeded\n{cause}"
         elif isinstance(error, MemoryError):
             cause = f"out of memory\n{cause}"
-        return self.failed(cause, again=can_retry)
+        return self._classified(self.failed(cause, again=can_retry), error)
+
+    def _classified(self, failure: Failed, error: BaseException) -> Failed:
+        """Add to a failure whether its error is a bug, or deliberate."""
+        declared: Declaration = getattr(self.function, "declaration", None) or _UNDECLARED
+        return msgspec.structs.replace(
+            failure,
+            is_bug=is_lasting(error, declared),
+            is_deliberate=is_deliberate(error, declared),
+        )
 
     def _finish_log(self) -> str:
         """Finish the log and return its text. The pages of a long log are sent first."""

@@ -23,6 +23,7 @@ from coord.workers.schedules.settings import (
     RETRY_FOR,
     checked_settings,
     stated_settings,
+    with_default_overlap,
     with_retry_for,
     with_settings,
 )
@@ -93,6 +94,9 @@ def manifest_as_data(
         assert definition.value is not None
         if definition.kind is store.schedules:
             entry = stated_settings(definition.value, store.schedules.catalog)
+            entry.pop("overlap", None)
+            if with_default_overlap(entry)["overlap"] is not definition.value.overlap:
+                entry["overlap"] = definition.value.overlap
             now_unix_ms = store.schedules.context.timer.now_unix_ms()
             if omitted_stops := describe_upcoming_gaps(definition.value.rule, now_unix_ms):
                 entry[LEFT_OUT] = omitted_stops
@@ -140,7 +144,7 @@ def _parse_definition(
     settings = checked_settings({key: entry[key] for key in entry if key != RETRY_FOR})
     if isinstance(settings.get("pipeline"), str):
         settings["pipeline"] = find_pipeline(settings["pipeline"])
-    schedule = with_settings(name, None, settings, store.schedules.catalog)
+    schedule = with_settings(name, None, with_default_overlap(settings), store.schedules.catalog)
     if RETRY_FOR in entry:
         if "attempts_max" in settings:
             raise _make_invalid_error(

@@ -12,6 +12,7 @@ When pending work is overdue:
 - A function that waits while other jobs of its queue run: after ten minutes without a success, or
   four times the wait of its last successful job, up to a day. After a day if it has never
   succeeded.
+- A job or step that is retried for the default six hours: at its fifth failure.
 - A function whose jobs or steps all fail: ten minutes after the first failure that follows its last
   success, if attempts were still failing five minutes after that failure.
 - A job that retries while others of its function succeed: after its `retry_for`, or a day if that

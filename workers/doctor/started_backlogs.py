@@ -18,7 +18,7 @@ from coord.workers.doctor.successes import Successes
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import DAY_MS, Job, JobId, decode_job
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.lifecycle import attempts
+from coord.workers.jobs.lifecycle import attempts, retry_time
 from coord.workers.jobs.lifecycle.error_kinds import TEXT_CHARS_MAX, is_retrying, last_failure
 from coord.workers.jobs.queries.error_groups import find_longest_retrying
 from coord.workers.jobs.states import State
@@ -178,6 +178,10 @@ def _build_failing_backlog(
     # A brief failure followed by a long backoff does not show that the outage continues.
     if now - onset >= PATIENCE_MS and last_failure_unix_ms - onset >= PATIENCE_MS // 2:
         return evolve(backlog, since_unix_ms=onset, extent=_ALL_JOBS if count > 1 else _SOME_JOBS)
+    for job_id, other in sample.items():
+        if retry_time.is_beyond_plain_attempts(other, last_failure(other).number):
+            advice = f"{SEE}job show {job_id}"
+            return evolve(backlog, patience_ms=0, advice=advice, is_held=True)
     if _failing_ms(job) < PATIENCE_MS:
         return None
     age_ms = max(1, now - backlog.since_unix_ms)

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from coord.workers.gates.partition_reads import find_partitioned_queues
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job_space import JobSpace
+from coord.workers.jobs.lifecycle.partition_records import mark_key, record_key
 from coord.workers.jobs.queries.newer_jobs import read_position
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.role_fallback import if_permitted
@@ -20,6 +21,9 @@ async def superseded_among(job_space: JobSpace, dead: Sequence[JobStatus]) -> li
     async def has_newer_success(status: JobStatus) -> bool:
         assert status.job is not None
         with if_permitted():
+            mark = mark_key(record_key(job_space.places, status.id, status.job))
+            if not status.job.latest_wins and (await job_space.client.get(mark)).kvs:
+                return False  # it adds to its partition
             position = await read_position(
                 job_space.client, job_space.places, status.id, status.job
             )

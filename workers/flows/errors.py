@@ -27,6 +27,7 @@ class StepFailed(Exception):
     """
 
     _is_mistake = False
+    _is_unintended = False
 
     def __init__(self, message: str, step: str = "", kind: str = "", attempts: int = 0) -> None:
         super().__init__(message)
@@ -61,3 +62,15 @@ class JournalNotEditable(Refused):
 def misuse(detail: str) -> Misuse:
     """Return the error for a wrong call."""
     return Misuse(detail, ErrorCode.INVALID_OPTION)
+
+
+def wait_timeout(message: str) -> TimeoutError:
+    """Return the error for a wait whose time is up. Users see a plain `TimeoutError`."""
+    error = TimeoutError(message)
+    vars(error)["_is_of_wait"] = True
+    return error
+
+
+def is_wait_timeout(error: BaseException) -> bool:
+    """Tell an error of `wait_timeout` from a `TimeoutError` of the network."""
+    return "_is_of_wait" in vars(error)

@@ -807,6 +807,7 @@ def _encode_short_outcome(outcome: JobOutcome) -> bytes:
             outcome.state, outcome.name, attempt=outcome.attempt, result=outcome.result,
             result_msgpack=outcome.result_msgpack, cause=outcome.cause[-CAUSE_CHARS_MAX:],
             ended_unix_ms=outcome.ended_unix_ms, _type_note=outcome._type_note,
+            cause_code=outcome.cause_code,
         )
     )  # fmt: skip
 

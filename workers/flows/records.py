@@ -7,11 +7,13 @@ record belongs to is decided by its fields, in `replay.matching`.
 """
 
 from enum import IntEnum
+from typing import Annotated
 
 import msgspec
 
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.flows import note_codes
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import JournalLine
 
@@ -109,12 +111,13 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
         checkpoint: the last checkpoint of an unfinished step, as JSON.
         is_mistake: whether a step has failed permanently because of a mistake in the code. In a
             record of format level 1, only the note says so.
-        attempts_max, retry_until_unix_ms: as of a job with `retry_for`, once a step has failed.
+        attempts_max, retry_until_unix_ms: as of a job with a retry period, once a step has failed.
         is_added: only versions 0.8.0 to 0.11.0 have written it.
         diverged_order: for a suspension, the order of the oldest record that the code has missed.
         idle_order: for a waiting call, the order of the latest call when all tasks last waited.
         note_code: what the note means, if that was stored; read `code` instead.
         diverged_step: for a suspension, the short name of the record that the code contradicts.
+        is_unintended: whether a step has failed permanently with an error that is not deliberate.
     """
 
     kind: Kind
@@ -156,6 +159,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
     idle_order: int = 0
     note_code: str = ""
     diverged_step: str = ""
+    is_unintended: Annotated[bool, Since(8, is_optional=True)] = False
 
     @property
     def code(self) -> str:

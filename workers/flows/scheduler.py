@@ -26,7 +26,6 @@ from coord.recipes.parts.waits import until_set
 from coord.workers.flows.errors import Cancelled, Suspended
 from coord.workers.flows.replay.calls import TaskCalls
 from coord.workers.flows.replay.effects import Race, Wait
-from coord.workers.flows.replay.failures import find_suspending_error
 from coord.workers.flows.replay.handlers import Handlers, mentions, specific_classes
 from coord.workers.flows.replay.lifecycle import Replay
 from coord.workers.flows.replay.run import TaskQueries
@@ -122,7 +121,7 @@ class Scheduler:
             task.add_done_callback(asyncio.Task.exception)
         if task.creator is None or isinstance(error, StopIteration) or self._run.is_frozen:
             return
-        suspending_error = find_suspending_error(error, self._run.declared)
+        suspending_error = self._run.find_suspending_error(error)
         if suspending_error is None or self._run.gives_up:
             return
         handlers = task.find_handlers()

@@ -61,10 +61,20 @@ def callers(frame: FrameType | None) -> Iterator[FrameType]:
 
 def is_library(frame: FrameType, module: str) -> bool:
     """Tell whether a frame is of a library, for a job function that is defined in `module`."""
-    package = str(frame.f_globals.get("__name__")).partition(".")[0]
+    return _is_library_code(str(frame.f_globals.get("__name__")), frame.f_code.co_filename, module)
+
+
+def is_library_class(cls: type, module: str) -> bool:
+    """Like `is_library`, for a class. One without a source file counts as a library's."""
+    file = getattr(sys.modules.get(cls.__module__), "__file__", None) or LIBRARIES[0]
+    return _is_library_code(cls.__module__, file, module)
+
+
+def _is_library_code(defined_in: str, file: str, module: str) -> bool:
+    package = defined_in.partition(".")[0]
     if package == "coord":
-        return str(frame.f_globals["__name__"]) != module
-    return package != module.partition(".")[0] and frame.f_code.co_filename.startswith(LIBRARIES)
+        return defined_in != module
+    return package != module.partition(".")[0] and file.startswith(LIBRARIES)
 
 
 def short_hash(data: bytes) -> bytes:

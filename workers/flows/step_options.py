@@ -13,6 +13,7 @@ from coord.workers.jobs.calls.checks import (
     check_duration,
     check_whole,
 )
+from coord.workers.jobs.calls.options import JobOptions
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.job import Backoff
 
@@ -89,3 +90,30 @@ def step_options(given: StepChanges) -> StepOptions:
         )
         raise misuse(f"a step has no option {name!r}; valid options: {valid_options}")
     return StepOptions(**_ALIASES.resolve(given))
+
+
+def with_declared_options(
+    own: StepOptions, declared: JobOptions, no_retry_for: Iterable[type[BaseException]]
+) -> StepOptions:
+    """Complete a step's options with those that its function declares as a job."""
+    states_retries = not declared.backoff.patient
+    return attrs.evolve(
+        own,
+        attempts_max=own.attempts_max or (declared.attempts_max if states_retries else None),
+        backoff=own.backoff or (declared.backoff if states_retries else None),
+        no_retry_for=(*own.no_retry_for, *no_retry_for),
+        hard_limit_ms=own.hard_limit_ms or declared.hard_limit_ms,
+    )
+
+
+def options_only_for_jobs(declared: JobOptions) -> list[str]:
+    """Return the names of a job function's protections that a step cannot apply."""
+    protections = {
+        "limits": declared.limits,
+        "order": declared.order,
+        "unique": declared.unique,
+        "partition": declared.partition,
+        "soft_limit": declared.soft_limit_ms,
+        "total_limit": declared.total_limit_ms,
+    }
+    return [name for name, value in protections.items() if value]

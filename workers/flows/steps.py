@@ -12,7 +12,7 @@ import attrs
 from coord.workers.flows.errors import misuse
 from coord.workers.flows.identity import READ
 from coord.workers.flows.source import callers, calling_frame, qualified_name
-from coord.workers.flows.step_options import StepOptions
+from coord.workers.flows.step_options import StepOptions, with_declared_options
 from coord.workers.functions.context import DurableContext
 from coord.workers.functions.function import JobType
 from coord.workers.functions.hints import Hints, signature_of
@@ -38,7 +38,19 @@ class Step:
 
     def __attrs_post_init__(self) -> None:
         self._is_bare = _is_bare(self.function)
+        if not self._is_bare and (job := self.job_type):
+            self.options = with_declared_options(
+                self.options, job.default_options, job._no_retry_for
+            )
         self.arguments = self._bind_arguments()
+
+    @property
+    def job_type(self) -> JobType[..., Any] | None:
+        """The job function that the step calls; None for any other function."""
+        function = self.function
+        while isinstance(function, functools.partial):
+            function = function.func
+        return function if isinstance(function, JobType) else None
 
     @property
     def label(self) -> str:

@@ -173,7 +173,8 @@ def lines(listed: Listed, fired: Sequence[Fired], standing: JobId | None) -> Ite
         yield f"job       {job.name} {json.dumps(args, ensure_ascii=False)}"
         yield f"queue     {schedule.queue}, priority {schedule.priority}"
         limits = f", limits {' '.join(job.limits)}" if job.limits else ""
-        yield f"attempts  at most {job.attempts_max}{limits}"
+        attempts = "for up to 6h" if job.backoff.patient else f"at most {job.attempts_max}"
+        yield f"attempts  {attempts}{limits}"
     else:
         yield f"pipeline  {pipeline_text(schedule.pipeline)}"
     yield f"rule      {rule_text(schedule.rule)}"
@@ -188,8 +189,8 @@ def lines(listed: Listed, fired: Sequence[Fired], standing: JobId | None) -> Ite
             " succeeded"
         )
     yield f"overlap   {schedule.overlap.value}{', hard' if schedule.hard_cancel else ''}"
-    window = seconds_text(schedule.catch_up_ms)
-    yield f"catch up  {schedule.catch_up.value}, within {window}s"
+    window = f"{schedule.catch_up.value}, within {seconds_text(schedule.catch_up_ms)}s"
+    yield f"catch up  {'however late' if schedule.runs_however_late else window}"
     if schedule.jitter_ms:
         yield f"jitter    {seconds_text(schedule.jitter_ms)}s"
     if schedule.expires_ms:

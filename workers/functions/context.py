@@ -602,7 +602,7 @@ class Context:
 
 @frozen
 class Declaration:
-    """A durable function as declared: in which application, and with which options."""
+    """A job function as declared: in which application, and with which options."""
 
     app: object
     version: int

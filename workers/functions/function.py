@@ -97,6 +97,7 @@ class JobType(Generic[P, R]):
         self._queues = queues
         self._module = module
         self._declared = options
+        self._no_retry_for: tuple[type[BaseException], ...] = ()
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
         """Call the function directly, in this process; pass its context if it takes one."""

@@ -79,6 +79,8 @@ def pipeline_as_data(pipeline: Pipeline, catalog: Catalog) -> Any:
             call_data.pop(name, None)
             if getattr(call, name) != getattr(declared, name):
                 call_data[name] = msgspec.to_builtins(getattr(call, name))
+        if call_data.get("partition"):
+            call_data["latest_wins"] = call.latest_wins
     return plain
 
 

@@ -49,10 +49,11 @@ def options_from(parameters: Parameters) -> tuple[JobOptions, tuple[str, ...]]:
     options = JobOptions()
     missing = []
     published = msgspec.json.decode(parameters.options)
-    # `latest_wins` comes last, because it is only valid with a partition.
-    for name, value in sorted(published.items(), key=lambda option: option[0] == "latest_wins"):
+    latest_wins = {"latest_wins": published.pop("latest_wins", False)}
+    for name, value in published.items():
         try:
-            options = options.changed(options_from_data({name: value}))
+            changes = {name: value} | (latest_wins if name == "partition" else {})
+            options = options.changed(options_from_data(changes))
         except Misuse:
             missing.append(name)
     return options, tuple(missing)

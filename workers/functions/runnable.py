@@ -109,12 +109,13 @@ class Runnable:
     options: JobOptions | None = None
     queues: tuple[str, ...] = ()
     handles_events: bool = False
-    restartable: bool = True
+    restartable: bool = False
     unprotected: tuple[str, ...] = ()
     exclusive: bool = False
     module: str = ""
     _store: Callable[[], Awaitable["JobStore"]] | None = None
     progress_timeout_ms: int = 0
+    declaration: Declaration | None = None
 
     @property
     def parameters(self) -> Parameters:

@@ -8,6 +8,7 @@ from coord.workers.codecs.chain import Codecs
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import JobId
+from coord.workers.jobs.lifecycle.error_kinds import last_failure
 
 if TYPE_CHECKING:
     from coord.workers.jobs.store import JobStore
@@ -31,8 +32,12 @@ async def explain_timeout(
                 reason.words for reason in (await explain_job(pipelines, job_id)).reasons
             )
             status = await store.find(job_id)
-        if status is not None and status.job is not None and status.job.history:
-            last_attempt = status.job.history[-1]
+        if (
+            status is not None
+            and status.job is not None
+            and (status.job.history or status.job.failed_step)
+        ):
+            last_attempt = last_failure(status.job)
             cause = last_attempt.cause.strip("\n")
             cause = cause if codecs is None else codecs.decode_output(status.name, cause)
             outcome = _describe_attempt_outcome(cause, cause_codes.code_of(last_attempt))

@@ -26,7 +26,12 @@ from coord.workers.gates.conditions import (
     store_leaves,
 )
 from coord.workers.jobs.fields.partition_names import time_name
-from coord.workers.jobs.lifecycle.partition_records import PartitionKeys, PartitionState
+from coord.workers.jobs.lifecycle.partition_records import (
+    PartitionKeys,
+    PartitionState,
+    is_mark,
+    mark_key,
+)
 from coord.workers.jobs.run_info import RunInfo
 from coord.workers.timetable.zones import find_zone, first_shown, offset_at
 
@@ -163,17 +168,29 @@ class PartitionTally:
             self._update_partition_state(name)
 
     def _update_partition_state(self, name: str) -> None:
-        """Derive a partition's state from its records: running if any is, else the newest."""
+        """Derive a partition's state from its records: running if any is, else the newest.
+
+        A failed job that adds to the partition counts even if it is not the newest.
+        """
         for names in self.by_state.values():
             names.pop(name, None)
         records = self._records[name]
         if not records:
             del self._records[name]
             return
+        job_records = [record for record in records.values() if not is_mark(record.key)]
+        if not job_records:
+            return
+        failed_value = PartitionState.FAILED.value.encode()
         # An older job that is still running may overwrite the data of the newest one.
         running_value = PartitionState.RUNNING.value.encode()
         deciding_record = max(
-            records.values(), key=lambda record: (record.value == running_value, record.key)
+            job_records,
+            key=lambda record: (
+                record.value == running_value,
+                record.value == failed_value and mark_key(record.key) in records,
+                record.key,
+            ),
         )
         self.by_state[PartitionState(deciding_record.value.decode())][name] = (
             deciding_record.mod_revision

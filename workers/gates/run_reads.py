@@ -38,9 +38,10 @@ from coord.workers.timetable.intervals import (
     decode_fired,
     last_runs,
     read_fired,
+    runs_for,
 )
 from coord.workers.timetable.rules import Rule
-from coord.workers.timetable.timeline import RuleVersion, Timeline
+from coord.workers.timetable.timeline import RuleVersion, Timeline, owes_all
 
 FIRST_PAGE_RUNS = 8  # most runs wait for the last few
 PAGE_EDITS = 16
@@ -197,7 +198,7 @@ class RuleVersions:
                     RuleVersion(
                         edit.schedule.rule,
                         edit.at_unix_ms,
-                        edit.schedule.overlap == "queue_all",
+                        owes_all(edit.schedule.overlap, edit.schedule.covers),
                         edit.schedule.covers,
                     )
                     async for page in Pages(self._client, prefix, limit=PAGE_EDITS)
@@ -286,9 +287,16 @@ class RunHistory:
                 return AwaitedRun(due, "unknown")
             return AwaitedRun(due, "missing" if due < decided_unix_ms else "coming")
 
-        latest_runs = index.last_runs
+        latest_runs = runs_for(index.last_runs, scheduled_times)
+        # Merged times count once, as the time of their run.
+        scheduled_times = [
+            *dict.fromkeys(
+                latest_runs[due].firing.due_unix_ms if due in latest_runs else due
+                for due in scheduled_times
+            )
+        ]
         runs = await self._read_run_states(
-            [latest_runs[due] for due in scheduled_times if due in latest_runs],
+            [index.last_runs[due] for due in scheduled_times if due in index.last_runs],
             stage,
             is_own=is_same_schedule,
         )

@@ -7,7 +7,7 @@ msgpack if they contain bytes; the first byte distinguishes them.
 import math
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Set
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Annotated, Any, Self
 
 import msgspec
 from msgspec.structs import replace
@@ -18,6 +18,7 @@ from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers.jobs.fields.bad_arguments import not_kept
 from coord.workers.jobs.fields.names import FLOW_GROUPS, PIPELINE_GROUPS, check_name
 from coord.workers.jobs.fields.private_fields import public_fields, without_private
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.type_notes import NOTE_HEADER, notes_in_headers
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.states import State
@@ -120,12 +121,16 @@ class Backoff(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omi
 
     `jitter` is the random fraction of the delay. With 0.2, the delay is 80 % to 100 % of the full
     time.
+
+    With `patient`, a job is retried for six hours unless its errors indicate a bug. Jobs that state
+    no retry option get `Backoff(max="1h", patient=True)`.
     """
 
     base_ms: int = 1_000
     factor: float = 2.0
     max_ms: int = 600_000
     jitter: float = 0.2
+    patient: Annotated[bool, Since(8, is_optional=True)] = False
     if TYPE_CHECKING:
         base: Duration = ALIAS
         max: Duration = ALIAS
@@ -211,7 +216,8 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
         created_unix_ms: when it was enqueued, by the enqueuing program's clock.
         due_unix_ms: the earliest start time; 0 for immediately.
         expires_unix_ms: it expires if its first attempt has not started by then; 0 for never.
-        attempts_max: the maximum number of attempts; an estimate if `retry_for_ms` is set.
+        attempts_max: the maximum number of attempts; an estimate if `retry_for_ms` is set or the
+            backoff is patient.
         backoff: the waits between attempts.
         soft_limit_ms: the run time after which an attempt is asked to stop; 0 for no limit.
         hard_limit_ms: the run time after which an attempt is killed; 0 for no limit.
@@ -245,7 +251,7 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
         failed_step: the last attempt of the step whose retry a durable function waits for.
         retry_for_ms: the minimum time to keep retrying after the first failure; 0 to use
             `attempts_max` instead.
-        retry_until_unix_ms: the end of that time; 0 until it has failed.
+        retry_until_unix_ms: the end of that time, or of its patience; 0 until it has failed.
         first_id: the id that it was enqueued with, if it was moved since.
         key_filling: internal; detects calls with different values that give the same unique key.
         origins: for the child of a durable function, its ancestor stage and jobs, in order.
@@ -303,6 +309,7 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
     # The name of a new bookkeeping field begins with an underscore; see `private_fields`.
     _type_notes: dict[str, str] = {}  # by argument
     _reads_type_notes: bool = False  # see `durable.Mark`
+    _patience_end_unix_ms: Annotated[int, Since(8, is_optional=True)] = 0  # set by its schedule
     if TYPE_CHECKING:
         max_attempts: int = ALIAS
         retry_for: Duration = ALIAS

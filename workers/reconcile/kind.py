@@ -54,7 +54,7 @@ class Kind(ABC, Generic[T]):
             NotDone: the new one cannot be stored now.
         """
 
-    def fitted(self, value: T) -> T:
+    async def fitted(self, value: T) -> T:
         """Normalize a definition to the form in which it would be stored."""
         return value
 

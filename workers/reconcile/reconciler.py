@@ -203,7 +203,7 @@ class Reconciler:
         kind = definition.kind
         name = definition.name
         if definition.value is not None:
-            definition = evolve(definition, value=kind.fitted(definition.value))
+            definition = evolve(definition, value=await kind.fitted(definition.value))
         declaration_key = record_key(self.places, kind.name, name)
         keys = (kind.key(name), declaration_key) if has_record else (kind.key(name),)
         reply = await self.client.txn(success=[ops.get(key) for key in keys])

@@ -17,7 +17,8 @@ from coord.workers.jobs.fields.headers import RUN
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
 from coord.workers.jobs.lifecycle.durable import DEAD, FlowKeys
-from coord.workers.jobs.operations.wakeup import build_resume_txn, make_user_action
+from coord.workers.jobs.lifecycle.error_kinds import is_retrying
+from coord.workers.jobs.operations.wakeup import build_resume_txn, make_user_action, wake
 from coord.workers.jobs.queries.lookup import find_moved
 from coord.workers.jobs.queries.newer_jobs import check_is_newest
 from coord.workers.jobs.queries.status import JobStatus
@@ -28,13 +29,16 @@ from coord.workers.schedules.edits.retries import find_retry_objection
 
 
 async def replay(site: JobSpace, job_id: JobId, by: str = "", *, force: bool = False) -> None:
-    """Put a dead or suspended job back into its queue; see `JobStore.replay`."""
+    """Put a dead, suspended or retrying job back into its queue; see `JobStore.replay`."""
     for _ in range(TRIES_MAX):
         job_status = await find_moved(site, job_id)
         job_id = job_status.id
         keys = FlowKeys(site.places, job_id)
         is_later = job_status.state is State.LATER
         suspensions = (await site.client.get(keys.suspension)).kvs if is_later else ()
+        if is_later and not suspensions and job_status.job and is_retrying(job_status.job):
+            await wake(site, job_id, by)
+            return
         if not (job_status.state is State.DEAD or suspensions) or job_status.job is None:
             hint = "; `coord job wake` runs it now" if job_status.state is State.LATER else ""
             if job_status.state is State.CANCELLED:

@@ -43,6 +43,8 @@ from coord.workers.pipelines.spec import Pipeline
 from coord.workers.pipelines.start import build_initial_run
 from coord.workers.schedules.keys import FIRINGS_KEPT
 from coord.workers.schedules.schedule import (
+    CATCH_UP_MS,
+    CatchUp,
     Cron,
     Every,
     Once,
@@ -132,6 +134,10 @@ def _check_values(schedule: Schedule) -> None:
         parse_relative(kind, text)
     for field in ("note", "edited_by"):
         _check_range(f"characters of {field}", len(getattr(schedule, field)), 0, NOTE_CHARS_MAX)
+    has_catch_up = (schedule.catch_up, schedule.catch_up_ms) != (CatchUp.ALL, CATCH_UP_MS)
+    if has_catch_up and schedule.overlap is Overlap.MERGE:
+        detail = "the overlap policy merge drops no late run; catch_up and catch_up_window need"
+        raise error_from(ErrorCode.INVALID_OPTION, f"{detail} another policy, such as skip")
     if schedule.hard_cancel and not (schedule.pipeline and schedule.overlap is Overlap.CANCEL_OLD):
         detail = "hard_cancel of a schedule needs a pipeline, and the overlap policy cancel_old"
         raise error_from(ErrorCode.INVALID_OPTION, detail)

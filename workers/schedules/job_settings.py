@@ -17,6 +17,7 @@ from coord.workers.codecs.codec import Undecodable
 from coord.workers.functions.call import new_job
 from coord.workers.functions.catalog import Catalog
 from coord.workers.functions.plain import to_plain
+from coord.workers.jobs.calls.checks import PLAIN_BACKOFF
 from coord.workers.jobs.calls.options import STORED, JobOptions
 from coord.workers.jobs.calls.order import split_order, with_order, with_partition_order
 from coord.workers.jobs.fields.bad_arguments import BadArguments
@@ -72,9 +73,13 @@ def with_job(schedule: Schedule, settings: Mapping[str, Any], catalog: Catalog) 
             for option in kept_options
             if kept_options[option] != getattr(declared_options, option)
         }
+        if kept_options.get("backoff") == PLAIN_BACKOFF:  # what a job has if nobody has set one
+            del kept_options["backoff"]
     changes = kept_options | {
         option: settings[option] for option in JOB_OPTIONS if option in settings
     }
+    if "attempts_max" in settings and "backoff" not in settings and "backoff" in changes:
+        changes["backoff"] = retry_time.without_patience(changes["backoff"])
     notes = notes_in_headers(old_job.headers | changes.get("headers", {}))
     if "headers" in changes:
         changes["headers"] = without_notes(changes["headers"])

@@ -26,8 +26,9 @@ from coord.workers.jobs.fields.type_notes import (
 )
 from coord.workers.jobs.fields.unknown_fields import Rewritten, decode_as
 from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, is_json
+from coord.workers.jobs.lifecycle.retry_time import without_patience
 from coord.workers.jobs.run_info import RunOutcome
-from coord.workers.pipelines.spec import Pipeline
+from coord.workers.pipelines.spec import Pipeline, without_patient_jobs
 from coord.workers.reconcile.merge import same
 from coord.workers.timetable.calendar import Calendar
 from coord.workers.timetable.intervals import Cause as Cause
@@ -40,6 +41,7 @@ from coord.workers.timetable.rules import Once as Once
 from coord.workers.timetable.rules import Recurring as Recurring
 from coord.workers.timetable.rules import Rule as Rule
 from coord.workers.timetable.rules import ScheduleRule as ScheduleRule
+from coord.workers.timetable.timeline import owes_all
 
 CATCH_UP_MS = 3_600_000
 BACKFILL_MAX = 10_000  # scheduled times per request
@@ -102,6 +104,7 @@ class Overlap(Enum):
     CANCEL_OLD = "cancel_old"  #: the previous job is cancelled; the new one follows its end
     ALLOW = "allow"  #: the job is enqueued anyway
     QUEUE_ALL = "queue_all"  #: every scheduled time runs, oldest first, one at a time, however late
+    MERGE = "merge"  #: blocked and missed times become one run, however late; one per period
 
 
 class CatchUp(Enum):
@@ -222,6 +225,16 @@ class Schedule(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, metac
         }
         return [(queue, job) for (queue, _), job in kinds.items()]
 
+    @property
+    def runs_however_late(self) -> bool:
+        """Whether it drops no scheduled time, so that the catch-up settings do not apply."""
+        return self.overlap in (Overlap.QUEUE_ALL, Overlap.MERGE)
+
+    @property
+    def owes_all(self) -> bool:
+        """Whether it needs a run for every time or period, including those during a pause."""
+        return owes_all(self.overlap.value, self.covers)
+
     def says_the_same(self, other: "Schedule") -> bool:
         """Tell whether two schedules are equal, ignoring who edited them, when and why."""
         return (
@@ -273,6 +286,17 @@ def schedule_for(name: str, rule: Rule, new: NewJob, **settings: Any) -> Schedul
         job_template,
         rule,
         **{"queue": new.queue, "priority": new.priority, "expires_ms": expires_ms, **settings},
+    )
+
+
+def with_older_defaults(schedule: Schedule) -> Schedule:
+    """Return a schedule that 0.11.0 can read and edit: it skips, and gives jobs five attempts."""
+    replace = msgspec.structs.replace
+    return replace(
+        schedule,
+        overlap=Overlap.SKIP if schedule.overlap is Overlap.MERGE else schedule.overlap,
+        job=replace(schedule.job, backoff=without_patience(schedule.job.backoff)),
+        pipeline=schedule.pipeline and without_patient_jobs(schedule.pipeline),
     )
 
 

@@ -40,7 +40,7 @@ class ScheduleSettings(TypedDict, total=False):
     headers: Mapping[str, str]
     group: str
     order: Order | str | None
-    overlap: Overlap | Literal["skip", "queue", "cancel_old", "allow", "queue_all"]
+    overlap: Overlap | Literal["skip", "queue", "cancel_old", "allow", "queue_all", "merge"]
     catch_up: CatchUp | Literal["all", "latest"]
     catch_up_window: Duration
     catch_up_ms: int

@@ -19,6 +19,7 @@ from coord.workers.codecs.params import encode_run_params
 from coord.workers.functions.catalog import Catalog
 from coord.workers.functions.pipeline_data import pipeline_from
 from coord.workers.functions.plain import to_plain
+from coord.workers.jobs.calls.checks import DEFAULT_BACKOFF, PLAIN_BACKOFF
 from coord.workers.jobs.calls.options import JobOptions
 from coord.workers.jobs.lifecycle import retry_time
 from coord.workers.pipelines.spec import Pipeline
@@ -139,6 +140,19 @@ def with_entries(old: Schedule, settings: dict[str, Any], unset: Collection[str]
     return settings | merged
 
 
+def with_default_overlap(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Add the default policy to the settings of a new schedule from code, a file or a command.
+
+    Sheets and forms do not call this, because a late push does harm.
+    """
+    return {"overlap": _default_overlap(settings), **settings}
+
+
+def _default_overlap(settings: Mapping[str, Any]) -> Overlap:
+    """Return MERGE, unless the settings say which late runs to drop."""
+    return Overlap.SKIP if settings.keys() & {"catch_up", "catch_up_ms"} else Overlap.MERGE
+
+
 def with_settings(
     name: str, old: Schedule | None, settings: Mapping[str, Any], catalog: Catalog
 ) -> Schedule:
@@ -150,6 +164,8 @@ def with_settings(
     schedule_settings = {
         setting: settings[setting] for setting in _SCHEDULE_FIELD_TYPES if setting in settings
     }
+    if old is not None and old.overlap is Overlap.MERGE:
+        schedule_settings.setdefault("overlap", _default_overlap(settings))
     if "params" in schedule_settings:
         catalog.check_params(schedule_settings["params"])
         schedule_settings["params"] = encode_run_params(
@@ -211,6 +227,9 @@ def stated_settings(schedule: Schedule, catalog: Catalog) -> dict[str, Any]:
     if schedule.job.retry_for_ms:
         del settings["attempts_max"]
         settings["retry_for_ms"] = schedule.job.retry_for_ms
+    if (defaults.get("backoff"), schedule.job.backoff) == (DEFAULT_BACKOFF, PLAIN_BACKOFF):
+        del defaults["attempts_max"]  # stating the attempts or the period implies that backoff
+        settings.pop("backoff")
     return {name: value for name, value in settings.items() if defaults.get(name, ...) != value}
 
 
@@ -221,7 +240,7 @@ def with_retry_for(schedule: Schedule, duration: object, catalog: Catalog) -> Sc
         Misuse: it is no duration, or the schedule starts a pipeline.
     """
     retry_option = resolved_names({RETRY_FOR: duration}, ("retry_for_ms",))
-    options = JobOptions(backoff=schedule.job.backoff, **retry_option)
+    options = JobOptions(backoff=retry_time.without_patience(schedule.job.backoff), **retry_option)
     updated = with_settings(
         schedule.name, schedule, {"attempts_max": options.attempts_max}, catalog
     )

@@ -15,6 +15,7 @@ from coord.workers.errors import WorkerStopping
 from coord.workers.events.subscription import Subscription
 from coord.workers.flows.base import Inspector, inspector_here
 from coord.workers.functions.batch_function import BatchFunction
+from coord.workers.functions.context import Declaration
 from coord.workers.functions.hooks import Hooks
 from coord.workers.functions.runnable import Runnable
 from coord.workers.jobs.fleet.functions import Parameters
@@ -107,6 +108,11 @@ class KitFunction:
     def no_retry_for(self) -> tuple[type[BaseException], ...]:
         """Exception types after which the job is not retried."""
         return self._runnable.no_retry_for
+
+    @property
+    def declaration(self) -> Declaration | None:
+        """How the function is declared."""
+        return self._runnable.declaration
 
     @property
     def restartable(self) -> bool:

@@ -5,9 +5,10 @@ history, where it is stored under the number and id of its run, beside that run'
 the list of holes and the conditions that wait for another schedule all read it there.
 """
 
-from collections.abc import Iterable
+from bisect import bisect_left
+from collections.abc import Iterable, Mapping
 from enum import Enum
-from typing import Any, TypeAlias
+from typing import Annotated, Any, TypeAlias
 
 import msgspec
 from attrs import frozen
@@ -16,6 +17,7 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import Pages
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.keys import Places, is_pipeline_id
@@ -62,6 +64,7 @@ class Interval(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         stands_for_unix_ms: the scheduled time of the occurrence that the run fulfils, if not
             `due_unix_ms`: for a run for "now", or for a time of a rule that did not apply then.
         covered: the period of its run; None before it starts, or if the schedule has no `covers`.
+        merged_from_unix_ms: the first of several scheduled times that share the run; else 0.
     """
 
     due_unix_ms: int
@@ -76,6 +79,11 @@ class Interval(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     stage: str = ""
     stands_for_unix_ms: int = 0
     covered: Period | None = None
+    merged_from_unix_ms: Annotated[int, Since(8)] = 0
+
+    def includes(self, due_unix_ms: int) -> bool:
+        """Tell whether the run is for a scheduled time, possibly together with others."""
+        return (self.merged_from_unix_ms or self.due_unix_ms) <= due_unix_ms <= self.due_unix_ms
 
     @property
     def is_requested(self) -> bool:
@@ -157,3 +165,19 @@ def last_runs(runs: Iterable[Fired]) -> dict[int, Fired]:
     """Map each scheduled time to its latest decisive run, in chronological order."""
     latest_runs = {run.firing.due_unix_ms: run for run in runs if run.firing.is_decisive}
     return dict(sorted(latest_runs.items()))
+
+
+def runs_for(latest_runs: Mapping[int, Fired], due_times: Iterable[int]) -> dict[int, Fired]:
+    """Map scheduled times to their own runs in `last_runs`, or else to the runs that merged them.
+
+    Times without a run are omitted.
+    """
+    merged_runs = [run for run in latest_runs.values() if run.firing.merged_from_unix_ms]
+    runs = {}
+    for due in due_times:
+        index = bisect_left(merged_runs, due, key=lambda run: run.firing.due_unix_ms)
+        if due in latest_runs:
+            runs[due] = latest_runs[due]
+        elif index < len(merged_runs) and merged_runs[index].firing.includes(due):
+            runs[due] = merged_runs[index]
+    return runs

@@ -178,3 +178,8 @@ def _iter_times_run_late(
         )
         if is_outside_first_rule and any(is_due(rule, due) for rule in replaced_rules):
             yield due
+
+
+def owes_all(overlap: str, covers: str) -> bool:
+    """Tell whether a schedule with these settings needs a run for every time or period."""
+    return overlap == "queue_all" or (overlap == "merge" and bool(covers))

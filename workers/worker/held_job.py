@@ -107,6 +107,7 @@ class HeldJob(msgspec.Struct, eq=False):
         held_s: since when it waits in this worker or runs, on the clock of the event loop.
         stage: the stage of its pipeline, once the worker has read whether that stops.
         needs_record: whether its start has yet to be recorded before it may happen.
+        borrowed_key: the entry of a unique key that it holds until this claim ends; b"" for none.
         is_probe: whether it is to show that its function works again; see `circuit_breaker`.
 
     From ASSIGNED on:
@@ -159,6 +160,7 @@ class HeldJob(msgspec.Struct, eq=False):
     progress_count: int = 0
     open_waits: int = 0
     cancel_code: str = cause_codes.OTHER
+    borrowed_key: bytes = b""
 
     @property
     def phase(self) -> Phase:
@@ -235,6 +237,10 @@ class HeldJob(msgspec.Struct, eq=False):
         value = encode_job(msgspec.structs.replace(stored_job, headers=headers))
         self.kv = msgspec.structs.replace(self.kv, value=value)
         self.job = msgspec.structs.replace(self.job, headers=headers)
+
+    def note_borrowed_key(self, entry: bytes) -> None:
+        """Note the entry of a unique key that must be deleted when the claim ends."""
+        self.borrowed_key = entry
 
     def use_as_probe(self) -> None:
         """Let the job run here although its function fails on this worker."""
@@ -519,14 +525,19 @@ def decide_next_step(
     else:
         cause = outcome.cause
         after_ms = outcome.after_ms
-        attempt = _build_failed_attempt(held, cause, worker, now_unix_ms, outcome.log)
+        code = (
+            cause_codes.DELIBERATE
+            if outcome.is_deliberate and held.job.has_parent
+            else cause_codes.OTHER
+        )
+        attempt = _build_failed_attempt(held, cause, worker, now_unix_ms, outcome.log, code)
         if not held.stop.is_overdue and (
             not outcome.again or held.attempt >= held.job.attempts_max
         ):
             return _build_dead_decision(held, attempt)
         # A negative delay means that the job has not asked for one.
         if after_ms < 0:
-            after_ms = wait_ms(held.job.backoff, held.attempt, draw)
+            after_ms = retry_time.backoff_wait_ms(held.job, held.attempt, now_unix_ms, draw)
         else:
             after_ms = max(after_ms, retry_time.wait_ms_min(held.job, held.attempt))
         decision = RetryLater(attempt, now_unix_ms + after_ms)

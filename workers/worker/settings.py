@@ -70,16 +70,12 @@ def _read_cpu_limit(folder: Path) -> float | None:
         return None
 
 
-class _DefaultSeconds(float):
-    """A default, which differs from the same number that a user has chosen."""
-
-
 APP_PATTERN = r"[\w.]+(:\w+)?"
 SLOTS_MAX = 100_000
 PROCESSES_MAX = 1024
 JOB_LOG_BYTES_MAX = 256 * 1024  # an outcome has two such logs, and is one value
 JOB_LOG_HEAD_BYTES_MAX = 32 * 1024 * 1024  # readers hold a whole log in memory
-GRACE_S: float = _DefaultSeconds(5.0)  # container engines kill after 10 s
+GRACE_S = 20.0  # Kubernetes and most hosting platforms kill after 30 s
 CLEANUP_S = 2.0
 QUEUES_MAX = 1000
 PLACES_OF_APP = Places()
@@ -237,8 +233,8 @@ class WorkerSettings(_WorkerSettingsAliases):
             from those of one pattern.
         ttl: time to live of its session: after this long without a renewal, its jobs go to other
             workers; at least 100 ms.
-        grace: how long running jobs may continue when the worker is told to stop. The default
-            is five seconds, but no limit for jobs that cannot run again.
+        grace: how long running jobs may continue when the worker is told to stop. It waits
+            without limit for jobs that cannot run again.
         tags: labels shown in lists of workers.
         places: the keys of its space. Default: the space of the application.
         steward: whether it may become the steward.
@@ -254,7 +250,6 @@ class WorkerSettings(_WorkerSettingsAliases):
             pattern of `queues`. The longest match in either list wins.
         max_jobs: it exits after this many attempts; 0 for never.
         max_idle: it exits once it has had no job for this long; 0 for never.
-        finish_unrestartable: wait for jobs that cannot run again even if `grace` is given.
     """
 
     name: str = field(validator=_validate_name)
@@ -276,12 +271,6 @@ class WorkerSettings(_WorkerSettingsAliases):
     excluded_queues: tuple[str, ...] = field(default=(), validator=_validate_excluded_queues)
     max_jobs: int = field(default=0, validator=ge(0))
     max_idle: float = field(default=0.0, converter=_idle_seconds, validator=ge(0))
-    finish_unrestartable: bool = False
-
-    @property
-    def waits_for_unrestartable(self) -> bool:
-        """Whether a stopping worker waits without limit for jobs that cannot run again."""
-        return self.finish_unrestartable or isinstance(self.grace_s, _DefaultSeconds)
 
     def serves(self, queue: str) -> bool:
         """Tell whether the worker takes the jobs of a queue."""

@@ -60,7 +60,7 @@ def web(endpoints: str) -> Iterator[coord.Client]:
         {"unique": Unique(key="b", policy=WhenTaken.DEBOUNCE), "delay": 60},
         {"order": Order("account.7")},
         {"group": "newsletter"},
-        {"partition": "2026-03-02/north"},
+        {"partition": "2026-03-02/north", "latest_wins": False},
         {"queue": "slow"},
         {"limits": ["smtp"]},
     ],

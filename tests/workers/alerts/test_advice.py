@@ -79,7 +79,7 @@ async def test_the_next_night_does_not_claim_that_missing_data_has_arrived():
     app = App()
     inbox = Inbox()
 
-    @app.job(queue="uploads", partition="{day}/north")
+    @app.job(queue="uploads", partition="{day}/north", latest_wins=False)
     async def upload(day: str) -> None: ...
 
     @app.job

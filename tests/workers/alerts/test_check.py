@@ -90,7 +90,7 @@ async def test_partitions_stay_out_of_alerts():
     @app.job
     async def add_up() -> None: ...
 
-    @app.job(queue="uploads", partition="{day}/{customer}")
+    @app.job(queue="uploads", partition="{day}/{customer}", latest_wins=False)
     async def upload(day: str, customer: str) -> None: ...
 
     night = PipelineBuilder("night")

@@ -91,7 +91,9 @@ def test_a_function_that_has_moved_runs_with_a_warning(declare, tmp_path, caplog
 
 def test_the_module_of_a_call_is_stored_as_in_the_golden_file(declare):
     golden = (Path(__file__).parents[2] / "golden/called-module-1.json").read_bytes().strip()
-    assert encode_job(declare("stored_jobs").call().new_job(0).job) == golden
+    assert (
+        encode_job(declare("stored_jobs").options(max_attempts=5).call().new_job(0).job) == golden
+    )
     worker = declare("other_jobs").app
     with Kit(worker), pytest.raises(JobFailed, match=r"call of stored_jobs\.cleanup"):
         worker.handle(worker.jobs.enqueue("default", decode_job(golden))).result()

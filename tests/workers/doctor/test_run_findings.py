@@ -48,7 +48,7 @@ async def test_a_hung_run_is_reported_until_the_schedule_continues(
     kit: AsyncKit, nightly: Nightly
 ) -> None:
     await nightly.app.schedule_async(
-        "nightly", "0 3 * * *", nightly.pipeline(Signal("go")), finish_by="07:00"
+        "nightly", "0 3 * * *", nightly.pipeline(Signal("go")), finish_by="07:00", overlap="skip"
     )
     await kit.advance(days=3)
     skipped, stalled, late = sorted(await _doctor(kit))

@@ -425,6 +425,26 @@ def every_attempt_fails(shop):
 
 
 @state
+async def a_job_without_options_is_reported_at_its_fifth_failure(shop):
+    @shop.app.job(queue="mail")
+    async def notify(is_lucky: bool) -> None:
+        if shop.is_down and not is_lucky:
+            raise ConnectionError("refused")
+
+    shop.is_down = True
+    await notify.enqueue_async(False)
+    await shop.kit.advance(seconds=10)
+    yield ()
+    await notify.enqueue_async(True)  # the success of another job does not hide it
+    await shop.kit.advance(seconds=6)
+    yield ("queue waiting",)
+    shop.says("1 job of notify has kept failing")
+    shop.is_down = False
+    await shop.kit.advance(minutes=1)
+    yield ()
+
+
+@state
 async def a_busy_function_is_reported_ten_minutes_into_its_outage(shop):
     await shop.enqueue(50)
     await shop.kit.advance(minutes=3)
@@ -580,7 +600,13 @@ def a_schedule_falls_behind(shop):
 @state
 def a_schedule_always_skips(shop):
     shop.takes_s = 12 * 3600
-    return _slow_schedule(shop, "skipping")
+    return _slow_schedule(shop, "skipping", overlap="skip")
+
+
+@state
+def a_run_blocks_the_merged_times_after_it(shop):
+    shop.takes_s = 12 * 3600
+    return _slow_schedule(shop, "late")
 
 
 @state

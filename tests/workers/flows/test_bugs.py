@@ -43,7 +43,9 @@ def test_a_suspended_function_is_tried_again_by_itself(releases: Releases) -> No
     ["raise KeyError(7)", "raise ValueError", "raise NoRetry", "flow.step(open, '')", "1 / 0"],
 )
 def test_a_decision_undoes(releases: Releases, decision: str) -> None:
-    releases.deploy(PAID + decision, max_attempts=1, no_retry_for=[ZeroDivisionError])
+    releases.deploy(
+        PAID + decision, max_attempts=1, no_retry_for=[ZeroDivisionError], undo_for=[Exception]
+    )
     assert (releases.state, releases.effects) == (State.DEAD, ["charged", "refunded"])
 
 

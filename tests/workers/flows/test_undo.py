@@ -127,7 +127,7 @@ def test_the_last_attempt_of_the_body_undoes(shop: Shop, kit: Kit) -> None:
         flow.undo(shop.note, "undone")
         raise ValueError("a bug")
 
-    handle = shop.durable(order, max_attempts=3).enqueue()
+    handle = shop.durable(order, max_attempts=3, undo_for=[ValueError]).enqueue()
     kit.advance(seconds=1)
     assert shop.effects == []
     kit.advance(seconds=1)
@@ -180,7 +180,9 @@ def test_a_failed_function_warns_only_of_undos_that_have_not_run(
             flow.undo(shop.note, "undone")
         raise ConnectionError
 
-    handle = shop.durable(fails, max_attempts=2, total_limit=total_limit_ms / 1000).enqueue()
+    handle = shop.durable(
+        fails, max_attempts=2, total_limit=total_limit_ms / 1000, undo_for=[OSError]
+    ).enqueue()
     kit.advance(seconds=2)
     assert handle.wait().state is State.DEAD
     assert shop.effects == ["undone"] * (plans and not total_limit_ms)

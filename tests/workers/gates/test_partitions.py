@@ -43,7 +43,7 @@ def test_an_invalid_date_or_time_is_rejected(day):
 @pytest.mark.parametrize("template", ["shop/{day}", "/{day}", date(2026, 3, 2), len])
 def test_a_template_that_can_never_work_is_rejected_when_it_is_declared(template):
     with pytest.raises(Misuse, match="partition"):
-        App().job(name="f", partition=template)(lambda day: None)
+        App().job(name="f", partition=template, latest_wins=False)(lambda day: None)
 
 
 def window(previous, due, days_ago=0):

@@ -33,7 +33,7 @@ class Reports:
         self.published = {}
         self.computed = []
 
-        @app.job(name="upload", queue="uploads", partition="{day}/{shop}")
+        @app.job(name="upload", queue="uploads", partition="{day}/{shop}", latest_wins=False)
         def upload(day: date, shop: str, sold: int) -> None:
             self.files[day, shop] = sold
 

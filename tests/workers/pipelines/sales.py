@@ -33,7 +33,7 @@ class Sales:
         self.files = {}
         self.published = []
 
-        @app.job(name="upload", queue="uploads", partition="{day}/{shop}")
+        @app.job(name="upload", queue="uploads", partition="{day}/{shop}", latest_wins=False)
         def upload(day: date, shop: str, sold: int) -> None:
             if sold == BAD:
                 raise NoRetry("a bad file")

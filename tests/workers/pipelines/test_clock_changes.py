@@ -32,7 +32,7 @@ def wait_for_hours(zone, day, count, labels):
     app = App()
     ran = []
 
-    @app.job(queue="readings", partition="{label}")
+    @app.job(queue="readings", partition="{label}", latest_wins=False)
     def upload(label: str) -> None: ...
 
     @app.job

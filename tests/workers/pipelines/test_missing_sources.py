@@ -46,6 +46,7 @@ def test_a_timeout_names_the_source_on_every_night(sales, monkeypatch):
 
 @pytest.mark.parametrize("south", [{}, {"south": BAD}])
 def test_a_run_that_starts_at_its_deadline_is_incomplete_until_it_is_recomputed(sales, south):
+    sales.upload = sales.upload.options(latest_wins=True)
     sales.release(until_deadline())
     night(sales, 1, north=1, south=1)
     night(sales, 2, north=1, **south)

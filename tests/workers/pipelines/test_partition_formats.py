@@ -32,10 +32,12 @@ VALUES = (
 def stored_lines():
     job_id = JobId("uploads", "500000000000001ae0003")
     keys = partition_records.PartitionKeys.of(Places(), "uploads")
+    failure, mark = partition_records.record_end(Places(), job_id, HOURLY, State.DEAD).success
+    assert mark.key.endswith(b"/uploads/time/2026-03-02T13:00:00Z/!00000000000001ae0003")
     puts = (
         partition_records.record_retry(Places(), job_id, DAILY),
         partition_records.record_end(Places(), job_id, DAILY, State.DONE),
-        partition_records.record_end(Places(), job_id, HOURLY, State.DEAD),
+        failure,
     )
     records = (put.key + b" " + put.value for put in puts)
     upload = Parameters(options='{"queue":"uploads","partition":"{day}"}')

@@ -44,6 +44,7 @@ def test_a_backfill_waits_even_before_the_first_upload(sales):
 
 @pytest.mark.parametrize("fix", ["upload", "delete"])
 def test_the_newest_job_of_a_partition_decides(sales, fix):
+    sales.upload = sales.upload.options(latest_wins=True)
     sales.send(1, north=10, south=20)
     sales.send(1, south=BAD)
     sales.kit.advance(hours=4)

@@ -18,6 +18,7 @@ const TYPES = {
 export const OVERLAP = {
   skip: "skip the new run",
   queue: "run afterwards",
+  merge: "run once afterwards, however late",
   queue_all: "run every occurrence, in order",
   cancel_old: "cancel the previous run",
   allow: "run both",

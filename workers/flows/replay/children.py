@@ -39,7 +39,7 @@ from coord.errors import CoordError
 from coord.workers.errors import DuplicateJob, NotKept, UnknownJob
 from coord.workers.flows.classes import SCALARS
 from coord.workers.flows.digests import digest_of
-from coord.workers.flows.errors import Suspended, misuse
+from coord.workers.flows.errors import Suspended, misuse, wait_timeout
 from coord.workers.flows.messages import (
     NOT_KEPT,
     Answer,
@@ -323,7 +323,7 @@ class Children:
             outcomes[number] = self.ending(call, jobs[number])
         if record.status is Status.FAILED:
             for number in jobs.keys() - outcomes.keys():
-                outcomes[number] = timeout_error = TimeoutError(
+                outcomes[number] = timeout_error = wait_timeout(
                     # Do not reword: a waiting job may have passed this message to a recorded step.
                     f"job {jobs[number]} has not ended in time"
                 )

@@ -1,14 +1,17 @@
-"""Classifies the exceptions that leave a durable function or a step."""
+"""Classifies the exceptions that leave a job, a durable function or a step."""
 
 import dis
 import traceback
 from collections.abc import Iterator
 
-from coord.errors import CoordError
+from coord.errors import CoordError, Misuse
 from coord.workers.flows.error_text import message_of, trace_of
-from coord.workers.flows.errors import StepFailed, Unkeepable
-from coord.workers.flows.source import is_library, line_text
+from coord.workers.flows.errors import StepFailed, Unkeepable, is_wait_timeout
+from coord.workers.flows.source import is_library, is_library_class, line_text
 from coord.workers.functions.context import Declaration, NoRetry, Retry, Skip, Snooze
+from coord.workers.jobs.errors import JobFailed
+from coord.workers.jobs.fields import cause_codes
+from coord.workers.jobs.states import State
 
 BUGS = (
     NameError, AttributeError, TypeError, ImportError, SyntaxError, AssertionError,
@@ -41,21 +44,43 @@ def find_bug(error: BaseException, declared: Declaration) -> BaseException | Non
     return None
 
 
-def find_suspending_error(error: BaseException, declared: Declaration) -> BaseException | None:
-    """Return the first exception within `error` that must suspend instead of undoing.
+def is_lasting(error: BaseException, declared: Declaration) -> bool:
+    """Tell whether waiting cannot help, because an error is a bug or a wrong call of coord."""
+    return find_bug(error, declared) is not None or has_any(error, (Misuse,))
 
-    That is a bug or, if the function declares `undo_for`, any exception not listed there.
-    """
-    bug = find_bug(error, declared)
-    if bug is not None or declared.undo_for is None:
-        return bug
-    harmless = (Skip, Snooze, *declared.undo_for)
-    unlisted_errors = (
+
+def is_deliberate(error: BaseException, declared: Declaration) -> bool:
+    """Tell whether all exceptions within `error` are failures that the application intends."""
+    return find_unintended(error, declared) is None
+
+
+def find_unintended(error: BaseException, declared: Declaration) -> BaseException | None:
+    """Return the first exception within `error` that is not deliberate, such as an outage."""
+    unintended = (
         leaf
         for leaf in leaves(error)
-        if isinstance(leaf, Exception) and not isinstance(leaf, harmless)
+        if isinstance(leaf, Exception) and not _is_intended(leaf, declared)
     )
-    return next(unlisted_errors, None)
+    return next(unintended, None)
+
+
+def _is_intended(error: Exception, declared: Declaration) -> bool:
+    if declared.undo_for is not None:
+        return isinstance(error, (Skip, Snooze, *declared.undo_for))
+    # An exception of the application that has a cause only passes that cause on.
+    for link in chain(error):
+        if isinstance(link, (Skip, Snooze, NoRetry, *declared.no_retry_for)) or is_wait_timeout(
+            link
+        ):
+            return True
+        if isinstance(link, StepFailed):
+            return not link._is_unintended
+        if isinstance(link, JobFailed):
+            outcome = link.ending
+            return outcome.state is not State.DEAD or outcome.cause_code == cause_codes.DELIBERATE
+        if is_library_class(type(link), declared.module):
+            return False
+    return True
 
 
 def _is_raised_explicitly(error: BaseException, declared: Declaration | None) -> bool:

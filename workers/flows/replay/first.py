@@ -8,6 +8,7 @@ from attrs import frozen
 from msgspec.structs import replace
 
 from coord.workers.flows.digests import digest_of
+from coord.workers.flows.errors import wait_timeout
 from coord.workers.flows.records import Kind, Record, Status
 from coord.workers.flows.replay.calls import Call, TaskCalls
 from coord.workers.flows.replay.children import Children
@@ -98,7 +99,7 @@ class First:
             return self._run.value(call, record, signal.kind)
         if default is not NO_DEFAULT:
             return default
-        timeout_error = TimeoutError(
+        timeout_error = wait_timeout(
             # Do not reword: a waiting job may have passed this message to a recorded step.
             f"no signal {signal.name!r} came in time, at {record.line}"
         )

@@ -29,7 +29,6 @@ from coord.workers.flows.replay.compensation import Compensation
 from coord.workers.flows.replay.effects import FLUSH, Effects
 from coord.workers.flows.replay.failures import (
     cause_of,
-    find_suspending_error,
     has_any,
     leaves,
     origin_of,
@@ -206,7 +205,7 @@ class Replay:
         is_last = attempt >= run.link.job.attempts_max and not isinstance(error, Snooze)
         is_hopeless = has_any(error, (NoRetry, *run.declared.no_retry_for))
         is_final = is_last or is_hopeless or self._is_recorded(error)
-        if find_suspending_error(error, run.declared) is None:
+        if run.find_suspending_error(error) is None:
             return Exit.FAIL if is_final else Exit.RETRY
         return suspend_or_cancel if is_final or SUSPENDED in run.journal.records else Exit.RETRY
 
@@ -282,7 +281,7 @@ class Replay:
         """Return if a failure must run undos; otherwise raise the outcome of the attempt."""
         run = self.run
         if exit_kind is Exit.SUSPEND:
-            suspending_error = find_suspending_error(error, run.declared)
+            suspending_error = run.find_suspending_error(error)
             run.suspend_for_error(
                 next(leaves(error)) if suspending_error is None else suspending_error
             )

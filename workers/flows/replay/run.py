@@ -54,7 +54,7 @@ from coord.workers.flows.replay.failures import (
     cause_of,
     chain,
     find_bug,
-    find_suspending_error,
+    find_unintended,
     kind_of,
     leaves,
     origin_of,
@@ -327,7 +327,7 @@ class Run:
         self, handled: BaseException, task_calls: TaskCalls, call: Call
     ) -> None:
         """Suspend for an uncaught error, before `finally` or `except Exception` undoes anything."""
-        error = find_suspending_error(handled, self.declared)
+        error = self.find_suspending_error(handled)
         if error is None:
             return
         trace = find_arrival(handled, error)
@@ -341,6 +341,20 @@ class Run:
         if not (is_collected or handlers.catch(classes, also_later=False)):
             self.suspend_for_error(error, handlers=handlers)
             raise Suspended
+
+    def find_suspending_error(self, error: BaseException) -> BaseException | None:
+        """Return the first exception within `error` that must suspend instead of undoing.
+
+        That is a bug or, if the function has undos or `undo_for`, any error that is not deliberate.
+        """
+        if (bug := find_bug(error, self.declared)) is not None:
+            return bug
+        unintended = find_unintended(error, self.declared)
+        if unintended is None or self.declared.undo_for is not None:
+            return unintended
+        records = self.journal.records
+        has_undos = any(record.is_pending_undo for record in records.values())
+        return unintended if has_undos and UNDOING not in records else None
 
     def find_mistake(self, error: BaseException) -> BaseException | None:
         """Return the first bug within `error`; a Misuse counts if failing would lose work."""
@@ -686,7 +700,7 @@ class Run:
             advice = f"After a fix, `coord job retry {job}` makes that call again"
             if child := _get_dead_job_id(error):  # a retry only reads its outcome again
                 advice = f"After a fix, use `coord job retry {child}`, then `coord job retry {job}`"
-        if self.declared.undo_for is not None and not is_mistake:
+        if not is_mistake:
             advice += f". It is not in `undo_for`; `coord job cancel {job}` runs the undos"
         if handlers is not None and handlers.may_catch_unnoticed(is_mistake=is_mistake):
             advice += f". {explain_uncaught(kind_of(error))}"

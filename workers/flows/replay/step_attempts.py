@@ -52,8 +52,9 @@ from coord.workers.flows.replay.calls import Call
 from coord.workers.flows.replay.divergence import OperatorQuestion, resolution_name
 from coord.workers.flows.replay.effects import BEGIN, Drain, Effects, Invoke, Wait
 from coord.workers.flows.replay.failures import (
-    find_suspending_error,
     has_any,
+    is_deliberate,
+    is_lasting,
     origin_of,
 )
 from coord.workers.flows.replay.handlers import (
@@ -151,9 +152,10 @@ class StepAttempts:
         return retry_time.with_retry_for(job, declared_ms) if is_declared else job
 
     def _adjust_attempt_limit(self, step: Step, record: Record, *, has_crashed: bool) -> Record:
-        """Return a record whose attempt limit follows the job's `retry_for`, after a failure."""
+        """Return a record whose attempt limit follows the job's retry period, after a failure."""
         job = self._job
-        if step.options.attempts_max or not job.retry_for_ms:
+        is_patient = job.backoff.patient and step.options.backoff is None
+        if step.options.attempts_max or not (job.retry_for_ms or is_patient):
             return replace(record, attempts_max=0, retry_until_unix_ms=0)
         attempt_limit = self._get_attempt_limit(step, record)
         attempt = record.attempts
@@ -423,16 +425,16 @@ class StepAttempts:
         # That was the last attempt. Fail the step, unless the error must suspend the function and
         # the body does not catch it.
         mistake = run.find_mistake(error)
-        suspending_error = (
-            find_suspending_error(error, run.declared) if mistake is None else mistake
-        )
+        suspending_error = run.find_suspending_error(error) if mistake is None else mistake
         handlers = run.find_handlers()
         if suspending_error is None or self._is_caught(
             call, suspending_error, handlers, is_mistake=mistake is not None
         ):
             failed_record = record if mistake is None else replace(record, is_mistake=True)
             return self._store_failure(call, failed_record)
-        record = self._store_failure(call, replace(record, status=Status.WAITING, types=b""))
+        record = self._store_failure(
+            call, replace(record, status=Status.WAITING, types=b"", is_unintended=False)
+        )
         if not self._is_at_most_once(step):  # such a step asks a person instead
             run.suspend_for_error(
                 suspending_error, origin_of(suspending_error, run.declared, call.line), handlers
@@ -481,7 +483,11 @@ class StepAttempts:
         )  # fmt: skip
         if attempts >= attempt_limit or self._is_hopeless(step, error):
             types = run.values.encode_error(error)
-            return replace(record, status=Status.FAILED, due_unix_ms=0, types=types)
+            is_intended = self._is_hopeless(step, error) or is_deliberate(error, run.declared)
+            return replace(
+                record, status=Status.FAILED, due_unix_ms=0, types=types,
+                is_unintended=not is_intended,
+            )  # fmt: skip
         after_ms = error.after_ms if isinstance(error, Retry) else None
         if after_ms is None:
             draw = random.Random(run.key(f"{call.name}/{attempts}")).random
@@ -489,6 +495,10 @@ class StepAttempts:
         elif not step.options.attempts_max:
             after_ms = max(after_ms, retry_time.wait_ms_min(self._job, attempts))
         record = replace(record, due_unix_ms=now_unix_ms + after_ms)
+        if self._job.backoff.patient and (
+            is_lasting(error, run.declared) or is_deliberate(error, run.declared)
+        ):
+            return record  # waiting does not help, so it gets no further attempts
         return self._adjust_attempt_limit(step, record, has_crashed=has_crashed)
 
     def _store_failure(self, call: Call, record: Record) -> Record:

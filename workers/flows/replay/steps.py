@@ -10,9 +10,8 @@
   order. Signals and the results of children are validated when they are read.
 """
 
-import logging
 from collections.abc import Iterable
-from functools import lru_cache, partial
+from functools import partial
 from typing import Any
 
 from msgspec.structs import replace
@@ -32,14 +31,13 @@ from coord.workers.flows.replay.effects import Effects
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.replay.step_attempts import StepAttempts
 from coord.workers.flows.source import short_hash
+from coord.workers.flows.step_options import options_only_for_jobs
 from coord.workers.flows.steps import Step
 from coord.workers.functions.context import Context
 from coord.workers.functions.function import JobType
-from coord.workers.jobs.calls.options import JobOptions
 from coord.workers.jobs.fields.tracebacks import headline
 
 OBJECTS_MAX = 1_000
-_DEFAULTS = JobOptions()
 
 
 class StepCalls:
@@ -56,8 +54,6 @@ class StepCalls:
         label = step.label if kind is Kind.STEP else f"@undo.{step.label}"
         run = self._run
         call = run.identify(kind, label, None)
-        if isinstance(step.function, JobType) and getattr(run.declared.app, "strict", False):
-            _warn_of_ignored_options(step.function, step, call.line)
         if step.options.key:
             call.keyed_function = step.distinct_name
         else:
@@ -79,6 +75,9 @@ class StepCalls:
         if objects:
             call.hint = run.keyed(short_hash(b"".join(map(self._hash_initial_state, objects))))
         call.may_read_key = step.may_read_key(objects)
+        # A call that an earlier release has recorded stays valid.
+        if (job := step.job_type) and run.matcher.find(task_calls, call) is None:
+            _check_can_be_step(job, call.line)
         return run.match(task_calls, call)
 
     def _hash_defaults(self, step: Step, names: Iterable[str]) -> dict[str, bytes | None]:
@@ -138,6 +137,7 @@ class StepCalls:
         message = f"step {name} at {record.line} failed{tried}: {line}"
         error = StepFailed(message, name, record.error_kind, record.attempts)
         error._is_mistake = record.has_mistake
+        error._is_unintended = record.is_unintended
         if line != trace:
             error.add_note(trace)
         if record.types:
@@ -145,22 +145,10 @@ class StepCalls:
         raise run.trail.recorded(error, call.name)
 
 
-def _warn_of_ignored_options(job: JobType[..., Any], step: Step, line: str) -> None:
-    """Warn if a job function that is called as a step has options that only a job obeys."""
-    options = job.default_options
-    has_own_attempts = options.attempts_max != _DEFAULTS.attempts_max or options.retry_for_ms
-    ignored = []
-    if options.limits or options.order:
-        ignored.append("limits")
-    if has_own_attempts and step.options.attempts_max is None:
-        ignored.append("attempts")
-    if ignored:
-        _warn_once(
-            f"{job.name} runs as a step at {line}, which ignores the job's {' and '.join(ignored)};"
-            f" enqueue it as a child job instead, or pass {job.name}.function to ignore them"
+def _check_can_be_step(job: JobType[..., Any], line: str) -> None:
+    """Raise Misuse if a job function declares an option that a step would drop."""
+    if options := options_only_for_jobs(job.default_options):
+        raise misuse(
+            f"{job.name} runs as a step at {line}, which cannot apply its {' and '.join(options)}; "
+            f"enqueue it as a child job instead, or pass {job.name}.function to ignore its options"
         )
-
-
-@lru_cache(1024)
-def _warn_once(message: str) -> None:
-    logging.getLogger("coord.workers").warning("%s", message)

@@ -41,7 +41,9 @@ _LOWEST = tuple(least for least, _ in _BOUNDS.values())
 _HIGHEST = tuple(most for _, most in _BOUNDS.values())
 _INT = {int}
 _NO_HEADERS: object = {}
-DEFAULT_BACKOFF = Backoff()  # needs no check
+ATTEMPTS_DEFAULT = 5
+PLAIN_BACKOFF = Backoff()  # for a job that states its attempts or its retry period
+DEFAULT_BACKOFF = Backoff(max_ms=3_600_000, patient=True)
 
 
 def check_whole(name: str, number: object, least: int, most: int) -> None:
@@ -88,7 +90,7 @@ def check_backoff(backoff: object) -> None:
     Raises:
         Misuse: a value is not a number, or out of range.
     """
-    if backoff is DEFAULT_BACKOFF:
+    if backoff is DEFAULT_BACKOFF or backoff is PLAIN_BACKOFF:
         return
     if not isinstance(backoff, Backoff):
         detail = f"backoff {backoff!r:.100}: must be a Backoff"

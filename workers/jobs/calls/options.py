@@ -18,9 +18,11 @@ from attrs import field, frozen
 from coord.aliases import ALIAS, Aliases, Duration, alias_of, aliased, resolved_names, unit_of
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.workers.jobs.calls.checks import (
+    ATTEMPTS_DEFAULT,
     ATTEMPTS_MAX,
     DEFAULT_BACKOFF,
     JOB_LIMITS_MAX,
+    PLAIN_BACKOFF,
     TAGS_MAX,
     UNIX_MS_MAX,
     check_backoff,
@@ -105,6 +107,11 @@ class Unique(_UniqueAliases):
             raise Misuse(
                 f"key {self.key!r:.100} must be a str or a function", ErrorCode.INVALID_OPTION
             )
+
+    @property
+    def applies_to_schedules(self) -> bool:
+        """Whether a scheduled job needs the key. Each run has its own job, which no call joins."""
+        return self.policy is not WhenTaken.DEBOUNCE and not self.per_run
 
 
 BUILD_UNIQUE = Unique(policy="debounce")
@@ -202,10 +209,10 @@ class JobOptions:
         ),
     )
     attempts_max: int = field(
-        default=5,
+        default=ATTEMPTS_DEFAULT,
         metadata=_option_metadata(
             "Maximum number of attempts, including the first.",
-            "5",
+            "as many as fit into 6 hours; 5 for a bug, or with another backoff",
             "--max-attempts",
             check=partial(check_whole, "max_attempts", least=1, most=ATTEMPTS_MAX),
         ),
@@ -214,7 +221,8 @@ class JobOptions:
         default=DEFAULT_BACKOFF,
         metadata=_option_metadata(
             "How long to wait between attempts.",
-            "1 s, doubled each time, at most 10 min, 20 % jitter",
+            "1 s, doubled each time, at most 1 h (10 min with max_attempts or retry_for), 20 % "
+            "jitter",
             check=check_backoff,
             from_dict=Backoff,
         ),
@@ -323,9 +331,9 @@ class JobOptions:
     latest_wins: bool = field(
         default=False,
         metadata=_option_metadata(
-            "Never let an older job of a partition overwrite a newer one.",
-            "False",
-            "--latest-wins",
+            "True if a job replaces the data of its partition, False if it adds to it.",
+            "required with partition",
+            "--latest-wins/--no-latest-wins",
             check=_check_is_bool,
         ),
     )
@@ -342,6 +350,11 @@ class JobOptions:
             raise Misuse("soft_limit is greater than hard_limit", ErrorCode.INVALID_OPTION)
         if self.at is not None and self.delay_ms:
             raise Misuse("delay and at are mutually exclusive", ErrorCode.INVALID_OPTION)
+        if self.backoff.patient and (self.retry_for_ms or self.attempts_max != ATTEMPTS_DEFAULT):
+            if self.backoff != DEFAULT_BACKOFF:
+                detail = "a patient backoff cannot be combined with max_attempts or retry_for"
+                raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            object.__setattr__(self, "backoff", PLAIN_BACKOFF)
         if self.retry_for_ms:
             if (count := attempts_within(self.retry_for_ms, self.backoff)) > ATTEMPTS_MAX:
                 detail = f"retry_for needs more than {ATTEMPTS_MAX} attempts; give the backoff"
@@ -358,6 +371,14 @@ class JobOptions:
         overrides = resolve_options(changes)
         if self.retry_for_ms and overrides.keys() & {"attempts_max", "retry_for_ms"}:
             del values["attempts_max"], values["retry_for_ms"]  # either replaces both
+        if "attempts_max" in overrides and self.backoff.patient:
+            values["backoff"] = PLAIN_BACKOFF
+        if overrides.get("partition") and not self.partition and "latest_wins" not in overrides:
+            raise Misuse(
+                f"partition {overrides['partition']!r:.100} needs latest_wins. Pass True if a job "
+                "replaces the data of its partition, or False if it adds to it",
+                ErrorCode.INVALID_OPTION,
+            )
         new_options = JobOptions(**values | overrides)
         if new_options.attempts_max != overrides.get("attempts_max", new_options.attempts_max):
             raise Misuse(

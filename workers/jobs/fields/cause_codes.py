@@ -18,6 +18,7 @@ WITHOUT_UNDO = "without_undo"
 REPLACED = "replaced"
 WAITING_FOR_JOB = "waiting_for_job"
 WAITING_FOR_WORK = "waiting_for_work"  # that an attempt has left running
+DELIBERATE = "deliberate"  # the child of a durable function has failed on purpose
 OTHER = "other"
 
 LOSSES = (WORKER_LOST, WORKER_LOST_UNCOUNTED)

@@ -13,6 +13,8 @@ RELEASES = {7: "0.11.0", 8: "0.12.0"}
 """The first release of each level that can run beside this one."""
 OLDEST_LEVEL = min(RELEASES)
 NEWEST_LEVEL = max(RELEASES)
+DEFAULTS_LEVEL = 8
+"""From this level on, schedules can merge their times, and definitions can have patient jobs."""
 
 
 @frozen

@@ -2,6 +2,7 @@
 
     group/@partition/Q/date/NAME/NUMBER   a job whose partition has a date    value: PartitionState
     group/@partition/Q/time/NAME/NUMBER   a job whose partition has a time    value: PartitionState
+    group/@partition/Q/date/NAME/!NUMBER  (or time) marks a failed job that adds to its partition
     group/@partition/Q/version/NAME       its last data version; see `partition_versions`
     group/@partition/Q/duplicate/NAME     its last job that changed nothing   value: NUMBER
     group/@partition/Q/declared           a function of this queue has the `partition` option
@@ -12,11 +13,14 @@ A record is written in the same transaction that enqueues, ends or retries its j
 depend on the job's result, so it also works with `result_ttl=0`. Q is the queue in which the job
 was enqueued, and NUMBER is its id without the queue and priority. Moving a job changes neither.
 
+Without `latest_wins`, each job adds to its partition, so no newer job makes up for a failed one.
+Its mark says so. Marks sort first, which keeps 0.11.0 from taking one for the newest record.
+
 With `latest_wins`, after a correction is enqueued, the older job:
 
 - is running, or has not started yet: it gets one attempt, and then the correction runs.
 - is waiting for a retry: at the time of that retry, it is cancelled and the correction runs. With
-  the default backoff, that takes at most 10 minutes.
+  the default backoff, that takes at most an hour.
 - is dead: the correction runs immediately. Retrying the dead job raises `NotReplayable`, even with
   `force`.
 - returns through `queue uncancel` or `pipeline retry`: it is cancelled before it starts. To
@@ -39,6 +43,8 @@ from coord.workers.jobs.fleet.functions import KnownFunctions
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
+
+_MARK = b"/!"
 
 
 class PartitionState(Enum):
@@ -114,12 +120,30 @@ def record_end(places: Places, job_id: JobId, job: Job, state: State) -> TxnOp:
     if state is State.CANCELLED:
         return delete_record(places, job_id, job)
     outcome = PartitionState.SUCCEEDED if state is State.DONE else PartitionState.FAILED
-    return ops.put(record_key(places, job_id, job), outcome.value)
+    key = record_key(places, job_id, job)
+    if job.latest_wins or outcome is PartitionState.SUCCEEDED:
+        return ops.put(key, outcome.value)
+    return ops.txn((), [ops.put(key, outcome.value), ops.put(mark_key(key), outcome.value)])
 
 
 def delete_record(places: Places, job_id: JobId, job: Job) -> DeleteRange:
     """Return the operation after which a job no longer counts for its partition."""
     return ops.delete(record_key(places, job_id, job))
+
+
+def delete_mark(places: Places, job_id: JobId, job: Job) -> DeleteRange:
+    """Return the operation for a failed job that is retried or deleted; see `mark_key`."""
+    return ops.delete(mark_key(record_key(places, job_id, job)))
+
+
+def mark_key(record: bytes) -> bytes:
+    """Return the key which says that no newer job makes up for the failure of a record's job."""
+    return _MARK.join(record.rsplit(b"/", 1))
+
+
+def is_mark(key: bytes) -> bool:
+    """Tell whether a key among the records of a partition is a `mark_key`."""
+    return key.startswith(_MARK, key.rindex(b"/"))
 
 
 def delete_version(places: Places, job_id: JobId, job: Job) -> DeleteRange:

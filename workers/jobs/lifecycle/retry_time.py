@@ -1,4 +1,4 @@
-"""Turns the time of `retry_for` into attempts, one failure at a time. No I/O.
+"""Turns a retry period into attempts, one failure at a time. No I/O.
 
 Everything else asks only `attempts_max`, so a job knows its last attempt before that begins. It
 starts as the number of attempts that fill the time with the waits of the backoff. Each failure
@@ -16,52 +16,91 @@ corrects it by the clock, and each crash lowers it, because crashes follow witho
 Schedules and pipeline stages take these options from the function's declaration, or from
 `job.options(...)` on their call. If you edit a schedule's `backoff`, it keeps its retry period. If
 you edit its `max_attempts`, that number replaces the period.
+
+A job that states no retry option is *patient*. It starts with five attempts. For six hours, each
+failure that may pass leaves it five more. A bug or a crash adds none, so five of those in a row are
+fatal. Patience ends earlier when the job expires, or at the time that its schedule has set. A
+worker of 0.11.0 adds no attempts.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 import msgspec
 from msgspec.structs import replace
 
-from coord.workers.jobs.calls.checks import ATTEMPTS_MAX
+from coord.workers.jobs.calls.checks import ATTEMPTS_DEFAULT, ATTEMPTS_MAX, PLAIN_BACKOFF
 from coord.workers.jobs.fleet.functions import Parameters
-from coord.workers.jobs.job import Job, attempts_within
+from coord.workers.jobs.job import Backoff, Job, attempts_within, wait_ms
 from coord.workers.jobs.run_info import run_of
 
 CRASHES_MAX = 5  # in a row
 EXTRA_WAIT_MS = 1_000
+PATIENCE_MS = 6 * 3_600_000
+
+
+def is_timed(job: Job) -> bool:
+    """Tell whether a job is retried for a period, so that its `attempts_max` is an estimate."""
+    return job.retry_for_ms > 0 or job.backoff.patient
+
+
+def is_beyond_plain_attempts(job: Job, attempt: int) -> bool:
+    """Tell whether only patience keeps a job alive after a failed attempt, which is reported."""
+    return job.backoff.patient and attempt >= ATTEMPTS_DEFAULT
+
+
+def without_patience(backoff: Backoff) -> Backoff:
+    """Return the backoff with which a job gets no more than its `attempts_max`."""
+    return PLAIN_BACKOFF if backoff.patient else backoff
 
 
 def by_backoff(job: Job) -> int:
     """Return the maximum attempts that `retry_for` and the backoff give, or `attempts_max`."""
     if not job.retry_for_ms:
-        return job.attempts_max
+        return ATTEMPTS_DEFAULT if job.backoff.patient else job.attempts_max
     return min(attempts_within(job.retry_for_ms, job.backoff), ATTEMPTS_MAX)
 
 
 def wait_ms_min(job: Job, attempt: int) -> int:
     """Return the shortest retry delay that a job may choose after a failed attempt.
 
-    Without a minimum, a job could fail at full speed for the whole of `retry_for`.
+    Without a minimum, a job could fail at full speed for the whole of its retry period.
     """
+    if is_beyond_plain_attempts(job, attempt):
+        return wait_ms(job.backoff, attempt, lambda: 1.0)
     is_extra = job.retry_for_ms and attempt >= by_backoff(job)
     return min(job.backoff.base_ms, EXTRA_WAIT_MS) if is_extra else 0
+
+
+def backoff_wait_ms(job: Job, attempt: int, now_unix_ms: int, draw: Callable[[], float]) -> int:
+    """Return the wait after a failed attempt. A patient job waits no longer than its patience."""
+    full_ms = wait_ms(job.backoff, attempt, draw)
+    if is_beyond_plain_attempts(job, attempt):
+        return min(full_ms, max(0, _retry_end_unix_ms(job, attempt, now_unix_ms) - now_unix_ms))
+    return full_ms
+
+
+def _retry_end_unix_ms(job: Job, attempt: int, now_unix_ms: int) -> int:
+    """Return the end of the retry period, which begins with the first failure."""
+    if attempt > 1 and job.retry_until_unix_ms:
+        return job.retry_until_unix_ms
+    if job.retry_for_ms:
+        return now_unix_ms + job.retry_for_ms
+    ends = (now_unix_ms + PATIENCE_MS, job.expires_unix_ms, job._patience_end_unix_ms)
+    return min(filter(None, ends))
 
 
 def after_failure(job: Job, attempt: int, now_unix_ms: int, due_unix_ms: int) -> Job:
     """Return the job with `attempts_max` and its retry deadline updated after a failure.
 
-    The next attempt is the last if it is due at or after the end of `retry_for`.
+    The next attempt is the last if it is due at or after the end of the retry period.
     """
-    if not job.retry_for_ms:
+    if not is_timed(job):
         return job
-    if attempt > 1 and job.retry_until_unix_ms:
-        until_unix_ms = job.retry_until_unix_ms
-    else:
-        until_unix_ms = now_unix_ms + job.retry_for_ms
+    until_unix_ms = _retry_end_unix_ms(job, attempt, now_unix_ms)
     # Leave room for crashes, because a crash never raises the maximum.
     with_crashes = max(attempt + CRASHES_MAX, by_backoff(job))
-    attempts_max = attempt + 1 if due_unix_ms >= until_unix_ms else with_crashes
+    last_attempt = attempt + 1 if job.retry_for_ms else max(attempt + 1, ATTEMPTS_DEFAULT)
+    attempts_max = last_attempt if due_unix_ms >= until_unix_ms else with_crashes
     return replace(
         job, attempts_max=min(attempts_max, ATTEMPTS_MAX), retry_until_unix_ms=until_unix_ms
     )
@@ -78,8 +117,8 @@ def after_crash(job: Job, attempt: int) -> Job:
 
 
 def restart_retry_window(job: Job) -> Job:
-    """Return the job with its full `retry_for` time again, when its attempts are reset."""
-    if not job.retry_for_ms:
+    """Return the job with its full retry period again, when its attempts are reset."""
+    if not is_timed(job):
         return job
     return replace(job, attempts_max=by_backoff(job), retry_until_unix_ms=0)
 
@@ -87,12 +126,13 @@ def restart_retry_window(job: Job) -> Job:
 def with_retry_for(job: Job, retry_for_ms: int) -> Job:
     """Set `retry_for_ms` on an untried job if it matches `attempts_max`; else clear it."""
     candidate = replace(job, retry_for_ms=retry_for_ms)
-    return candidate if by_backoff(candidate) == job.attempts_max else replace(job, retry_for_ms=0)
+    is_matching = by_backoff(candidate) == job.attempts_max and not job.backoff.patient
+    return candidate if is_matching else replace(job, retry_for_ms=0)
 
 
 def may_be_declared(job: Job) -> bool:
     """Tell whether a job comes from a schedule or pipeline, and has no `retry_for` yet."""
-    return not job.retry_for_ms and bool(job.is_staged or run_of(job))
+    return not is_timed(job) and bool(job.is_staged or run_of(job))
 
 
 def apply_declared_retry_for(job: Job, functions: Mapping[str, Parameters]) -> Job:

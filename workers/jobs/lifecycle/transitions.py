@@ -551,6 +551,7 @@ def replay(
     operations += order.build_reenter_line_ops(places, job_id, job)
     if job.partition:
         operations.append(partition_records.record_retry(places, job_id, job))
+        operations.append(partition_records.delete_mark(places, job_id, job))
     operations += record_job_outcome(places, job_id, job, None)
     if kv.key.startswith(queue_keys.dead):
         operations += build_unindex_error_ops(places, job_id, job, State.DEAD)
@@ -583,6 +584,7 @@ def purge_dead(places: Places, job_id: JobId, kv: KeyValue, job: Job | None) -> 
     if job is not None:
         if job.partition:
             operations.append(partition_records.delete_record(places, job_id, job))
+            operations.append(partition_records.delete_mark(places, job_id, job))
         if job.group and not (job.is_staged or job.has_parent):  # owners delete their groups
             operations.append(ops.delete(places.group_ended(job.group) + job_id.encode()))
         if job.is_durable:

@@ -102,6 +102,7 @@ def put_back(
         operations.append(ops.delete(places.group_kept(job.group) + encoded_id))
     if job.partition:
         operations.append(partition_records.record_retry(places, job_id, job))
+        operations.append(partition_records.delete_mark(places, job_id, job))
     operations += record_job_outcome(places, job_id, job, None)
     return PendingTxn(compare, tuple(operations))
 

@@ -17,7 +17,7 @@ The effect of a new call, by the state of the existing job:
 - ready, or parked (for example, waiting for a limit): the same, but the job keeps its position in
   the queue.
 - running: a second job is enqueued, and later calls are merged into it. It does not start while the
-  first job is running.
+  first job is running. If the first job fails, it is cancelled instead of being retried.
 """
 
 from collections.abc import Sequence
@@ -31,10 +31,11 @@ from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.admission.limit_units import units_of
+from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.fillings import digest_in
 from coord.workers.jobs.fields.limit_names import rule_names
 from coord.workers.jobs.fields.names import BUILT_IN_LIMITS, DEBOUNCE_LIMITS
-from coord.workers.jobs.fields.owners import with_owners
+from coord.workers.jobs.fields.owners import new_entry, with_owners
 from coord.workers.jobs.job import Job, JobId, encode_job
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import Places
@@ -52,6 +53,8 @@ from coord.workers.jobs.lifecycle.transitions import (
 )
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.states import State
+
+SUPERSEDED = "superseded by a newer call with its debounce key"
 
 
 class _Costing(msgspec.Struct):
@@ -196,6 +199,22 @@ def join(
         operations += [ops.delete(kv.key), *build_timer_ops(DueKind.RUN, waiting.due_unix_ms, 0)]
         operations += into_line(places, job_id, job, queue_limited=is_queue_limited)
     return PendingTxn(tuple(compare), tuple(operations))
+
+
+def build_supersede_ops(places: Places, job_id: JobId, job: Job) -> list[TxnOp]:
+    """Build the operations that keep the retry of a debounced job from following a newer call.
+
+    If a newer call has the key, the retry is cancelled. Otherwise the job keeps or regains the key,
+    so that later calls join it. A stage or a parent needs the outcome of its own job, and no newer
+    call overtakes a durable function.
+    """
+    if not is_debounced(job) or job.is_staged or job.has_parent or job.is_durable:
+        return []
+    own_key = _unique_entry_key(places, job_id, job)
+    take_key = ops.put(own_key, new_entry(digest_in(job.key_filling), job.group))
+    request = cause_codes.encode_cancel_request(SUPERSEDED, cause_codes.OTHER)
+    cancel = ops.txn([ops.missing(own_key)], [ops.put(places.cancel(job_id), request)])
+    return [ops.txn([ops.missing(places.unique(job.unique), prefix=True)], [take_key], [cancel])]
 
 
 def release_key(places: Places, job_id: JobId, job: Job) -> PendingTxn:

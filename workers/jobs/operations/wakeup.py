@@ -32,7 +32,7 @@ async def build_resume_txn(
     """Build the transaction that returns a delayed or dead job to its queue.
 
     For a job in any other state, the transaction only checks that the job is unchanged. With
-    `with_key`, a dead durable function takes its unique key back.
+    `with_key`, a dead job takes its unique key back.
 
     Raises:
         NotReplayable: the job needs its unique key, which another job has taken.

@@ -1,7 +1,7 @@
 """Finding a job by its unique key, such as the number of an order.
 
 A job frees its unique key when it ends. A durable function then leaves an entry under ``holder/``,
-so that it can be found for as long as its outcome is kept. If it runs again, it takes the key back.
+so that it can be found for as long as its outcome is kept. A retried job takes its key back.
 """
 
 from msgspec.structs import replace
@@ -12,6 +12,7 @@ from coord.protocol.requests import SortOrder
 from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.fields.fillings import clashes, digest_in, template_in
+from coord.workers.jobs.fields.headers import SCHEDULE_RULE
 from coord.workers.jobs.fields.owners import new_entry
 from coord.workers.jobs.fields.templates import args_clash
 from coord.workers.jobs.interfaces import JobClient
@@ -69,16 +70,13 @@ async def build_replay_txn(
     job: Job,
     expires_unix_ms: int = 0,
 ) -> PendingTxn:
-    """Build the transaction that replays a job; a durable job takes its unique key back.
+    """Build the transaction that replays a job, which takes its unique key back.
 
     Raises:
         NotReplayable: another job has the key now.
     """
     key_txn = PendingTxn((), ())
-    # Anyone who may write to a queue can name any unique key in a job. Only the holder entry proves
-    # that this job really held the key.
-    keys = FlowKeys(places, job_id)
-    if job.unique and job.is_durable and (await client.get(keys.holder(job.unique))).kvs:
+    if job.unique and await _needs_key_again(client, places, job_id, job):
         unique_prefix = places.unique(job.unique)
         unique_entry = only(await client.get(unique_prefix, prefix=True, limit=1))
         if unique_entry is None:  # also its window, if it had one, is over
@@ -90,10 +88,22 @@ async def build_replay_txn(
             key_txn = PendingTxn((ops.missing(unique_prefix, prefix=True),), (entry,))
         elif (holder := key_holder(unique_prefix, unique_entry)) == job_id:
             key_txn = PendingTxn((ops.exists(unique_entry.key),), ())
-        else:
+        elif job.is_durable or not clashes(  # a holder with other values is no duplicate
+            job.key_filling, digest_in(unique_entry.value.decode(errors="replace"))
+        ):
             raise NotReplayable(f"the unique key of job {job_id} is now taken by job {holder}")
     limit = await client.get(places.queue(job_id.queue).limit)
     replay_txn = transitions.replay(
         places, job_id, kv, job, queue_limited=bool(limit.kvs), expires_unix_ms=expires_unix_ms
     )
     return PendingTxn((*replay_txn.compare, *key_txn.compare), (*replay_txn.ops, *key_txn.ops))
+
+
+async def _needs_key_again(client: JobClient, places: Places, job_id: JobId, job: Job) -> bool:
+    """Tell whether the retry of a job with a unique key must have that key."""
+    if job.is_durable:
+        # Anyone who may write to a queue can name any unique key in a job, and a durable function
+        # could keep it for years. Only the holder entry proves that it really held the key.
+        return bool((await client.get(FlowKeys(places, job_id).holder(job.unique))).kvs)
+    # A stage or a parent needs its own job. The key of a run belongs to the overlap policy.
+    return not (job.is_staged or job.has_parent or SCHEDULE_RULE in job.headers)

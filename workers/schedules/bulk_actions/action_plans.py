@@ -49,7 +49,7 @@ from coord.workers.schedules.manual_runs.lookup import known_schedule
 from coord.workers.schedules.manual_runs.run_arguments import Day, span
 from coord.workers.schedules.occurrences.rescheduling import OccurrenceChange
 from coord.workers.schedules.pauses import gaps, stops
-from coord.workers.schedules.schedule import FOR_GOOD, Once, Overlap, Schedule
+from coord.workers.schedules.schedule import FOR_GOOD, Once, Schedule
 from coord.workers.schedules.scheduler.firing import unchanged
 from coord.workers.schedules.scheduler.pending_intervals import count_owed
 from coord.workers.schedules.scheduler.stored_form import decode_state
@@ -267,7 +267,7 @@ class Planner:
         kv = only(await self.context.client.get(self.context.places.state(plan.name)))
         if kv and (state := decode_state(kv.value, old.rule)):
             count = count_owed(state)
-            if old.overlap is Overlap.QUEUE_ALL:
+            if old.owes_all:
                 count += count_due_times(old.rule, state.settled_unix_ms, now)
             warnings += [f"pending runs that start now: {count}"] if count else []
         return evolve(plan, warnings=tuple(warnings))

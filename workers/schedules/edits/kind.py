@@ -10,6 +10,7 @@ from coord.errors import ErrorCode, Misuse
 from coord.workers.codecs.params import decode_run_params
 from coord.workers.codecs.type_notes import unseal_note_headers
 from coord.workers.functions.catalog import Catalog
+from coord.workers.jobs.calls.checks import DEFAULT_BACKOFF
 from coord.workers.jobs.fields.encoded import SEAL, is_encoded, marks_of, split_encoded
 from coord.workers.jobs.fields.type_notes import NOTE_HEADER, notes_in_headers
 from coord.workers.jobs.lifecycle import retry_time
@@ -23,7 +24,7 @@ from coord.workers.schedules.edits.edits import EditAuthor, EditContext, report_
 from coord.workers.schedules.edits.history import pauses_in_force, read_history
 from coord.workers.schedules.job_settings import JOB_OPTIONS, readable_args, without_declared_retry
 from coord.workers.schedules.pauses.stops import with_pause
-from coord.workers.schedules.schedule import FOR_GOOD, Schedule, decode, encode
+from coord.workers.schedules.schedule import FOR_GOOD, Overlap, Schedule, decode, encode
 from coord.workers.schedules.settings import MAPPINGS, WHEN, settings_of, with_settings
 
 # A field that is merged like a setting, but is not one: `build` applies it to the job separately.
@@ -120,10 +121,10 @@ class ScheduleKind(Kind[Schedule]):
         check_schedule(schedule)
         return schedule
 
-    def fitted(self, value: Schedule) -> Schedule:
-        """Return the schedule without a `retry_for` that its function already declares."""
+    async def fitted(self, value: Schedule) -> Schedule:
+        """Return the schedule for this space, without a `retry_for` that its function declares."""
         declared = self.catalog.options(value.job.name) if value.job.retry_for_ms else None
-        return without_declared_retry(value, declared)
+        return await self.context.for_format_level(without_declared_retry(value, declared))
 
     def groups(self, stored: Fields, declared: Fields) -> Iterable[Collection[str]]:
         """Yield the fields that merge as a unit, so that unlike rules or jobs are not mixed."""
@@ -131,9 +132,12 @@ class ScheduleKind(Kind[Schedule]):
             if field_name.startswith(_NOTE_FIELD):
                 yield Attachment(f"args.{field_name.removeprefix(_NOTE_FIELD)}", field_name)
         yield ("holidays", "working_days", "days_off")
+        if Overlap.MERGE in (stored.get("overlap"), declared.get("overlap")):
+            yield ("overlap", "catch_up", "catch_up_ms")
         if stored.keys() & WHEN != declared.keys() & WHEN:
             yield WHEN
-        if _RETRY_FOR in stored or _RETRY_FOR in declared:
+        is_patient = DEFAULT_BACKOFF in (stored.get("backoff"), declared.get("backoff"))
+        if _RETRY_FOR in stored or _RETRY_FOR in declared or is_patient:
             yield (_RETRY_FOR, "attempts_max", "backoff")
         if stored.get("job") != declared.get("job"):
             job_fields = ("job", "pipeline", "args", _RETRY_FOR, *JOB_OPTIONS)

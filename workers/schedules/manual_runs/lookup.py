@@ -14,7 +14,6 @@ from coord.workers.schedules.edits.history import Version, read_history
 from coord.workers.schedules.manual_runs.run_arguments import Day, invalid_option_error, period
 from coord.workers.schedules.schedule import (
     BACKFILL_MAX,
-    Overlap,
     Schedule,
     ScheduleState,
 )
@@ -70,7 +69,7 @@ def timeline_of(
 ) -> Timeline:
     """Return the scheduled times that a schedule with these edits and runs has had."""
     versions = [
-        RuleVersion(edited.rule, version.edit.at_unix_ms, edited.overlap is Overlap.QUEUE_ALL)
+        RuleVersion(edited.rule, version.edit.at_unix_ms, edited.owes_all)
         for version in history
         if (edited := version.edit.schedule)
     ]

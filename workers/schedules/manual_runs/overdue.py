@@ -11,7 +11,7 @@ from coord.protocol.requests import TxnOp
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.occurrences.series import Series
 from coord.workers.schedules.pauses.stops import is_paused
-from coord.workers.schedules.schedule import CatchUp, Cause, Overlap, ScheduleState
+from coord.workers.schedules.schedule import CatchUp, Cause, ScheduleState
 from coord.workers.schedules.scheduler.firing import build_deadline_ops, build_miss_ops
 from coord.workers.schedules.scheduler.pending_intervals import interval_of
 from coord.workers.schedules.scheduler.plan import Plan
@@ -42,7 +42,7 @@ def find_overdue(series: Series) -> int | None:
     if latest is None or not is_overdue(series, latest):
         return None
     after = series.state.settled_unix_ms
-    if schedule.overlap is not Overlap.QUEUE_ALL:
+    if not schedule.runs_however_late:
         if schedule.catch_up is CatchUp.LATEST:
             return latest
         after = max(after, now_unix_ms - schedule.catch_up_ms - schedule.jitter_ms - 1)

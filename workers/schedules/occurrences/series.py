@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from coord.workers.schedules.occurrences.ledger import Ledger
 from coord.workers.schedules.pauses.gaps import gaps_of, is_skipped, moves_of, without_stops
-from coord.workers.schedules.schedule import Edit, Occurrence, Overlap, Schedule, ScheduleState
+from coord.workers.schedules.schedule import Edit, Occurrence, Schedule, ScheduleState
 from coord.workers.schedules.scheduler.pending_intervals import is_owed
 from coord.workers.schedules.scheduler.plan import is_settled_ahead
 from coord.workers.timetable.calendar import Gap
@@ -57,8 +57,8 @@ class Series:
 
     @property
     def is_load(self) -> bool:
-        """Whether it is a data load, which needs every interval: a pipeline or queue_all."""
-        return self.schedule.overlap is Overlap.QUEUE_ALL or self.schedule.pipeline is not None
+        """Whether it is a data load, which needs every interval: a pipeline, or see `owes_all`."""
+        return self.schedule.owes_all or self.schedule.pipeline is not None
 
     def at(self, due: int) -> Occurrence:
         """Return the occurrence that is scheduled at a time, assuming that there is one."""
@@ -149,7 +149,7 @@ class Series:
     def is_undecided(self, due: int) -> bool:
         """Tell whether the time of an occurrence has come, but the steward has not seen it yet."""
         schedule = self.schedule
-        if schedule.paused and schedule.overlap is not Overlap.QUEUE_ALL:
+        if schedule.paused and not schedule.owes_all:
             return False
         return self.state.settled_unix_ms < due <= self.now_unix_ms and is_due(schedule.rule, due)
 
@@ -159,7 +159,7 @@ class Series:
             return False
         if due in self._runs or self.ledger.at(due).ran_unix_ms == due or is_owed(self.state, due):
             return True
-        return self.schedule.overlap is Overlap.QUEUE_ALL and self.is_undecided(due)
+        return self.schedule.owes_all and self.is_undecided(due)
 
     def _past_due_times(self) -> Iterator[int]:
         """Yield the past scheduled times under the rule that applied to each, latest first."""

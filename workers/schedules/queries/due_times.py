@@ -28,6 +28,7 @@ from coord.workers.schedules.scheduler.pending_intervals import is_owed
 from coord.workers.timetable.days import first_due_times
 from coord.workers.timetable.intervals import Interval
 from coord.workers.timetable.rules import Rule
+from coord.workers.timetable.timeline import owes_all
 from coord.workers.timetable.times import is_due, is_in_pause, late_skips
 
 Outcome: TypeAlias = Literal["planned", "paused", "skipped", "moved", "missed"] | RunStatus
@@ -70,6 +71,7 @@ class Timing(msgspec.Struct, frozen=True, gc=False):
 
     rule: Rule
     overlap: Overlap = Overlap.SKIP
+    covers: str = ""
     paused: bool = False
     job: Named = Named()
     pipeline: Named | None = None
@@ -421,12 +423,14 @@ def _explain_time_without_run(
     if version_at_due is not current and _was_skipped_late(past, due):
         return version_at_due, "skipped", ""
     if due > state.settled_unix_ms and current.timing:
-        if current.timing.overlap is Overlap.QUEUE_ALL and current.timing.paused:
+        if current.timing.paused and owes_all(current.timing.overlap.value, current.timing.covers):
             return current, "paused", "it will run when the schedule is resumed"
         return current, "paused" if current.timing.paused else "planned", ""
     if due <= past.forgotten_unix_ms and not version_at_due.timing.paused:
         return version_at_due, "unknown", _FORGOTTEN
     if version_at_due.timing.paused:
         return version_at_due, "paused", ""
+    if version_at_due.timing.overlap is Overlap.MERGE:
+        return version_at_due, "skipped", "it was merged into a later run"
     causes = [_LATE] * bool(state.missed) + [_OVERLAPPED] * bool(state.skipped)
     return version_at_due, "missed", ", or ".join(causes)

@@ -180,7 +180,7 @@ class ScheduleCache:
         self._queues[name] = schedule.queue
         self._spec_revisions[name] = kv.mod_revision
         self._on_edit(name, schedule)
-        if schedule.overlap in (Overlap.QUEUE, Overlap.QUEUE_ALL, Overlap.CANCEL_OLD):
+        if schedule.overlap not in (Overlap.SKIP, Overlap.ALLOW):
             self._queueing_schedules.add(name)
         self._request_check(name)
 

@@ -125,7 +125,7 @@ async def _build_check_txn(job_space: JobSpace, places: SchedulePlaces, kv: KeyV
     if schedule is None or deadline.kind not in schedule.deadlines:
         return deletion
     firings = await read_firings(job_space.client, places, name, deadline.runs_before)
-    matching_runs = [fired for fired in firings if fired.firing.due_unix_ms == deadline.due_unix_ms]
+    matching_runs = [fired for fired in firings if fired.firing.includes(deadline.due_unix_ms)]
     runs = await read_runs(job_space, schedule, matching_runs)
     if not (why := await _explain_miss(job_space, deadline, runs)):
         return deletion

@@ -450,7 +450,23 @@ def job_of(known: ScheduleSnapshot, fire: Interval, now_unix_ms: int, *, overlap
         limits=limits,
         needs_hooks=True,
         headers=job.headers | {SCHEDULE_RULE: rule_header(schedule.rule)} | jitter_header,
+        _patience_end_unix_ms=_patience_end_unix_ms(schedule, fire, now_unix_ms),
     )
+
+
+def _patience_end_unix_ms(schedule: Schedule, interval: Interval, now_unix_ms: int) -> int:
+    """Return when the default retries of a run's job end; 0 if they take their usual time.
+
+    They end at the next scheduled time, unless no later run does the work of this one. A schedule
+    that drops late runs also drops late retries.
+    """
+    if not schedule.job.backoff.patient or schedule.owes_all:
+        return 0
+    ends = [] if interval.is_for_the_past else [next_due(schedule.rule, now_unix_ms)]
+    if not schedule.runs_however_late:
+        start_unix_ms = now_unix_ms if interval.is_requested else interval.due_unix_ms
+        ends.append(start_unix_ms + schedule.jitter_ms + schedule.catch_up_ms)
+    return min(filter(None, ends), default=0)
 
 
 def _run_tags(schedule: Schedule, interval: Interval) -> tuple[str, ...]:

@@ -11,11 +11,11 @@ from attrs import frozen
 
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.run_info import RunStatus, local_time
-from coord.workers.schedules.schedule import Overlap, StartedId
+from coord.workers.schedules.schedule import StartedId
 from coord.workers.schedules.scheduler.firing import ScheduleSnapshot
 from coord.workers.schedules.scheduler.pending_intervals import is_owed, pending_backfill_intervals
 from coord.workers.schedules.scheduler.runs import read_runs
-from coord.workers.timetable.intervals import Fired, last_runs
+from coord.workers.timetable.intervals import Fired, last_runs, runs_for
 from coord.workers.timetable.times import is_in_pause
 
 IntervalState: TypeAlias = RunStatus | Literal["owed", "missing"]
@@ -81,23 +81,31 @@ async def read_intervals(
     state = snapshot.state
     backfill = snapshot.backfill
     assert state is not None
-    last_run_by_due = {due: fired for due, fired in last_runs(firings).items() if due in starts}
+    last_run_by_due = runs_for(last_runs(firings), starts)
+    # Merged times share one record, under the time of their run if that is asked for.
+    starts = dict(starts)
+    for due, fired in last_run_by_due.items():
+        if due != fired.firing.due_unix_ms and fired.firing.due_unix_ms in starts:
+            del starts[due]
+        elif fired.firing.merged_from_unix_ms:
+            starts[due] = fired.firing.previous_unix_ms or starts[due]
     backfill_intervals = (
         pending_backfill_intervals(backfill, schedule.rule)
         if backfill and not backfill.paused
         else ()
     )
     backfill_by_due = {interval.due_unix_ms: interval for interval in backfill_intervals}
+    distinct_runs = {fired.number: fired for fired in last_run_by_due.values()}
     runs = {
         run.due_unix_ms: run
-        for run in await read_runs(job_space, schedule, list(last_run_by_due.values()))
+        for run in await read_runs(job_space, schedule, list(distinct_runs.values()))
     }
     complete_unix_ms = complete_since(firings)
     zone = schedule.rule.zone
-    will_decide = not schedule.paused or schedule.overlap is Overlap.QUEUE_ALL
+    will_decide = not schedule.paused or schedule.owes_all
 
     def build_record(due: int, start: int) -> IntervalRecord:
-        run = runs.get(due)
+        run = runs.get(last_run_by_due[due].firing.due_unix_ms) if due in last_run_by_due else None
         if due in backfill_by_due and (run is None or run.state in FAILED):
             return IntervalRecord(start, due, zone, "owed", backfill_by_due[due].params)
         if run:

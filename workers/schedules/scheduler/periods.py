@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from coord.workers.gates.run_reads import RuleVersions
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.schedules.schedule import Schedule
+from coord.workers.schedules.schedule import Overlap, Schedule
 from coord.workers.timetable.coverage import CoverageHistory
 from coord.workers.timetable.intervals import Interval, read_fired_for
 from coord.workers.timetable.timeline import RuleVersion
@@ -23,6 +23,8 @@ from coord.workers.timetable.timeline import RuleVersion
 
 async def with_period(job_space: JobSpace, schedule: Schedule, run: Interval) -> Interval:
     """Return a run with its period. A rerun keeps the period of the earlier run."""
+    if run.is_for_the_past and schedule.overlap is Overlap.MERGE:
+        run = await _with_merged_times(job_space, schedule, run)
     if not schedule.covers or run.covered:
         return run
     versions = [RuleVersion(schedule.rule, 0, owes_all=False, covers=schedule.covers)]
@@ -36,3 +38,17 @@ async def with_period(job_space: JobSpace, schedule: Schedule, run: Interval) ->
     if due <= schedule.edited_unix_ms:
         versions[:0] = await RuleVersions(job_space.client, job_space.places).of(schedule.name)
     return replace(run, covered=CoverageHistory(versions).period_of(due))
+
+
+async def _with_merged_times(job_space: JobSpace, schedule: Schedule, rerun: Interval) -> Interval:
+    """Return a rerun with the whole interval of the merged run that it repeats, if it does."""
+    earlier_runs = await read_fired_for(
+        job_space.client, job_space.places, schedule.name, rerun.due_unix_ms
+    )
+    for earlier in (run.firing for run in earlier_runs if run.firing.merged_from_unix_ms):
+        return replace(
+            rerun,
+            previous_unix_ms=earlier.previous_unix_ms,
+            merged_from_unix_ms=earlier.merged_from_unix_ms,
+        )
+    return rerun

@@ -6,6 +6,8 @@ decision comes with the new state, which is written in the same transaction.
 A backfill takes turns with the regular runs. A run for the past does not cause regular runs to be
 skipped: they wait for it, and for the runs that it has delayed, until the schedule has caught up.
 
+With `MERGE`, times wait as with `QUEUE_ALL`, and consecutive ones share a run; see `merging`.
+
 Scheduled times older than the catch-up window are missed. An expired scheduled time is also missed
 if it would block a later one. For a cron expression, the counter of missed times grows by at most
 100 per outage.
@@ -29,6 +31,7 @@ from coord.workers.schedules.schedule import (
     Schedule,
     ScheduleState,
 )
+from coord.workers.schedules.scheduler.merging import take_merged
 from coord.workers.schedules.scheduler.pending_intervals import (
     SPANS_MAX,
     advance_backfill,
@@ -121,6 +124,8 @@ def _plan_regular_step(
     """
     if schedule.paused or (state.owed and paused_until(schedule.rule, now_unix_ms)):
         return None
+    if schedule.overlap is Overlap.MERGE:
+        return _plan_merge(schedule, state, active_run, now_unix_ms)
     if state.owed and (active_run is None or schedule.overlap is Overlap.ALLOW):
         new_state = msgspec.structs.replace(
             without_first_owed(state), asked_to_end="", skipped_in_a_row=0
@@ -168,7 +173,8 @@ def after_edit(
     """Return the state to write with an edit.
 
     A rule applies from its own edit until the next one. Earlier scheduled times that have not run
-    are missed, and a pause has no scheduled times. With `QUEUE_ALL`, both are owed instead.
+    are missed, and a pause has no scheduled times. With `MERGE`, the former are owed instead, and
+    with `Schedule.owes_all` both.
 
     Args:
         old: the schedule before the edit; None if there was none.
@@ -187,8 +193,11 @@ def after_edit(
     if old and new and _changes_only_other_days(old, new, state, now_unix_ms):
         return _join_intervals(state, old, new.rule)
     missed = state.missed
-    if old is not None and new is not None and old.overlap is Overlap.QUEUE_ALL:
-        if old.rule == new.rule and new.overlap is Overlap.QUEUE_ALL:
+    if old and new and old.runs_however_late and (was_active or old.owes_all):
+        is_like_before = new.runs_however_late and (
+            new.owes_all if old.owes_all else will_be_active
+        )
+        if old.rule == new.rule and is_like_before:
             return state
         if new.overlap is not Overlap.CANCEL_OLD:
             state = _owe_until(state, old.rule, now_unix_ms)
@@ -202,7 +211,7 @@ def after_edit(
     ):
         return state
     # The old rule's undecided times up to now will never run.
-    if old is not None and (was_active or old.overlap is Overlap.QUEUE_ALL):
+    if old is not None and (was_active or old.owes_all):
         missed += count_due_times(old.rule, state.settled_unix_ms, now_unix_ms)
     # Never go back: if the editor's clock is behind the steward's, runs would start twice.
     settled_unix_ms = max(state.settled_unix_ms, now_unix_ms)
@@ -268,9 +277,24 @@ def _plan_queue_all(
     return Plan(_owe_until(state, schedule.rule, max(times[-1], now_unix_ms - schedule.jitter_ms)))
 
 
+def _plan_merge(
+    schedule: Schedule, old_state: ScheduleState, active_run: str | None, now_unix_ms: int
+) -> Plan | None:
+    """Plan a `MERGE` step: let all ready times wait, and start one run for the oldest of them."""
+    state = _reset_if_settled_ahead(old_state, now_unix_ms)
+    if times := _ready_times(schedule, state, now_unix_ms):
+        state = _owe_until(state, schedule.rule, max(times[-1], now_unix_ms - schedule.jitter_ms))
+    if active_run is not None or not state.owed:
+        return Plan(state) if state != old_state else None
+    state, interval = take_merged(state, schedule.rule, schedule.covers)
+    cause = Cause.BUFFERED if old_state.owed else Cause.DUE
+    state = msgspec.structs.replace(state, asked_to_end="", skipped_in_a_row=0)
+    return Plan(state, (msgspec.structs.replace(interval, cause=cause),))
+
+
 def _join_intervals(state: ScheduleState, schedule: Schedule, new_rule: Rule) -> ScheduleState:
     """Let the first interval of a new rule begin where the last one of the old rule ends."""
-    if not (state.firings or state.owed or schedule.overlap is Overlap.QUEUE_ALL):
+    if not (state.firings or state.owed or schedule.owes_all):
         return state  # the old rule has had no interval
     old_rule = unpaused(schedule.rule)
     new_rule = unpaused(new_rule)

@@ -77,6 +77,7 @@ _DURATION_COLUMNS = (
 _OVERLAP_LABELS = {  # as in the console's form
     "skip the new run": "skip",
     "run afterwards": "queue",
+    "run once afterwards, however late": "merge",
     "run every occurrence, in order": "queue_all",
     "cancel the previous run": "cancel_old",
     "run both": "allow",

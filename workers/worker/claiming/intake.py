@@ -16,6 +16,8 @@ from coord.workers.worker.claiming.claimer import Fetched
 from coord.workers.worker.claiming.losses import trusts_records
 from coord.workers.worker.claiming.room import FreeCapacity
 from coord.workers.worker.claiming.run_periods import RunPeriods
+from coord.workers.worker.claiming.scheduled_keys import may_need_key, take_declared_key
+from coord.workers.worker.claiming.scheduled_retries import is_scheduled_retry, stop_if_unwanted
 from coord.workers.worker.claiming.unrunnable_jobs import UnrunnableJobs
 from coord.workers.worker.held_job import (
     LOST,
@@ -35,8 +37,8 @@ class Intake:
     """Claims jobs, counts their lost attempts, and either runs or settles them.
 
     Before a job reaches the dispatcher, it passes these stages in order: counting the attempts lost
-    with other workers, adding the period of its run, the check for a newer job of its partition,
-    the check for a stopped pipeline, and `queue`. Most jobs need only the last one.
+    with other workers, adding the period of its run, the checks for a paused schedule, for a newer
+    job of its partition and for a stopped pipeline, and `queue`. Most jobs need only the last one.
     """
 
     def __init__(
@@ -147,18 +149,35 @@ class Intake:
             self._awaiting_periods.popleft()  # last, so that `_admit` starts no second task
 
     def _check_and_queue(self, jobs: Sequence[HeldJob]) -> None:
-        """Queue jobs after checking whether they are superseded or their pipeline stopped."""
-        if unchecked := [held for held in jobs if held.job.latest_wins]:
-            self._context.spawn(self._check_partitions(unchecked))
-            jobs = [held for held in jobs if not held.job.latest_wins]
+        """Queue jobs after checking whether they are still wanted."""
+        if unchecked := {held: None for held in jobs if self._needs_check(held.job)}:
+            self._context.spawn(self._check_if_wanted([*unchecked]))
+            jobs = [held for held in jobs if held not in unchecked]
         self._check_pipelines(jobs)
 
-    async def _check_partitions(self, jobs: Sequence[HeldJob]) -> None:
-        """Cancel the superseded jobs. Their order keys keep newer jobs from starting meanwhile."""
-        await with_each(jobs, self._cancel_if_superseded)
-        self._check_pipelines(jobs)
+    def _needs_check(self, job: Job) -> bool:
+        return job.latest_wins or (
+            bool(job.headers) and (is_scheduled_retry(job) or may_need_key(self._context, job))
+        )
+
+    async def _check_if_wanted(self, jobs: Sequence[HeldJob]) -> None:
+        """Stop superseded jobs, and postpone or stop the jobs of schedules that must not run."""
+        postponements = await with_each(jobs, self._stop_if_unwanted)
+        for held, postponement in zip(jobs, postponements, strict=True):
+            if postponement:
+                self._settle(held, postponement)
+        self._check_pipelines([held for held in jobs if held.decision is None])
         self._runner.queue_all(())
         self.claimer.update_soon()
+
+    async def _stop_if_unwanted(self, held: HeldJob) -> Decision | None:
+        if held.job.latest_wins:  # its order key keeps newer jobs from starting meanwhile
+            await self._cancel_if_superseded(held)
+        if is_scheduled_retry(held.job) and (pause := await stop_if_unwanted(self._context, held)):
+            return pause
+        if held.cancel_reason is None and may_need_key(self._context, held.job):
+            return await take_declared_key(self._context, held)
+        return None
 
     async def _cancel_if_superseded(self, held: HeldJob) -> None:
         read = partial(read_position, self._context.client, self._context.places, held.id, held.job)

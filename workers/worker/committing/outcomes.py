@@ -5,6 +5,8 @@ import contextlib
 from collections.abc import Sequence
 from functools import partial
 
+from msgspec.structs import replace
+
 from coord.client.retrying import until_answered
 from coord.errors import CoordError, Refused
 from coord.workers.child_protocol import (
@@ -13,12 +15,14 @@ from coord.workers.child_protocol import (
     Finished,
     Outcome,
     Snoozed,
+    Spawned,
     Stopped,
 )
 from coord.workers.flows.recorder import Recorder
 from coord.workers.jobs.fields import cause_codes
-from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL
+from coord.workers.jobs.fields.stored_fields import DEFAULTS_LEVEL, NEWEST_LEVEL
 from coord.workers.jobs.fleet.format_level import FormatLevel
+from coord.workers.jobs.job import decode_job, encode_job
 from coord.workers.jobs.lifecycle import attempts, retry_time
 from coord.workers.jobs.states import State
 from coord.workers.limits.pauses import pause_limit
@@ -85,7 +89,9 @@ class Outcomes:
                 decision = decide_next_step(held, outcome, self._name, now_unix_ms, self._draw)
                 if outcome.spawned:
                     self._runaways.add(held, outcome.spawned)
-                if outcome.data_version or (outcome.spawned and _needs_newest_level(outcome)):
+                if outcome.data_version or (
+                    outcome.spawned and (held.job.feeds or _needs_newest_level(outcome))
+                ):
                     held.decide(decision)
                     self._context.spawn(self._check_and_settle(held, outcome, decision))
                 else:
@@ -110,6 +116,12 @@ class Outcomes:
         """
         if outcome.data_version and isinstance(decision, End):
             decision = await self._versions.add_version(held, decision, outcome.data_version)
+        if (
+            held.job.feeds
+            and isinstance(decision, End)
+            and not await until_answered(partial(self._levels.is_reached, DEFAULTS_LEVEL))
+        ):  # the jobs of later stages are stored as templates
+            decision = replace(decision, spawned=tuple(map(_without_patience, decision.spawned)))
         feature = "spawning a job with a new option"
         try:
             if _needs_newest_level(outcome):
@@ -165,13 +177,8 @@ class Outcomes:
         decision = decide_next_step(held, outcome, self._name, now_unix_ms, self._draw)
         if isinstance(outcome, Failed) and is_shared_crash:
             decision = spared(held, outcome, self._name, now_unix_ms) or decision
-        job = self._context.with_retry_time(held.job)
-        if isinstance(outcome, Failed) and isinstance(decision, RetryLater) and job.retry_for_ms:
-            held.update_job(
-                retry_time.after_crash(job, held.attempt)
-                if outcome.has_crashed
-                else retry_time.after_failure(job, held.attempt, now_unix_ms, decision.due_unix_ms)
-            )
+        if isinstance(outcome, Failed) and isinstance(decision, RetryLater):
+            self._adjust_attempts(held, outcome, now_unix_ms, decision.due_unix_ms)
         if isinstance(outcome, Snoozed) and outcome.pause:
             held.decide(decision)
             self._context.spawn(self._pause_and_settle(held, outcome, decision))
@@ -181,6 +188,16 @@ class Outcomes:
             is_fatal = isinstance(decision, End) and decision.ending.state is State.DEAD
             if is_fatal or isinstance(decision, RetryLater):
                 self._pool.hooks.report_loss(held, held.attempt, outcome.cause, is_fatal=is_fatal)
+
+    def _adjust_attempts(
+        self, held: HeldJob, failure: Failed, now_unix_ms: int, due_unix_ms: int
+    ) -> None:
+        """Update the maximum attempts of a job that is retried for a period."""
+        job = self._context.with_retry_time(held.job)
+        if failure.has_crashed:
+            held.update_job(retry_time.after_crash(job, held.attempt))
+        elif job.retry_for_ms or _may_pass(held, failure):
+            held.update_job(retry_time.after_failure(job, held.attempt, now_unix_ms, due_unix_ms))
 
     async def _pause_and_settle(self, held: HeldJob, snooze: Snoozed, decision: Decision) -> None:
         """Pause a limit and only then settle the job, so that no job takes the freed slot."""
@@ -194,6 +211,18 @@ class Outcomes:
 
 def _needs_newest_level(outcome: Finished) -> bool:
     return any(spawned.needs_newest_level for spawned in outcome.spawned)
+
+
+def _may_pass(held: HeldJob, failure: Failed) -> bool:
+    """Tell whether patience applies. A durable function must not put off its undos for hours."""
+    return not (failure.is_bug or (failure.is_deliberate and held.flow is not None))
+
+
+def _without_patience(spawned: Spawned) -> Spawned:
+    job = decode_job(spawned.value)
+    assert job is not None, "a child encoded it"
+    job = replace(job, backoff=retry_time.without_patience(job.backoff))
+    return replace(spawned, value=encode_job(job))
 
 
 def _may_be_our_fault(held: HeldJob, failure: Failed) -> bool:

@@ -32,6 +32,7 @@ from coord.workers.jobs.lifecycle.transitions import (
     retry,
     snooze,
 )
+from coord.workers.jobs.operations.debounce import build_supersede_ops
 from coord.workers.jobs.operations.enqueue import build_enqueue_txn, limited
 from coord.workers.jobs.operations.spawns import KEYS_BYTES as SPAWN_KEYS_BYTES
 from coord.workers.jobs.operations.spawns import merge_duplicate_spawns, spawning
@@ -205,6 +206,8 @@ def _build_txn_within_limit(
 ) -> tuple[Decision, Txn]:
     """Return `decision` and its transaction; raise `Misuse` if that is too large to store."""
     txn = _build_decision_txn(places, worker, held, decision, lease, now_unix_ms)
+    if held.borrowed_key:
+        txn = Txn(txn.compare, (*txn.success, ops.delete(held.borrowed_key)), txn.failure)
     if (
         size_bytes(txn) > SETTLEMENT_BYTES_MAX
         and size_bytes(split_oversized(places, held, txn)[1]) > SETTLEMENT_BYTES_MAX
@@ -300,9 +303,10 @@ def _build_wait_txn(
         )
         return PendingTxn(txn.compare, (*_build_refund_ops(places, held), *txn.ops))
     if isinstance(decision, RetryLater):
-        return retry(
+        txn = retry(
             places, held.id, held.job, worker, held.token, decision.attempt, decision.due_unix_ms
         )
+        return PendingTxn(txn.compare, (*txn.ops, *build_supersede_ops(places, held.id, held.job)))
     return _build_snooze_txn(places, worker, held, decision.due_unix_ms)
 
 

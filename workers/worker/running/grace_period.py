@@ -27,8 +27,7 @@ async def wait_for_jobs(
     """Return with `all_ended`, or when the remaining jobs must be killed.
 
     A drain waits without limit. A stop waits for the grace time, interrupts the jobs, and waits for
-    their cleanup. By default, it spares jobs that cannot run again. The urgency can rise
-    meanwhile.
+    their cleanup. It spares jobs that cannot run again. The urgency can rise meanwhile.
     """
     if shutdown.urgency is Urgency.DRAIN:
         _log_running("told to drain", pool, settings.name, for_s="as long as they take")
@@ -46,9 +45,7 @@ async def _run_grace_period(shutdown: Shutdown, pool: ChildPool, settings: Worke
     await asyncio.sleep(settings.grace_s)
     if not pool.assigned:
         return
-    spared: set[HeldJob] = set()
-    if settings.waits_for_unrestartable:
-        spared = {held for held in pool.assigned if held.started_unix_ms and not held.may_restart}
+    spared = {held for held in pool.assigned if held.started_unix_ms and not held.may_restart}
     await asyncio.gather(
         _stop_others(pool, spared, settings.cleanup_s),
         _wait_for_spared(pool, spared, settings.name),

@@ -163,7 +163,8 @@ async def resume(
 ) -> None:
     """Resume paused schedules.
 
-    Scheduled times during the pause are skipped, unless the schedule's overlap policy is queue_all.
+    Scheduled times during the pause are skipped, unless the schedule merges them and has covers, or
+    its overlap policy is queue_all. A job that waits for a retry is stopped too.
 
     With one name, ends all pauses of that schedule. With several names, ends one shared pause, such
     as that of a campaign. Schedules that have another pause stay paused.

@@ -26,6 +26,7 @@ from coord.workers.schedules.settings import (
     check_fixed_interval,
     checked_settings,
     settings_of,
+    with_default_overlap,
     with_entries,
     with_settings,
 )
@@ -175,6 +176,8 @@ class GivenOptions:
         if old is not None:
             all_args = {"args": settings["args"]} if has_all_args else {}
             settings = with_entries(old, settings, unset) | all_args
+        else:
+            settings = with_default_overlap(settings)
         return with_settings(self.name, old, settings, catalog)
 
 

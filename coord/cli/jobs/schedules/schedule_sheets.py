@@ -103,6 +103,7 @@ async def export(
 @click.option(
     "--remove", metavar="NAME", multiple=True, help="Remove this schedule, whose row was deleted."
 )
+@click.option("--keep", is_flag=True, help="Keep the other schedules whose rows were deleted.")
 @_plan_options
 @with_schedules
 async def import_(
@@ -117,6 +118,7 @@ async def import_(
     overwrite: bool,
     source: str,
     remove: tuple[str, ...],
+    keep: bool,
     next_period: bool,
     **given: Any,
 ) -> None:
@@ -127,8 +129,8 @@ async def import_(
     The command shows the changes and asks for confirmation. If any rows are invalid, it lists them,
     changes nothing, and exits with code 2.
 
-    A schedule whose row has been deleted keeps sending, and the command lists it. To remove it, add
-    --remove NAME. An export may be filtered, so its missing rows count as deleted only with
+    If a row has been deleted or renamed, add --remove NAME to remove its schedule, or --keep to let
+    it keep sending. An export may be filtered, so its missing rows count as deleted only with
     --source or --remove. An import ends only the pauses that its own sheet has made.
 
     Only what has changed in the file since its last import or its export is applied. If somebody
@@ -158,8 +160,18 @@ async def import_(
         next_period=next_period,
         progress=_reporter("checked"),
     )
+    is_complete = bool(source or remove) or not plan.is_export
     if given["form"] is not Format.JSON and not plan.bad_rows:
-        _print_summary(plan, is_complete=bool(source or remove) or not plan.is_export)
+        _print_summary(plan, is_complete=is_complete)
+    if (
+        is_complete
+        and not (keep or given["dry_run"] or plan.bad_rows)
+        and (kept := _still_sending(plan))
+    ):
+        raise click.UsageError(
+            f"{kept[0]} is not in the file, and would keep sending; add --remove {kept[0]} or "
+            "--keep. Nothing was changed"
+        )
     await _show_and_apply(store, plan, **given)
 
 
@@ -235,6 +247,11 @@ async def _show_and_apply(
         click.echo(f"done; to undo it: coord schedule undo --action {action}")
 
 
+def _still_sending(plan: ChangePlan) -> list[str]:
+    """Return the schedules that have no row in the file, and would continue to run."""
+    return [row.name for row in plan.absent if row.next_unix_ms and not row.is_removed]
+
+
 def _print_summary(plan: ChangePlan, *, is_complete: bool) -> None:
     """Print what starts and stops sending. Suggest removals only if the file is a whole sheet."""
     click.echo(
@@ -242,7 +259,7 @@ def _print_summary(plan: ChangePlan, *, is_complete: bool) -> None:
         f"{plan.continuing} will keep sending",
         err=True,
     )
-    kept = [row.name for row in plan.absent if row.next_unix_ms and not row.is_removed]
+    kept = _still_sending(plan)
     shown = kept[:_ABSENT_ROWS_SHOWN]
     if is_complete:
         for name in shown:

@@ -120,7 +120,9 @@ class DeclarationKeeper:
         while True:
             await next_beat(LOOK_S)
             await until_answered(self._notice_restore, self._note_outage)
-            is_unstored = self._held_up_s is not None or self._failed is not None
+            is_unstored = (
+                self._held_up_s is not None or self._failed is not None or self._was_level_low
+            )
             if follows_reloads or self._release is None or is_unstored:
                 await until_answered(self._step, self._note_outage)
 
@@ -184,14 +186,16 @@ class DeclarationKeeper:
                 self._held_up_s = now_s()
             elif now_s() - self._held_up_s >= GONE_TTLS * self._ttl_ms / 1000:
                 await self._store(release)
-        elif self._failed is not None and await self._may_succeed_now():
+        elif await self._may_store_more():
             await self._store(release)
 
-    async def _may_succeed_now(self) -> bool:
-        """Tell whether the format level or the roles have changed, or declarations were applied."""
-        if self._roles_revision != await self._read_roles_revision():
-            return True
+    async def _may_store_more(self) -> bool:
+        """Tell whether the format level has risen or, after a failure, its cause may be gone."""
         if self._was_level_low and await self._level.is_reached(NEWEST_LEVEL):
+            return True
+        if self._failed is None:
+            return False
+        if self._roles_revision != await self._read_roles_revision():
             return True
         return self._failed != await self._declared()
 

@@ -16,6 +16,7 @@ from typing import Any
 
 import click
 import structlog
+from attrs import evolve
 
 from coord import aio
 from coord.cli.embedded_warning import own_store
@@ -59,6 +60,7 @@ from coord.workers.worker.telemetry import WorkerCounters, WorkerLog, configure_
 from coord.workers.worker.worker import Worker
 
 Beside = Callable[[Connection, Places, Shutdown], AbstractAsyncContextManager[object]]
+_UNKNOWN_QUEUES = ("*",)  # without -Q, until the application is imported
 GC_THRESHOLD = 20_000  # number of objects; a running job is about ten
 
 
@@ -94,6 +96,7 @@ def run_worker(options: dict[str, Any], beside: Beside | None = None) -> int:
         names = ("read_from", "reload", "until_empty", "expect_space")
         serving = {name: options[name] for name in names}
         serving["own"] = Connection.of(options["endpoints"], Access(), os.environ)
+        serving["takes_declared_queues"] = not (options["queues"] or options["only_steward"])
         serving |= {"beside": beside, "applying": _declaration_options(options)}
         tally = run(
             _work(settings, options["listen_http"], log, _relays(settings, options), **serving)
@@ -146,11 +149,10 @@ def _settings(
         # Containers may share a host name, and each has a process 1.
         name or f"{socket.gethostname()}-{os.getpid()}-{secrets.token_hex(4)}",
         pool,
-        queues=() if only_steward else _listed(queues),
+        queues=() if only_steward else _listed(queues) or _UNKNOWN_QUEUES,
         fair=options["fair"],
         ttl_ms=options["ttl_ms"],
         grace_s=options["grace_s"],
-        finish_unrestartable=options["finish_unrestartable"],
         cleanup_s=options["cleanup_s"],
         tags=tuple(tags),
         places=PLACES_OF_APP if space is None else Places(key_bytes(space)),
@@ -209,7 +211,9 @@ async def _work(
     expect_space: str | None,
     applying: Sequence[str],
     beside: Beside | None,
+    takes_declared_queues: bool,
 ) -> WorkerCounters:
+    given_queues = settings.queues
     shutdown = Shutdown()
     pool = _create_pool(settings, reload=reload)
     shut_down_on_signals(shutdown)
@@ -233,6 +237,7 @@ async def _work(
         # Probes get their answers also during a long import.
         early = await connect(own) if listen_http and names_cluster(own.endpoints) else None
         await pool.start()  # only children import the application
+        settings = _with_declared_queues(settings, pool) if takes_declared_queues else settings
         connection = own.or_else(pool.application.connection)
         if connection.home:
             os.environ["COORD_HOME"] = connection.home
@@ -240,7 +245,8 @@ async def _work(
         remember_space(places.space)
         if beside is not None:
             await stack.enter_async_context(beside(connection, places, shutdown))
-        client, worker = early if early and connection == own else await connect(connection)
+        is_unchanged = connection == own and settings.queues == given_queues
+        client, worker = early if early and is_unchanged else await connect(connection)
         queues = ", ".join(settings.queues)
         work = f"{settings.crew.slots} slots for {queues}" if queues else "only the steward"
         cluster = connection.endpoints or own_store()
@@ -281,13 +287,25 @@ async def _work(
         store = JobStore(client, places)
         tasks.append(replay_after_reloads(store, settings.serves, has_reloaded))
         tasks.append(expect_relays(store, pool.application.outboxes))
-        tasks.append(clear_import_failure(store.job_space, settings.queues))
+        tasks.append(clear_import_failure(store.job_space, given_queues))
         if applying:
             tasks.append(keeper.run(follows_reloads=follows_reloads))
         for coroutine in tasks:
             stack.push_async_callback(cancel_task, asyncio.create_task(coroutine))
         await worker.run()
     return worker.tally
+
+
+def _with_declared_queues(settings: WorkerSettings, pool: ChildPool) -> WorkerSettings:
+    """Return the settings of a worker without -Q. None of its queues has priority."""
+    declared = pool.application.queues.values()
+    queues = tuple(filter(settings.serves, dict.fromkeys(("default", *sorted(declared)))))
+    try:
+        return evolve(
+            settings, queues=queues, excluded_queues=(), fair=settings.fair or len(queues) > 1
+        )
+    except ValueError as error:
+        raise click.UsageError(str(error)) from error
 
 
 def _create_pool(settings: WorkerSettings, *, reload: bool) -> ChildPool:

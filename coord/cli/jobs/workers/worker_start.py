@@ -68,10 +68,6 @@ def _in_s(context: click.Context, parameter: click.Parameter, value: float) -> f
     return value
 
 
-def _grace(context: click.Context, parameter: click.Parameter, value: float | None) -> float:
-    return GRACE_S if value is None else _in_s(context, parameter, value)
-
-
 def _in_ms(context: click.Context, parameter: click.Parameter, value: float) -> int:
     return round(1000 * _in_s(context, parameter, value))
 
@@ -114,10 +110,9 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     "-Q",
     "--queues",
     multiple=True,
-    default=["default"],
-    show_default=True,
     help="Queues to serve: a,b,c. May be repeated. A pattern such as 'mail.*' or '*' also covers "
-    "queues that appear later.",
+    "queues that appear later. Default: 'default' and all queues that the application's jobs "
+    "declare, served equally.",
 )
 @click.option(
     "-X",
@@ -183,15 +178,11 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     "--grace",
     "grace_s",
     type=click.FloatRange(0, SECONDS_MAX),
-    callback=_grace,
-    help="Seconds for running jobs to finish after TERM; then they are interrupted. Default: "
-    f"{GRACE_S:g}, but no limit for jobs that cannot run again.",
-)
-@click.option(
-    "--finish-unrestartable",
-    is_flag=True,
-    envvar="COORD_FINISH_UNRESTARTABLE",
-    help="Even with --grace, wait for jobs that cannot run again, such as Django tasks.",
+    default=GRACE_S,
+    show_default=True,
+    callback=_in_s,
+    help="Seconds for running jobs to finish after TERM; then they are interrupted. Jobs that "
+    "cannot run again may always finish.",
 )
 @click.option(
     "--cleanup",
@@ -365,8 +356,8 @@ def start(**options: Any) -> int:
     """Start a worker that runs an application's jobs.
 
     After TERM or Ctrl-C, running jobs have the grace period to finish. Jobs that are still running
-    after that are interrupted, clean up, and return to the queue. By default, the worker waits for
-    jobs that cannot run again. A second TERM, or QUIT, kills all jobs immediately.
+    after that are interrupted, clean up, and return to the queue. The worker waits for jobs that
+    cannot run again. A second TERM, or QUIT, kills all jobs immediately.
 
     \b
     Example:

@@ -55,7 +55,6 @@ spec:
             - {name: COORD_EXPECT_SPACE, value: {{ quote $.Values.space }}}
             {{- end }}
             {{- if dig "stopWaitSeconds" 3600 $worker }}
-            - {name: COORD_FINISH_UNRESTARTABLE, value: "1"}
             {{- end }}
             {{- with $worker.extraEnv }}
             {{- toYaml . | nindent 12 }}

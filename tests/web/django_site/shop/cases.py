@@ -286,7 +286,7 @@ class Settings(SimpleTestCase):
             assert key(tasks.own_id, 1) == key(tasks.own_id, text=1) != key(tasks.own_id, other=1)
 
     def test_a_partition_is_declared_and_filled_in(self):
-        with with_options(defaults={"partition": "{kwargs[how]}/web"}):
+        with with_options(defaults={"partition": "{kwargs[how]}/web", "latest_wins": False}):
             job = call_of(tasks.fail, how="2026-03-02").new_job(1).job
             assert job.partition == "2026-03-02/web"
             assert get_app().job_type(job.name).default_options.partition

@@ -126,8 +126,8 @@ def test_a_token_does_not_pass_to_a_new_user_of_the_same_name(api):
 
 
 def test_a_partition_is_checked_and_recorded(api, queue):
-    api("/jobs", echo("yesterday", queue=queue, partition="{value}/web"), 422)
-    api("/jobs", echo("2026-03-02", queue=queue, partition="{value}/web"))
+    api("/jobs", echo("yesterday", queue=queue, partition="{value}/web", latest_wins=False), 422)
+    api("/jobs", echo("2026-03-02", queue=queue, partition="{value}/web", latest_wins=False))
     (record,) = api.root.get(PLACES.partitions + queue.encode(), prefix=True).kvs
     assert b"/2026-03-02/web/" in record.key
 

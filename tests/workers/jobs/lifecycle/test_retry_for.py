@@ -48,7 +48,7 @@ def test_either_option_replaces_the_other_and_both_are_refused() -> None:
     patient = JobOptions(attempts_max=1).changed({"retry_for": 3600})
     assert patient.attempts_max > 5
     assert patient.changed({"max_attempts": 2}) == JobOptions(attempts_max=2)
-    assert patient.changed({"retry_for": 0}) == JobOptions()
+    assert patient.changed({"retry_for": 0}) == JobOptions(backoff=Backoff())
     with pytest.raises(Misuse, match="mutually exclusive"):
         patient.changed({"retry_for": 60, "max_attempts": 2})
     with pytest.raises(Misuse, match="longer waits"):

@@ -32,6 +32,7 @@ from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.fleet.functions import Parameters
 from coord.workers.jobs.job import encode_job
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.partition_records import mark_key, record_key
 from coord.workers.outbox.rows import decode_row, encode_row
 from coord.workers.pipelines.spec import JobTemplate
 from coord.workers.schedules.job_settings import with_job
@@ -164,6 +165,11 @@ def test_without_the_option_the_doctor_does_not_advise_replaying_a_superseded_jo
         (finding,) = doctor(uploads.kit, "queue uploads")
         assert "errors --retry ID" in finding.text
         uploads.send(1)
+        (finding,) = doctor(uploads.kit, "queue uploads")
+        assert "errors --retry ID" in finding.text  # it adds to its partition
+        # A job that died under 0.11.0 has no mark, and may have been meant to replace the data.
+        places = uploads.app.places
+        uploads.kit.client.delete(mark_key(record_key(places, old, uploads.app.jobs.find(old).job)))
         (finding,) = doctor(uploads.kit, "queue uploads")
         assert f"{old} is superseded" in finding.text
         assert "--retry" not in finding.text

@@ -164,7 +164,10 @@ def test_no_occurrence_runs_twice_whatever_people_do_in_an_outage(seed):
             "overlap": chance.choice(list(Overlap)),
             "catch_up": chance.choice(list(CatchUp)),
         }
-        await world.schedules.set(minutely(**policies, catch_up_ms=150_000))
+        policies["catch_up_ms"] = 150_000
+        if policies["overlap"] is Overlap.MERGE:  # which takes no catch-up settings
+            policies = {"overlap": Overlap.MERGE}
+        await world.schedules.set(minutely(**policies))
         sent = set()
         minute = 0
         for _ in range(10):

@@ -74,7 +74,7 @@ def kit() -> Iterator[Kit]:
 
 
 def test_a_backfill_costs_no_scheduled_time_and_the_schedule_catches_up(kit: Kit) -> None:
-    app.schedule("s", "@hourly", slow.call(40))
+    app.schedule("s", "@hourly", slow.call(40), overlap="skip")
     app.schedules.start_backfill("s", "2025-12-31T10:00", "2025-12-31T19:00")
     kit.advance(hours=23, minutes=50)
     assert [each.state for each in app.schedules.intervals("s", "2026-01-01T01:00")] == [
@@ -85,7 +85,7 @@ def test_a_backfill_costs_no_scheduled_time_and_the_schedule_catches_up(kit: Kit
 
 
 def test_a_schedule_that_is_too_slow_anyway_skips_again_after_a_backfill(kit: Kit) -> None:
-    app.schedule("s", "@hourly", slow.call(100))
+    app.schedule("s", "@hourly", slow.call(100), overlap="skip")
     app.schedules.start_backfill("s", "2025-12-31T10:00", "2025-12-31T11:00")
     kit.advance(hours=24)
     state = app.schedules.find("s").state

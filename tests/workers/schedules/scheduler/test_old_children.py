@@ -48,7 +48,7 @@ def kit() -> Iterator[Kit]:
 
 def two_nights(kit: Kit, work: Any, *failing: int) -> None:
     broken.update(failing)
-    app.schedule("s", "0 1 * * *", work)
+    app.schedule("s", "0 1 * * *", work, overlap="skip")
     kit.advance(days=2)
     broken.clear()
 

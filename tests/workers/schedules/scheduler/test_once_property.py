@@ -17,7 +17,15 @@ from hypothesis import strategies as st
 from coord.testing.local import settle
 from coord.workers.errors import DuplicateJob, NothingToUndo, UnknownSchedule
 from coord.workers.jobs.job import Job, JobId
-from coord.workers.schedules.schedule import CatchUp, Cron, Every, Overlap, Rule, Schedule
+from coord.workers.schedules.schedule import (
+    CATCH_UP_MS,
+    CatchUp,
+    Cron,
+    Every,
+    Overlap,
+    Rule,
+    Schedule,
+)
 from coord.workers.schedules.scheduler.pending_intervals import owed_due_times
 from coord.workers.timetable.times import dues, parse_time
 from simulation.jobs.harness.faulty_client import Fault
@@ -75,6 +83,9 @@ class _Books:
                 expected += dues(schedule.rule, since, until)
         jobs = await self.world.every_due("s")
         fired = [parse_time(due) for job, due in jobs.items() if job not in self.by_hand]
+        runs = [each.firing for each in await self.world.schedules.firings("s")]
+        for run in (run for run in runs if run.merged_from_unix_ms):
+            fired += (due for due in expected if run.includes(due) and due != run.due_unix_ms)
         assert len(set(expected)) == len(expected)
         assert len(set(fired)) == len(fired), "fired twice"
         assert set(fired) <= set(expected), "fired what was not due"
@@ -93,7 +104,10 @@ async def _kept_settled(world: ScheduleWorld) -> int:
 async def _edit(world: ScheduleWorld, books: _Books, **changes: object) -> None:
     listed = await world.schedules.get("s")
     if listed is not None:
-        await world.schedules.set(msgspec.structs.replace(listed.schedule, **changes))
+        new = msgspec.structs.replace(listed.schedule, **changes)
+        if new.overlap is Overlap.MERGE:  # which takes no catch-up settings
+            new = msgspec.structs.replace(new, catch_up=CatchUp.ALL, catch_up_ms=CATCH_UP_MS)
+        await world.schedules.set(new)
         await books.note()
 
 

@@ -164,7 +164,10 @@ def test_step_by_step_every_scheduled_time_is_accounted_for_once(
             if made is None:
                 break
             assert made.state.settled_unix_ms >= state.settled_unix_ms
-            fired += [fire.due_unix_ms for fire in made.fires]
+            for fire in made.fires:
+                merged_from_unix_ms = fire.merged_from_unix_ms or fire.due_unix_ms
+                fired += dues(schedule.rule, merged_from_unix_ms, fire.due_unix_ms)
+                fired.append(merged_from_unix_ms)
             state = made.state
         else:
             pytest.fail("there is always something more to do")

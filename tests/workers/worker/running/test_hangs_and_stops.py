@@ -105,7 +105,7 @@ async def bundle(how: str, times: list[float]) -> None:
             await take(0 if how == "results" else 10)
 
 
-@app.job(restartable=False)
+@app.job
 async def import_rows() -> None:
     await take(60)
 
@@ -174,8 +174,7 @@ def test_an_invalid_progress_timeout_is_rejected(timeout):
     [
         ({}, Urgency.NONE, State.DONE),
         ({}, Urgency.NOW, State.DEAD),
-        ({"grace": 5}, Urgency.NONE, State.DEAD),
-        ({"grace": 5, "finish_unrestartable": True}, Urgency.NONE, State.DONE),
+        ({"grace": 5}, Urgency.NONE, State.DONE),
     ],
 )
 @on_virtual_clock

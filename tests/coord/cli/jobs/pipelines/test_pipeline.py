@@ -8,12 +8,14 @@ from typing import Any
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from coord.cli.jobs.parts.pipeline_source import find_pipeline
 from coord.testing.local import settle
 from coord.workers import Approval, Cron, Schedule, ScheduleStore, Signal
+from coord.workers.jobs.calls.checks import DEFAULT_BACKOFF
 from coord.workers.pipelines.chore import PipelineChore
-from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
+from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage, map_calls
 from simulation.jobs.harness.hand_worker import HandWorker
 from simulation.jobs.harness.steward_term import new_term
 from tests.coord.cli.jobs.conftest import JobCommands
@@ -198,6 +200,7 @@ def test_a_pipeline_may_be_written_in_three_forms_and_saved_in_any_way(
 ) -> None:
     (tmp_path / name).write_bytes(text.replace("\n", "\r\n").encode(encoding))
     wanted = msgspec.json.decode(json.dumps(SPEC), type=Pipeline)
+    wanted = map_calls(wanted, lambda call, _: replace(call, backoff=DEFAULT_BACKOFF))
     assert find_pipeline(str(tmp_path / name)) == wanted
 
 

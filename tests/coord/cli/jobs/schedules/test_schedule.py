@@ -72,7 +72,7 @@ def test_saved_schedule_is_listed_and_shown(schedule: Schedules) -> None:
     )
     shown = schedule("show", "report").stdout
     assert 'job       send {"to": "ann", "pages": [1, 2]}' in shown
-    assert "overlap   skip" in shown
+    assert "overlap   merge" in shown
 
 
 def test_a_later_set_changes_only_what_it_says(schedule: Schedules) -> None:

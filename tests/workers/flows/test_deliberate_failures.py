@@ -1,0 +1,133 @@
+"""Without options, only a deliberate failure undoes the work of a durable function."""
+
+import json
+
+import pytest
+
+from coord.workers import App, Flow, Kit, NoRetry, State, StepFailed
+
+pytestmark = pytest.mark.quick
+
+
+class OutOfStock(Exception):
+    pass
+
+
+def refuse_connection():
+    raise ConnectionRefusedError("the carrier is down")
+
+
+def time_out():
+    raise TimeoutError("the carrier does not answer")
+
+
+def read_bad_setting():
+    json.loads("")
+
+
+def wrap_outage():
+    raise OutOfStock from ConnectionRefusedError()
+
+
+def run_out_of_stock():
+    raise OutOfStock
+
+
+def give_up():
+    raise NoRetry("the address does not exist") from ConnectionRefusedError()
+
+
+def catch_and_reraise(flow, step):
+    try:
+        flow.step(step)
+    except StepFailed:
+        flow.log.warning("the step has failed")
+        raise
+
+
+class Shop:
+    """Charges an order, and ships it in the way that `where` names. `problem` is called first."""
+
+    def __init__(self, problem, where="step", *, has_undo=True):
+        self.app = app = App()
+        self.problem = problem
+        self.ledger = []
+
+        def book(line: str) -> None:
+            self.ledger.append(line)
+
+        def ship() -> None:
+            self.problem()
+
+        child = app.job(ship)
+
+        @app.job
+        def fulfil(flow: Flow) -> None:
+            flow.step(book, "charged")
+            if has_undo:
+                flow.undo(book, "refunded")
+            if where == "step":
+                flow.step(ship)
+            elif where == "body":
+                ship()
+            elif where == "child":
+                child.enqueue().result()
+            elif where == "wait":
+                flow.wait("collected", timeout="1m")
+            else:
+                catch_and_reraise(flow, ship)
+            flow.step(book, "shipped")
+
+        self.fulfil = fulfil
+
+
+@pytest.mark.parametrize("where", ["step", "body"])
+@pytest.mark.parametrize("problem", [refuse_connection, time_out, read_bad_setting, wrap_outage])
+def test_an_outage_suspends_the_function_until_it_is_over(problem, where):
+    shop = Shop(problem, where)
+    with Kit(shop.app, check_flows=False) as kit:
+        handle = shop.fulfil.enqueue()
+        kit.advance(hours=8)
+        assert shop.ledger == ["charged"]
+        shop.problem = lambda: None
+        kit.advance(days=1)
+        assert handle.status().state is State.DONE
+    assert shop.ledger == ["charged", "shipped"]
+
+
+@pytest.mark.parametrize("where", ["child", "reraised"])
+@pytest.mark.parametrize("problem", [refuse_connection, wrap_outage])
+def test_a_recorded_outage_undoes_nothing(problem, where):
+    shop = Shop(problem, where)
+    with Kit(shop.app, check_flows=False) as kit:
+        handle = shop.fulfil.enqueue()
+        kit.advance(hours=8)
+        assert handle.status().state is State.LATER
+    assert shop.ledger == ["charged"]
+
+
+@pytest.mark.parametrize(
+    ("problem", "where"),
+    [
+        *((run_out_of_stock, where) for where in ("step", "body", "reraised")),
+        *((give_up, where) for where in ("step", "body", "child")),
+        (None, "wait"),
+    ],
+)
+def test_a_deliberate_failure_undoes_the_work_promptly(problem, where):
+    shop = Shop(problem, where)
+    with Kit(shop.app, check_flows=False) as kit:
+        handle = shop.fulfil.enqueue()
+        kit.advance(minutes=2)
+        assert handle.status().state is State.DEAD
+    assert shop.ledger == ["charged", "refunded"]
+
+
+def test_a_function_without_undos_is_dead_after_six_hours_of_outage():
+    shop = Shop(refuse_connection, has_undo=False)
+    with Kit(shop.app, check_flows=False) as kit:
+        handle = shop.fulfil.enqueue()
+        kit.advance(hours=5, minutes=59)
+        assert handle.status().state is State.LATER
+        kit.advance(hours=2)
+        assert handle.status().state is State.DEAD

@@ -1,0 +1,51 @@
+"""Merges the waiting times of a schedule into one run. Pure functions.
+
+The run is for the last of these times, and its interval begins where that of the first begins.
+Times are merged only if their intervals touch, so a pause stays a gap. With `covers`, they must
+also have the same period.
+"""
+
+from msgspec.structs import replace
+
+from coord.workers.schedules.schedule import Owed, ScheduleState
+from coord.workers.schedules.scheduler.pending_intervals import without_first_owed
+from coord.workers.timetable.coverage import parse_covers
+from coord.workers.timetable.intervals import Interval
+from coord.workers.timetable.rules import Rule
+
+
+def take_merged(state: ScheduleState, rule: Rule, covers: str) -> tuple[ScheduleState, Interval]:
+    """Remove the oldest waiting times that can share a run; return the new state and that run."""
+    first = state.owed[0].first
+    coverage = parse_covers(covers) if covers else None
+
+    def has_same_period(span: Owed) -> bool:
+        return coverage is None or coverage.period_of(
+            span.rule or rule, span.first.due_unix_ms
+        ) == coverage.period_of(first_rule, first.due_unix_ms)
+
+    first_rule = state.owed[0].rule or rule
+    last_unix_ms = first.due_unix_ms
+    state = without_first_owed(state)
+    while state.owed:
+        span = state.owed[0]
+        if span.first.previous_unix_ms != last_unix_ms or not has_same_period(span):
+            break
+        if coverage is None and not _has_pause(span):  # saves a step for each time of an outage
+            last_unix_ms = span.last_unix_ms
+            state = replace(state, owed=state.owed[1:])
+        else:
+            last_unix_ms = span.first.due_unix_ms
+            state = without_first_owed(state)
+    if last_unix_ms == first.due_unix_ms:
+        return state, first
+    return state, replace(first, due_unix_ms=last_unix_ms, merged_from_unix_ms=first.due_unix_ms)
+
+
+def _has_pause(span: Owed) -> bool:
+    """Tell whether a pause with an end lies between the times of a span."""
+    gaps = span.rule.calendar.gaps if span.rule and span.rule.calendar else ()
+    return any(
+        gap.kind == "pause" and span.first.due_unix_ms < gap.last_unix_ms < span.last_unix_ms
+        for gap in gaps
+    )

@@ -1,0 +1,71 @@
+"""Lets the job of a schedule hold the unique key that its function declares, while it runs.
+
+The stored job has the key of its schedule, which the overlap policy needs. So the worker takes the
+declared key before each attempt, under its own lease, and frees it with the attempt's outcome. If
+another job has the key, the scheduled job waits, because dropping it would leave a hole.
+
+Debounce keys and `per_run` keys do not apply. Keys that only the application can compute are
+refused when the schedule is declared.
+"""
+
+from contextlib import suppress
+from functools import partial
+
+from coord.client import ops
+from coord.client.retrying import until_answered
+from coord.errors import Misuse
+from coord.recipes.parts.interfaces import only
+from coord.workers.jobs.calls.options import Unique
+from coord.workers.jobs.fields.headers import SCHEDULE_RULE
+from coord.workers.jobs.job import Job, own_args
+from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.worker.held_job import Defer, HeldJob
+from coord.workers.worker.outage_log import warn
+from coord.workers.worker.session_context import SessionContext
+
+RECHECK_MS = 10_000
+
+
+def may_need_key(context: SessionContext, job: Job) -> bool:
+    """Tell whether a job comes from a schedule, and its function declares a unique key."""
+    if SCHEDULE_RULE not in job.headers:
+        return False
+    parameters = context.pool.known.functions.get(job.name)
+    return parameters is not None and '"unique":' in parameters.options
+
+
+async def take_declared_key(context: SessionContext, held: HeldJob) -> Defer | None:
+    """Take the key for a job that `may_need_key`; return how long it waits if the key is taken."""
+    if not (unique := _compute_key(context, held)):
+        return None
+    prefix = context.places.unique(unique)
+    own_key = prefix + held.id.encode()
+    take = partial(
+        context.client.txn,
+        [ops.missing(prefix, prefix=True)],
+        [ops.put(own_key, lease=context.lease.lease)],
+        [ops.get(own_key)],
+    )
+    with if_permitted():
+        reply = await until_answered(
+            take, warn("cluster unavailable", worker=context.settings.name)
+        )
+        if not reply.succeeded and only(reply.replies[0]) is None:
+            return Defer(context.timer.now_unix_ms() + RECHECK_MS)
+        held.note_borrowed_key(own_key)
+    return None
+
+
+def _compute_key(context: SessionContext, held: HeldJob) -> str:
+    """Return the hash that an enqueued call with this job's arguments would get; "" for none."""
+    # Imported here because they are slow to import, and most workers never need them.
+    from coord.workers.functions.call import unique_hash
+    from coord.workers.functions.published import options_from
+
+    job = held.job
+    parameters = context.pool.known.functions.get(job.name)
+    unique: Unique | None = options_from(parameters)[0].unique if parameters else None
+    if unique is not None and unique.applies_to_schedules:
+        with suppress(Misuse):  # the arguments do not fit, which the attempt reports
+            return unique_hash(job.name, held.id.queue, unique, own_args(job.args), None)
+    return ""

@@ -1,0 +1,79 @@
+"""Stops the retries of a job whose schedule is paused or removed.
+
+Every way to pause a schedule changes its stored definition, and every retry passes a worker. So the
+worker reads that definition before a retry starts, and no editor has to look for jobs.
+
+- During a pause, the retry waits if its schedule runs however late. Otherwise it is cancelled, so
+  that no push goes out after the pause.
+- After a removal, the retry is cancelled.
+- A default retry that waited for a worker beyond the schedule's catch-up window is cancelled too.
+- A durable function is never cancelled, because its undos would not run.
+
+Runs that a user has requested, the jobs of pipelines, and spawned jobs are not stopped.
+"""
+
+from functools import partial
+
+from coord.client.retrying import until_answered
+from coord.recipes.parts.interfaces import only
+from coord.workers.jobs.fields.headers import SCHEDULE_RULE
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.lifecycle.error_kinds import is_retrying
+from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.jobs.run_info import run_of
+from coord.workers.worker.held_job import Defer, HeldJob
+from coord.workers.worker.outage_log import warn
+from coord.workers.worker.session_context import SessionContext
+
+RECHECK_MS = 60_000
+CLAIM_DELAY_MS = 600_000  # a retry may wait this long in a busy queue without counting as late
+
+
+def is_scheduled_retry(job: Job) -> bool:
+    """Tell whether a job is about to retry a run that its schedule has started by itself."""
+    if SCHEDULE_RULE not in job.headers or not is_retrying(job):
+        return False
+    run = run_of(job)
+    return run is not None and run.cause in ("due", "buffered")
+
+
+async def stop_if_unwanted(context: SessionContext, held: HeldJob) -> Defer | None:
+    """Mark a scheduled retry as cancelled, or return the decision to postpone it, if necessary."""
+    # Imported here because they are slow to import, and most workers never need them.
+    from coord.workers.schedules.checks import decode_schedule
+    from coord.workers.schedules.keys import SchedulePlaces
+    from coord.workers.schedules.pauses.stops import is_paused
+
+    job = held.job
+    run = run_of(job)
+    assert run is not None
+    read = partial(context.client.get, SchedulePlaces(context.places).spec(run.schedule))
+    reply = None
+    with if_permitted():
+        reply = await until_answered(
+            read, warn("cluster unavailable", worker=context.settings.name)
+        )
+    if reply is None or held.cancel_reason is not None:
+        return None
+    now_unix_ms = context.timer.now_unix_ms()
+    if (kv := only(reply)) is None:
+        reason = "was removed"
+    elif (schedule := decode_schedule(kv.value)) is None:
+        return None
+    elif is_paused(schedule, now_unix_ms):
+        if schedule.runs_however_late or job.is_durable:
+            return Defer(now_unix_ms + RECHECK_MS)
+        reason = "is paused"
+    elif not schedule.runs_however_late and _is_late(job, now_unix_ms):
+        reason = "does not run this late"
+    else:
+        return None
+    if not job.is_durable:
+        held.cancel(f"not retried, because its schedule {run.schedule} {reason}")
+    return None
+
+
+def _is_late(job: Job, now_unix_ms: int) -> bool:
+    """Tell whether a default retry was due within its patience, and has waited for a worker."""
+    end_unix_ms = job._patience_end_unix_ms
+    return end_unix_ms > 0 and now_unix_ms > max(end_unix_ms, job.due_unix_ms) + CLAIM_DELAY_MS
