@@ -22,7 +22,7 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.command_jobs": "command_job",
         "coord.workers.functions.call": "Call Sending",
         "coord.workers.functions.context": (
-            "Context NoRetry Retry Skip Snooze Suspension current_job"
+            "Context NoRetry PreviousItem Retry Skip Snooze Suspension current_job"
         ),
         "coord.workers.functions.function": "JobType",
         "coord.workers.functions.job_progress": "JobProgress",

@@ -53,6 +53,7 @@ from coord.workers.functions.call import Call as Call
 from coord.workers.functions.call import Sending as Sending
 from coord.workers.functions.context import Context as Context
 from coord.workers.functions.context import NoRetry as NoRetry
+from coord.workers.functions.context import PreviousItem as PreviousItem
 from coord.workers.functions.context import Retry as Retry
 from coord.workers.functions.context import Skip as Skip
 from coord.workers.functions.context import Snooze as Snooze

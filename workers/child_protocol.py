@@ -293,6 +293,8 @@ class Finished(msgspec.Struct, frozen=True, array_like=True, tag=13):
     data_version: bytes = b""
     """The hash of its calls of `ctx.data_version`; empty without any."""
     type_note: str = ""
+    has_read_key: bool = False
+    """Whether it has read its idempotency key, if its end is recorded; see `item_records`."""
 
 
 class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):

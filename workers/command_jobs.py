@@ -135,7 +135,13 @@ def _copy_output(output: TextIO, last_line: deque[str]) -> None:
 
 def _build_environment(ctx: Context) -> dict[str, str]:
     """Return the program's environment, with variables for the job and its scheduled run."""
-    environment = {**os.environ, "COORD_JOB_ID": str(ctx.id), "COORD_JOB_KEY": ctx.key}
+    environment = {**os.environ, "COORD_JOB_ID": str(ctx.id)}
+    note = ctx.job._stage_note
+    # Most programs never read the key, so they must not fail in a stage that refuses it.
+    if note and note.refuses_key and "COORD_JOB_KEY" not in str(ctx.job.args):
+        environment.pop("COORD_JOB_KEY", None)
+    else:
+        environment["COORD_JOB_KEY"] = ctx.key
     if ctx.has_run:
         start, end = ctx.run.interval
         environment["COORD_RUN_DAY"] = ctx.run.day.isoformat()

@@ -13,6 +13,8 @@ import click
 from coord.workers import App, Context, Kit, PipelineBuilder, Signal, all_done
 
 app = App()
+STATEMENT: list[tuple[str, int]] = []
+PAYMENTS: list[int] = []
 
 
 @app.job
@@ -38,6 +40,19 @@ def upload(ctx: Context, day: date, shop: int, shops: int) -> None:
     """Stand for the upload of one shop, and let another one arrive a second later."""
     if shop + 10 < shops:
         ctx.spawn(upload.options(delay=1).call(day, shop + 10, shops))
+
+
+@app.job
+def shares() -> list[tuple[str, int]]:
+    """Return what each payee is owed."""
+    return STATEMENT
+
+
+@app.job
+def pay(ctx: Context, share: tuple[str, int]) -> int:
+    """Pay what an earlier run of the day has not paid."""
+    PAYMENTS.append(share[1] - (ctx.previous.result if ctx.previous else 0))
+    return share[1]
 
 
 def run(kit: Kit, builder: PipelineBuilder, expected: int) -> float:
@@ -105,11 +120,43 @@ def partitions(kit: Kit, size: int) -> float:
     return took_s
 
 
+def correction(kit: Kit, size: int) -> float:
+    """Pay each of a day's items, and then correct one. Only the recomputation is timed."""
+    builder = PipelineBuilder("payouts")
+    owed = builder.stage(shares, gate=all_done("uploads", 1))()
+    builder.stage(pay, item_key="{share[0]}")(owed.each())
+    app.schedule("payouts", "0 0 1 1 *", builder.build(), covers="same day", recompute="35d")
+    day = datetime.fromtimestamp(kit.now_unix_ms / 1000, UTC).date()
+    STATEMENT[:] = [(f"payee-{number}", 100) for number in range(size)]
+    upload.enqueue(day, 0, 1)
+    app.schedules.run("payouts", due=day)
+    kit.advance(minutes=5)
+    prefixes = (app.places.items("payouts"), app.places.space)
+    before = [count_bytes(kit, prefix) for prefix in prefixes]
+    PAYMENTS.clear()
+    STATEMENT[0] = ("payee-0", 150)
+    began_s = time.process_time()
+    upload.enqueue(day, 0, 1)
+    kit.advance(minutes=5)
+    took_s = time.process_time() - began_s
+    if PAYMENTS != [50] or app.schedules.runs("payouts")[-1].state != "done":
+        raise click.ClickException(f"the correction caused {len(PAYMENTS)} payments")
+    added = count_bytes(kit, app.places.space) - before[1]
+    click.echo(f"item records: {before[0]:,} bytes; the correction adds {added:,}", err=True)
+    return took_s
+
+
+def count_bytes(kit: Kit, prefix: bytes) -> int:
+    """Return the size of the keys and values under a prefix."""
+    return sum(len(kv.key) + len(kv.value) for kv in kit.client.get(prefix, prefix=True).kvs)
+
+
 LOADS: dict[str, tuple[Callable[[Kit, int], float], tuple[int, ...]]] = {
     "wide": (wide, (100, 1_000)),
     "chain": (chain, (100, 1_000)),
     "results": (results, (10_000, 100_000)),
     "partitions": (partitions, (1_000, 10_000)),
+    "correction": (correction, (1_000, 10_000)),
     "beside-waiting": (beside_waiting, (0, 1_000)),
 }
 

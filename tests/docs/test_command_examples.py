@@ -14,7 +14,17 @@ import pytest
 import coord
 from coord.recipes import BlobStore
 from coord.testing.local_cluster import started_cluster, stop
-from coord.workers import Flow, Kit, LifecycleEvent, Pipeline, Signal, Stage, Unique, listed
+from coord.workers import (
+    Approval,
+    Flow,
+    Kit,
+    LifecycleEvent,
+    Pipeline,
+    Signal,
+    Stage,
+    Unique,
+    listed,
+)
 from simulation.chaos.node_fleet import started_fleet
 from tests.docs.command_lines import CommandLines
 from tests.docs.pages import ROOT
@@ -176,10 +186,15 @@ def test_examples_run_on_a_pipeline(line, kit, shop, shell, monkeypatch):
         Path("nightly.yaml").write_text(NIGHTLY % "broken")
     if "open-gate" in line:
         Path("nightly.yaml").write_text(NIGHTLY.replace("release,", "scan,") % "publish")
-    if "reject" in line:
+    if re.search("approve|reject", line):
         Path("nightly.yaml").write_text(NIGHTLY.replace("signal", "approval") % "publish")
     started = shell("pipeline start nightly.yaml")
-    if "reject" in line:
+    if period := re.search(r"--period (\S+)", line):
+        kit.advance(days=331)  # past the day that the example names
+        gated = Stage("load", listed(shop.publish.call()), gate=Approval("release"))
+        shop.app.schedule("nightly", "@daily", Pipeline("nightly", (gated,)), covers="same day")
+        shop.app.schedules.run("nightly", due=period[1])
+    if re.search("approve|reject", line):
         kit.run()
     if "give-up" in line:
         kit.run()

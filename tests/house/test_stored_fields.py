@@ -24,7 +24,7 @@ NOT_STORED = (
     "console", "formatting", "pipelines.explanation", "pipelines.job_explanation",
     "pipelines.retry_plan", "pipelines.gating.stage_partitions", "gates.explanation", "testing",
     "jobs.calls.new_job", "jobs.operations.bulk_enqueue", "doctor.failed_pushes",
-    "jobs.queries.error_groups",
+    "jobs.queries.error_groups", "pipelines.review", "pipelines.items.comparison",
     # Parts of records, which are only read.
     "doctor.celery_backlogs", "pipelines.repair._PauseSettings",
     "pipelines.run._Outline",
@@ -32,6 +32,7 @@ NOT_STORED = (
     "pipelines.retries", "gates.run_reads", "pipelines.dependents",
     "schedules.edits.long_waits", "pipelines.gating.incomplete_upstream",
     "pipelines.added_periods", "pipelines.unchanged_runs", "pipelines.gating.gate_history",
+    "pipelines.other_runs", "pipelines.items.retention",
 )  # fmt: skip
 """Packages, modules and structs below `coord.workers`."""
 RECORDED_IN = {

@@ -147,6 +147,7 @@ class Execution:
             pages,
             data_version=self.context.data_version,
             type_note=note and fitting_note(note, self.job, as_json, as_msgpack),
+            has_read_key=self.context.has_read_key,
         )
 
     def _may_be_cut_short(self) -> bool:
@@ -188,6 +189,7 @@ class Execution:
                 log=self._finish_log(),
                 skipped=reason,
                 data_version=self.context.data_version,
+                has_read_key=self.context.has_read_key,
             )
         if isinstance(error, Snooze):
             after_ms = _requested_delay_ms(error)

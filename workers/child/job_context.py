@@ -192,7 +192,7 @@ class JobContext:
         stopping: true once the worker was told to stop.
         position: the last checkpoint as JSON; "" if there is none.
         pipe: set by runners that have no other thread to receive answers.
-        job, claim_token, is_called_off, is_resumed, result_note: see Running.
+        job, claim_token, is_called_off, is_resumed, result_note, has_read_key: see Running.
         data_version: the hash of its calls of `ctx.data_version`; empty without any.
         is_overdue: whether it was interrupted at its total limit.
         no_retry_for: exception types after which the job is not retried.
@@ -202,6 +202,7 @@ class JobContext:
     is_called_off = is_overdue = False
     cancel_reason = ""
     data_version = b""
+    has_read_key = False
     result_note = ""
     no_retry_for: tuple[type[BaseException], ...] = ()
 

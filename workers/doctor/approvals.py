@@ -30,7 +30,8 @@ class WaitingApproval:
         name: the name of the gate, or the ID of the pipeline.
         signal: the name of the signal.
         round: grows each time that the same subject needs the signal again.
-        title: the title of a pipeline.
+        title: the title of a pipeline, with the period of its data.
+        is_approval: whether the signal is an `Approval`.
     """
 
     kind: str
@@ -38,11 +39,13 @@ class WaitingApproval:
     signal: str
     round: int
     title: str = ""
+    is_approval: bool = False
 
     @property
     def text(self) -> str:
         """What follows the subject in a message: the signal, and the command that sends it."""
-        command = shlex.join(("coord", self.kind, "signal", self.name, self.signal))
+        verb = "approve" if self.is_approval else "signal"
+        command = shlex.join(("coord", self.kind, verb, self.name, self.signal))
         return f"is waiting for {self.signal}; to approve: {command}"
 
     def finding(self) -> Finding:
@@ -114,8 +117,11 @@ async def read_pipeline_approvals(
         return []  # it was just deleted, or it is unreadable and the steward will fail it
     if explanation.replaced_by:
         return []
+    period = f" (data of {run.info.covered})" if run.info and run.info.covered else ""
     return [
-        WaitingApproval("pipeline", pipeline, signal, run.retries, run.title)
+        WaitingApproval(
+            "pipeline", pipeline, signal, run.retries, run.title + period, signal in spec.approvals
+        )
         for stage in explanation.stages
         if (gate := gates.get(stage.name)) is not None
         for signal in stage.signals

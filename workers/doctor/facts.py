@@ -34,6 +34,7 @@ from coord.workers.doctor.setting_findings import find_setting_findings
 from coord.workers.doctor.started_backlogs import read_started_backlogs
 from coord.workers.doctor.successes import Successes
 from coord.workers.doctor.superseded_jobs import replay_risk
+from coord.workers.doctor.vanished_items import find_vanished_items
 from coord.workers.doctor.waiting_backlogs import read_waiting_backlogs
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fleet.format_level import FormatLevel
@@ -65,6 +66,7 @@ READS = 5  # number of reads to time, one after another
 
 READING_CHECKS: dict[str, Callable[[JobSpace, Overview], Awaitable[Iterable[Finding]]]] = {
     "settings": find_setting_findings,
+    "vanished_items": find_vanished_items,
 }
 """The checks that read their own data, by name. The console and the metrics also run them."""
 

@@ -136,13 +136,13 @@ async def read_missing_of_failed(
     return {}
 
 
-async def awaited_sources_text(job_space: JobSpace, spec: Pipeline, run: Run) -> str:
+async def awaited_sources_text(job_space: JobSpace, pipeline: str, spec: Pipeline, run: Run) -> str:
     """Describe the sources for which a run is still waiting; "" if none is known."""
     with if_permitted():
         texts = [
             f"missing from queue {report.queue}: {report.not_arrived}"
             for stage in find_stages_at_gates(spec, run)
-            for report in await read_partition_reports(job_space, run, stage)
+            for report in await read_partition_reports(job_space, pipeline, run, stage)
             if report.not_arrived.count
         ]
         return "; ".join(dict.fromkeys(texts))

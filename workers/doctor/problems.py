@@ -27,12 +27,14 @@ from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.store import JobStore
 
 WRITTEN_AT_ONCE = 200
-EVENTS = frozenset({"dead", "failed", "missed", "expired", "outdated", "missed_correction"})
+EVENTS = frozenset(
+    {"dead", "failed", "missed", "expired", "outdated", "missed_correction", "vanished_items"}
+)
 """Problems about past events. Their extent distinguishes a new event from an acknowledged one."""
 
 
 async def find_approval_findings(job_space: JobSpace, facts: Facts) -> list[Finding]:
-    """Return a finding for each waiting approval. Alerts report these, but the doctor does not."""
+    """Return a finding for each waiting approval. The doctor shows these only as notes."""
     return [
         as_acknowledged(approval.finding(), facts.acknowledgements, facts.unix_ms)
         for approval in await read_required_approvals(job_space, facts.runs)

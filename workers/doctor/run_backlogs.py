@@ -202,7 +202,7 @@ async def read_stage_backlogs(
         advice += f"{SEE}pipeline show {pipeline}"
         if run.schedule:
             advice += f"; after a deployment, coord pipeline retry {pipeline} updates its stages"
-        missing = await awaited_sources_text(job_space, spec, run)
+        missing = await awaited_sources_text(job_space, pipeline, spec, run)
         has_rejections = any(stopped.schedule in awaited for stopped in runs.stopped)
         rejected = await _describe_rejected_input(job_space, spec, run) if has_rejections else ""
         return Backlog(

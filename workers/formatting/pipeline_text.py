@@ -1,11 +1,18 @@
 """Formats pipelines: as a line, a table row or JSON."""
 
+import json
+from collections.abc import Iterator
 from typing import Any
 
 from coord.workers.formatting.job_text import when
+from coord.workers.formatting.redaction import redacted
 from coord.workers.functions.json_form import as_json
+from coord.workers.jobs.fields.encoded import describe_encoded_args
+from coord.workers.jobs.job import plain_value
 from coord.workers.pipelines.data_versions import find_unchanged_stage
 from coord.workers.pipelines.explanation import PipelineExplanation
+from coord.workers.pipelines.items.comparison import ItemChange
+from coord.workers.pipelines.review import Review
 from coord.workers.pipelines.run import STAGE_ENDED_WELL, Run, StageState
 
 COLUMNS = ("id", "name", "due", "state", "stages", "now", "started", "ended")
@@ -27,9 +34,9 @@ def run_row(pipeline: str, run: Run, waits_for: str = "") -> tuple[object, ...]:
 
 
 def state_text(state: str, unchanged_at: str, *, is_rejected: bool) -> str:
-    """Return the state of a run for a table, with a note if it was unchanged or rejected."""
+    """Return the state of a run for a table: "rejected", or with a note if it was unchanged."""
     if is_rejected:
-        return f"{state} (rejected)"
+        return "rejected"
     return f"{state} (unchanged)" if unchanged_at and state == "done" else state
 
 
@@ -39,6 +46,7 @@ def run_json(pipeline: str, run: Run) -> dict[str, Any]:
         "id": pipeline,
         **as_json(run),
         "title": run.title,
+        "period": str(run.info.covered or "") if run.info else "",
         "lacks": run.lacks,
         "is_rejected": run.is_rejected,
         "unchanged_at": find_unchanged_stage(run),
@@ -53,6 +61,45 @@ def explanation_json(found: PipelineExplanation) -> dict[str, Any]:
         for stage in found.stages
     ]
     return {**run_json(found.id, found.run), "replaced_by": found.replaced_by, "stages": stages}
+
+
+def review_json(review: Review) -> dict[str, Any]:
+    """Return what a reviewer has to know for JSON, without secrets. `notes` has it as sentences."""
+    stages = [
+        {
+            "name": stage.name,
+            "has_run_before": stage.has_run_before,
+            "counts": stage.items.counts if stage.items else {},
+            "items": list(map(_change_json, stage.items.listed if stage.items else ())),
+        }
+        for stage in review.stages
+    ]
+    return {"cause": review.cause, "notes": list(review.lines()), "stages": stages}
+
+
+def review_lines(review: Review) -> Iterator[str]:
+    """Yield what a reviewer has to know as text."""
+    yield from review.lines()
+    for stage in review.stages:
+        if stage.items is None:
+            continue
+        counts = ", ".join(f"{count} {kind}" for kind, count in stage.items.counts.items())
+        yield f"items of stage {stage.name}: {counts}"
+        for change in map(_change_json, stage.items.listed):
+            before, after = (
+                json.dumps(change[side], ensure_ascii=False) for side in ("before", "after")
+            )
+            values = {"new": after, "vanished": before}.get(change["kind"], f"{before} -> {after}")
+            why = change["why"] and f", because {change['why']}"
+            yield f"  {change['kind']} {change['item']!r}: {values}{why}"
+
+
+def _change_json(change: ItemChange) -> dict[str, Any]:
+    values = {
+        side: args and redacted(plain_value(describe_encoded_args(args)))
+        for side, args in (("before", change.before), ("after", change.after))
+    }
+    return {"item": change.item, "kind": change.kind, "why": change.why, **values}
 
 
 def _flatten_stage(stage: dict[str, Any]) -> dict[str, Any]:

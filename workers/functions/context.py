@@ -190,6 +190,8 @@ class Running(Protocol):
 
     result_note: str
     """The type note of the function's result, as it is stored; set when the function returns."""
+    has_read_key: bool
+    """Whether the job has read its idempotency key; set only if its end is recorded."""
 
     @property
     def id(self) -> str:
@@ -323,6 +325,19 @@ class Linked(Running, Protocol):
         ...
 
 
+@frozen
+class PreviousItem:
+    """The last success of a job's item in an earlier run of the same period; see `item_key`.
+
+    Attributes:
+        args: the arguments of that job by name, with their declared types.
+        result: its result; None if that was larger than 128 KiB.
+    """
+
+    args: Mapping[str, Any]
+    result: Any
+
+
 class Context:
     """Gives a running job information about its attempt, and lets it report progress.
 
@@ -344,6 +359,8 @@ class Context:
     """A check that a web framework can set to reject a call of `step` by raising an exception."""
     _around_plain_step: Callable[[], AbstractContextManager[None]] | None = None
     """A context that a web framework can set around each synchronous step, in the step's thread."""
+    previous: PreviousItem | None = None
+    """In a stage with `item_key`, the last success of this job's item; None for a new item."""
 
     def __init__(self, running: Running, timer: Timer, hooks: Sequence[EnqueueHook] = ()) -> None:
         self._hooks = hooks
@@ -364,10 +381,30 @@ class Context:
         It is the same in every attempt, also after a move or a manual retry. It differs between
         jobs, stores and runs of `coord job run`. Pass it to services such as payment providers, or
         use it in file names. It is not a secret.
+
+        Raises:
+            NoRetry: the job's stage has already run for this period, and declares neither
+                `item_key` nor `repeat`. A new key would repeat the effect of that run.
         """
+        if (note := self.job._stage_note) is not None:
+            if note.refuses_key:
+                raise NoRetry(_explain_refused_key(self.name))
+            self._running.has_read_key = note.is_recorded
+            if note.key:
+                return note.key
         # Never change this formula: the attempts of a job may run on different releases.
         identity = f"{self.id}/{self.job.created_unix_ms}/{self.name}"
         return hashlib.sha256(identity.encode()).hexdigest()[:32]
+
+    @property
+    def approvals(self) -> Mapping[str, str]:
+        """Who has given each `Approval` of this job's stage and of earlier stages, by its name.
+
+        That is the name that was passed with the approval, or else the user of the cluster; "" if
+        neither is known. An approval is missing if the stage has started at its deadline instead.
+        """
+        note = self.job._stage_note
+        return dict(note.approvals) if note else {}
 
     @lazy
     def cancelled(self) -> CancelSignal:
@@ -598,6 +635,15 @@ class Context:
                 new_job.when_taken,
                 new_job.wait_max_ms,
             )
+
+
+def _explain_refused_key(name: str) -> str:
+    return (
+        f"{name} was stopped at ctx.key, because its stage has already run for this period. "
+        'Declare stage(..., item_key="{ARGUMENT}") to run only new and changed items, or '
+        "stage(..., repeat=True) to run all jobs again with new keys. With recompute, the run "
+        "continues when you deploy that; otherwise use `coord pipeline retry`"
+    )
 
 
 @frozen

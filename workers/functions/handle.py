@@ -142,9 +142,9 @@ class AsyncJobHandle(Generic[R]):
         timeout_s = to_seconds("timeout", timeout)
         outcome = await self.wait(timeout_s)
         noted = await run_without_blocking(
-            self.codecs, partial(_decode_result, self.id, outcome, self.codecs)
+            self.codecs, partial(decode_noted_result, self.id, outcome, self.codecs)
         )
-        result: R = _restore_result_type(self.id, outcome.name, noted, self.returns)
+        result: R = restore_result_type(self.id, outcome.name, noted, self.returns)
         return result
 
     async def cancel(self, reason: str = "", *, now: bool = False) -> State:
@@ -626,12 +626,12 @@ def result_of(
         JobFailed: the job did not succeed.
         NotKept: its result is stored in pages with its pipeline.
     """
-    return _restore_result_type(
-        job_id, ending.name, _decode_result(job_id, ending, codecs), returns
+    return restore_result_type(
+        job_id, ending.name, decode_noted_result(job_id, ending, codecs), returns
     )
 
 
-def _decode_result(job_id: JobId, outcome: JobOutcome, codecs: Codecs | None) -> NotedValue:
+def decode_noted_result(job_id: JobId, outcome: JobOutcome, codecs: Codecs | None) -> NotedValue:
     """Return a job's result in plain form with its type note, or raise JobFailed or NotKept."""
     if error := _build_result_error(job_id, outcome, codecs):
         raise error
@@ -645,7 +645,7 @@ def _decode_result(job_id: JobId, outcome: JobOutcome, codecs: Codecs | None) ->
     return NotedValue(codecs.decode(outcome.name, RESULT, plain), note)
 
 
-def _restore_result_type(job_id: JobId, name: str, noted: NotedValue, returns: Any) -> Any:
+def restore_result_type(job_id: JobId, name: str, noted: NotedValue, returns: Any) -> Any:
     """Convert a plain result to the type `returns`; leave it plain if it does not match."""
     plain, note = noted
     if note:

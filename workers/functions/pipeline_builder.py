@@ -87,6 +87,8 @@ class StageOptions(TypedDict, total=False):
     skip_if: Literal["any", "all", "never"]
     on_failure: Literal["stop", "continue", "retry"]
     retries: int
+    item_key: str
+    repeat: bool
     removes: Output[Any] | Sequence[Output[Any]]
 
 

@@ -35,6 +35,7 @@ from coord.workers.functions.context import (
     Declaration,
     DurableContext,
     NoRetry,
+    PreviousItem,
     Running,
     Skip,
     Snooze,
@@ -42,6 +43,7 @@ from coord.workers.functions.context import (
     part_of,
 )
 from coord.workers.functions.function import explain_forbidden_queue
+from coord.workers.functions.handle import decode_noted_result, restore_result_type
 from coord.workers.functions.hooks import Hooks, as_blocking, select_enqueue_hooks
 from coord.workers.functions.name_conflicts import explain_name_conflict
 from coord.workers.functions.plain import to_plain
@@ -56,6 +58,7 @@ from coord.workers.jobs.fields.type_notes import (
 )
 from coord.workers.jobs.fleet.functions import Parameters
 from coord.workers.jobs.job import NOTED_JOURNAL_FORMAT, Job, JobId, own_args, type_notes_of
+from coord.workers.jobs.lifecycle.item_records import decode_record, outcome_of
 
 if TYPE_CHECKING:
     from coord.workers.jobs.store import JobStore
@@ -260,6 +263,14 @@ class Runnable:
             named_args = self._signature.unpack_valid(own_args(dict(args)))
         context = (flow or Context)(running, self._timer, self.hooks)
         context._codecs = self.codecs
+        if (note := running.job._stage_note) is not None:
+            if note.doubt:
+                raise NoRetry(
+                    f"{note.doubt}. Check what has happened to it. To run it, use `coord job retry "
+                    f"{running.id}`. To skip it, use `coord pipeline give-up {running.id}`"
+                )
+            if note.previous:
+                context.previous = self._restore_previous(running, note.previous)
         if type(args) is not dict and notes_of(args):
             if isinstance(context, DurableContext):  # its journal decides whether the notes apply
                 context._read_notes = partial(self._signature.read_notes, args, {})
@@ -271,6 +282,22 @@ class Runnable:
         if self._signature.takes_context:
             positional_args.insert(0, context)
         return context, positional_args, named_args
+
+    def _restore_previous(self, running: Running, encoded: bytes) -> PreviousItem:
+        """Decode the last success of a job's item, with the types that the function declares."""
+        record = decode_record(encoded)
+        stored: Mapping[str, object] = with_argument_notes(record.plain_args, record.arg_notes)
+        if self.codecs:
+            stored = self._make_codec(self.codecs, running).decoded(stored)
+        args = {name: self._signature.typed(name, value) for name, value in stored.items()}
+        noted = self._signature.read_notes(stored, {})
+        args |= {name: value for name, value in noted.items() if isinstance(name, str)}
+        if not record.result:
+            return PreviousItem(args, None)
+        job_id = JobId.parse(running.id)
+        result = decode_noted_result(job_id, outcome_of(record, 0), self.codecs)
+        returns = self._signature.returns
+        return PreviousItem(args, restore_result_type(job_id, record.name, result, returns))
 
     def _enter_hooks(self, context: Context, hook_stack: ExitStack) -> None:
         for hook in self.hooks:

@@ -49,9 +49,15 @@ T = TypeVar("T")
 _STAGE_ENDED = ("done", "skipped", "failed", "cancelled")
 
 
-class _Stage(msgspec.Struct, frozen=True):
+class _Stage(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The fields of a `StageRun` that are still needed after its pipeline was deleted."""
+
     state: str = "waiting"
     since_unix_ms: int = 0
+    released: int = 0
+    has_run_before: bool = False
+    _is_recomputed: bool = False
+    _was_rejected: bool = False
 
 
 class _Stages(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -475,7 +481,7 @@ class RunHistory:
         """Read each run's stage states from its pipeline or their saved copy; None if gone."""
         prefixes = (self._places.live_pipelines, self._places.ended_pipelines)
         keys = [prefix + run.job_id.encode() for run in runs for prefix in prefixes]
-        saved_keys = [_stages_key(self._places, self._schedule, run.number) for run in runs]
+        saved_keys = [saved_stages_key(self._places, self._schedule, run.number) for run in runs]
         kvs = await read_keys(self._client, [*keys, *saved_keys])
         candidates = zip(
             kvs[: len(keys) : 2], kvs[1 : len(keys) : 2], kvs[len(keys) :], strict=True
@@ -553,7 +559,7 @@ def build_save_stages_op(places: Places, run: RunInfo, progress: bytes) -> TxnOp
     stages_json = msgspec.json.encode(msgspec.json.decode(progress, type=_Stages))
     # If the history has already dropped the run, nothing would ever delete the copy.
     is_forgotten = ops.missing(places.firing(run.schedule, run.number), prefix=True)
-    save_op = ops.put(_stages_key(places, run.schedule, run.number), stages_json)
+    save_op = ops.put(saved_stages_key(places, run.schedule, run.number), stages_json)
     return ops.txn([is_forgotten], (), [save_op])
 
 
@@ -561,7 +567,8 @@ def _includes_stage(interval: Interval, stage: str) -> bool:
     return not stage or interval.stage in ("", stage)
 
 
-def _stages_key(places: Places, schedule: str, number: int) -> bytes:
+def saved_stages_key(places: Places, schedule: str, number: int) -> bytes:
+    """Return the key that `build_save_stages_op` writes."""
     return places.run_outcome(schedule, number) + b"/stages"
 
 

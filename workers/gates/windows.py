@@ -6,6 +6,10 @@ moves the mark, so every ended job counts for one opening.
     gate/now/NAME/mark                        of a gate                       value: Mark
     group/@opening/SCHEDULE/mark/STAGE        of a stage, for all its runs    value: Mark
     group/@opening/SCHEDULE/due/MS/STAGE      one scheduled time's counts     value: Opening
+    group/@opening/SCHEDULE/run/MS/ID/STAGE   when one of its runs opened     value: Opening
+
+The runs of a scheduled time share what they have counted and accepted. Each run also records its
+own opening, which tells what input that run has used.
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
@@ -20,7 +24,7 @@ from coord.protocol.limits import RANGE_LIMIT_MAX
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
-from coord.recipes.parts.paging import ask
+from coord.recipes.parts.paging import ask, read_keys
 from coord.workers.gates.conditions import Condition, Leaf, LeafState, NoneDead, QueueSize, leaves
 from coord.workers.gates.counts import build_start_counting_ops, count_ended_since, read_totals
 from coord.workers.jobs.fields.unknown_fields import decode_as
@@ -28,6 +32,7 @@ from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import unchanged_since
 from coord.workers.jobs.run_info import RunInfo
 
+OWN_OPENINGS_LEVEL = 8
 DEAD_COUNTED = 100  # for a NoneDead, whose explanation names their number
 
 CountedLeaf: TypeAlias = QueueSize | NoneDead
@@ -108,6 +113,26 @@ def opening_key(places: Places, schedule: str, due_unix_ms: int, stage: str = ""
     return places.openings(schedule) + b"due/%016x/" % max(due_unix_ms, 0) + stage.encode()
 
 
+def own_openings_prefix(places: Places, schedule: str, due_unix_ms: int) -> bytes:
+    """Return the prefix of the openings of each run for a scheduled time."""
+    return places.openings(schedule) + b"run/%016x/" % max(due_unix_ms, 0)
+
+
+def own_opening_key(places: Places, run: RunInfo, pipeline: str, stage: str) -> bytes:
+    """Return the key that records when a stage of one pipeline opened."""
+    return (
+        own_openings_prefix(places, run.schedule, run.due_unix_ms) + f"{pipeline}/{stage}".encode()
+    )
+
+
+def as_opened_at(shared: Opening, own_kv: KeyValue | None) -> Opening:
+    """Return a shared opening with the time of a run's own one, which 0.11.0 did not record."""
+    own = decode_opening(own_kv)
+    if own is None:
+        return shared
+    return replace(shared, unix_ms=own.unix_ms, opened_revision=own.opened_revision)
+
+
 def decode_opening(kv: KeyValue | None) -> Opening | None:
     """Return a stored opening with its `opened_revision`; None unless the run passed the stage."""
     opening = decode_as(kv.value, Opening) if kv else None
@@ -117,11 +142,16 @@ def decode_opening(kv: KeyValue | None) -> Opening | None:
 
 
 async def read_opening(
-    client: KeyStore, places: Places, run: RunInfo, stage: str
+    client: KeyStore, places: Places, run: RunInfo, pipeline: str, stage: str
 ) -> Opening | None:
-    """Read a stage's last opening for a run's scheduled time; None if it never passed."""
-    key = opening_key(places, run.schedule, run.due_unix_ms, stage)
-    return decode_opening(only(await client.get(key)))
+    """Read the opening of a pipeline's stage; None if no run of that time has passed the stage."""
+    keys = [
+        opening_key(places, run.schedule, run.due_unix_ms, stage),
+        own_opening_key(places, run, pipeline, stage),
+    ]
+    shared_kv, own_kv = await read_keys(client, keys)
+    shared = decode_opening(shared_kv)
+    return shared and as_opened_at(shared, own_kv)
 
 
 async def read_openings(client: KeyStore, places: Places, run: RunInfo) -> dict[str, Opening]:

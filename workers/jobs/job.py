@@ -18,6 +18,7 @@ from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers.jobs.fields.bad_arguments import not_kept
 from coord.workers.jobs.fields.names import FLOW_GROUPS, PIPELINE_GROUPS, check_name
 from coord.workers.jobs.fields.private_fields import public_fields, without_private
+from coord.workers.jobs.fields.stage_note import StageNote
 from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.type_notes import NOTE_HEADER, notes_in_headers
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
@@ -310,6 +311,7 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
     _type_notes: dict[str, str] = {}  # by argument
     _reads_type_notes: bool = False  # see `durable.Mark`
     _patience_end_unix_ms: Annotated[int, Since(8, is_optional=True)] = 0  # set by its schedule
+    _stage_note: Annotated[StageNote | None, Since(8)] = None
     if TYPE_CHECKING:
         max_attempts: int = ALIAS
         retry_for: Duration = ALIAS
@@ -438,6 +440,7 @@ class JobOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
     _may_have_run_twice: bool = False
     _type_note: str = ""  # of the result
     _type_notes: dict[str, str] | None = None  # of `args`
+    _has_read_key: Annotated[bool, Since(8)] = False  # only for a job whose end is recorded
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
         """Yield (name, value) pairs, so that `dict(outcome)` can be serialized as JSON."""

@@ -287,6 +287,15 @@ class Places:
         """Return the key that records that stages are waiting for a schedule's runs."""
         return self.groups + b"@awaited/" + schedule.encode()
 
+    def items(self, schedule: str) -> bytes:
+        """Return the prefix of what the jobs of a schedule's runs have done; see `item_records`."""
+        return self.groups + b"@items/" + schedule.encode() + b"/"
+
+    @property
+    def vanished_items(self) -> bytes:
+        """The prefix of the items that a rerun no longer has, by schedule."""
+        return self.groups + b"@vanished/"
+
     def openings(self, schedule: str) -> bytes:
         """Return the prefix that records which jobs the stages of a schedule's runs counted."""
         return self.groups + b"@opening/" + schedule.encode() + b"/"

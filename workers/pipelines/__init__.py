@@ -15,6 +15,9 @@ Running:
   chore, stepper, release  the steward carries it out, and enqueues the jobs of a stage
   cache, tally             the steward's copy of unfinished pipelines; the job counts of a stage
   gating/, stage_gates     read what the gates of stages wait for; follow it for the steward
+  starting_stages          checks a stage that opens against the other runs of its period
+  other_runs               reads what those runs have done
+  items/, job_notes        keep a rerun from repeating effects; tell each job about that
   spawns                   the jobs that a running job adds to a stage
   added_periods            gives a period to the jobs of runs that were started without `covers`
   data_versions            ends a recomputation at a stage whose data is unchanged (no I/O)
@@ -22,6 +25,7 @@ Running:
 
 Results and status:
   results, explanation  what stages returned, and what they wait for
+  review                what a recomputation repeats and changes, for its reviewer
   lookup                reads the progress of one pipeline
   result_pages          results that are too large for one value
   passed_types          passes the classes of results on to later stages

@@ -41,7 +41,7 @@ from coord.workers.jobs.calls.checks import (
 from coord.workers.jobs.calls.order import skips_dead
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.fields.partition_names import uses_any
-from coord.workers.jobs.fields.templates import templates_not_using
+from coord.workers.jobs.fields.templates import named_arguments, templates_not_using
 from coord.workers.jobs.job import encode_job, rank
 from coord.workers.jobs.lifecycle import retry_time
 from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline, Stage, reachable
@@ -88,6 +88,7 @@ def check(pipeline: Pipeline) -> None:
         _check_stage(stage, stage.name in fed_stages)
         _check_timeout(stage)
         _check_days_ago(stage)
+        _check_item_key(stage, stage.name in fed_stages)
         _check_approvals(stage, pipeline)
         _check_when(stage, pipeline)
     _check_order(pipeline)
@@ -218,6 +219,28 @@ def _check_days_ago(stage: Stage) -> None:
         raise _build_error(
             f"{what} needs a gate that waits for partitions, such as all_done(queue)"
         )
+
+
+def _check_item_key(stage: Stage, is_fed: bool) -> None:
+    """Reject an `item_key` that cannot identify the jobs of its stage, or cannot be obeyed."""
+    if not stage.item_key:
+        return
+    what = f"stage {stage.name!r}: item_key"
+    if stage.repeat:
+        raise _build_error(f"{what} and repeat contradict each other; keep one of them")
+    if stage.on_failure == "retry":
+        raise _build_error(f'{what} does not work with on_failure="retry"; let the jobs retry')
+    if stage.feeds:
+        raise _build_error(f"{what} does not work with feeds, because unchanged items add no jobs")
+    used = named_arguments(stage.item_key)
+    if stage.for_each and stage.for_each.arg not in used:
+        raise _build_error(f'{what} must use the item, as in "{{{stage.for_each.arg}}}"')
+    for call in () if is_fed else stage.calls:
+        known = {*call.args, *stage.added_args} - {stage.id_arg}
+        if unknown := used - known:
+            raise _build_error(
+                f"{what} cannot use {min(unknown)!r}; the arguments are: {', '.join(sorted(known))}"
+            )
 
 
 def _check_approvals(stage: Stage, pipeline: Pipeline) -> None:

@@ -32,6 +32,7 @@ from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.queries.lookup import range_replies
 from coord.workers.jobs.run_info import RunInfo
 from coord.workers.pipelines.dead_jobs import PAGE_ENTRIES, purge_dead_jobs
+from coord.workers.pipelines.items.retention import delete_old_records
 from coord.workers.pipelines.journals import delete_stopped_journals
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.run import Run, RunState, decode_run, encode_run
@@ -109,6 +110,8 @@ async def _expire_pipeline(
     )
     if not is_deleted and only(await tenure.client.get(expiry_kv.key)) is not None:
         raise NotLeader
+    if is_deleted and run and run.info and run.schedule:
+        await delete_old_records(job_space, run.info)
     if is_deleted:
         log.info("forgot a pipeline", pipeline=pipeline)
 

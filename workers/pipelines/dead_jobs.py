@@ -1,22 +1,50 @@
-"""Deletes the dead jobs of a pipeline, and the dead children of its durable functions."""
+"""Finds and deletes the dead jobs of a pipeline, and those of its durable functions."""
 
 from collections.abc import Sequence
 
 from coord.client import ops
+from coord.errors import Refused
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare
-from coord.recipes.parts.interfaces import KeyStore
+from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import Pages, read_keys
 from coord.workers.jobs.job import JobId, decode_job
+from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.durable import DEAD_OUTCOME
 from coord.workers.jobs.lifecycle.transitions import PendingTxn, purge_dead
 from coord.workers.jobs.role_fallback import send
+from coord.workers.jobs.states import State
 from coord.workers.pipelines.journals import find_kept_journals
 from coord.workers.pipelines.keys import PipelinePlaces, group_of
+from coord.workers.pipelines.results import endings
 from coord.workers.pipelines.run import Run
 
 PAGE_ENTRIES = 64
+
+
+async def check_jobs_exist(job_space: JobSpace, pipeline: str, stage: str) -> None:
+    """Raise Refused if a dead job of a stage was deleted, so that a retry could not run it."""
+    client = job_space.client
+    space = job_space.places
+    jobs = [
+        JobId.parse(job)
+        async for job, _ in endings(client, space, pipeline, stage, state=State.DEAD)
+    ]
+    for offset in range(0, len(jobs), PAGE_ENTRIES):
+        page = jobs[offset : offset + PAGE_ENTRIES]
+        keys = [space.queue(job.queue).dead + job.item.encode() for job in page]
+        outcome_keys = [space.group_ended(group_of(pipeline, stage)) + job.encode() for job in page]
+        # One transaction, because a concurrent retry deletes both keys.
+        reads = [ops.get(key, keys_only=True) for key in (*keys, *outcome_keys)]
+        kvs = [*map(only, (await client.txn(success=reads)).replies)]
+        for job, dead_kv, outcome_kv in zip(page, kvs, kvs[len(page) :], strict=False):
+            if outcome_kv and not dead_kv:
+                raise Refused(
+                    f"job {job} of stage {stage} was deleted, so it cannot be retried. To run all "
+                    f"jobs of that stage again, use `coord pipeline retry {pipeline} --stage "
+                    f"{stage} --again`. To continue without it, use `coord pipeline give-up {job}`"
+                )
 
 
 async def purge_dead_jobs(

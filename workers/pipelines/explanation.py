@@ -160,6 +160,7 @@ class StageExplanation(msgspec.Struct, frozen=True, omit_defaults=True):
         is_at_gate: whether it is waiting although the stages before it have ended.
         missing: the input that the run or its upstream runs have lacked; "" if it was complete.
         earlier_failures: by job ID, the last errors from before a repair restarted the stage.
+        approvals: those of `signals` that are approvals.
     """
 
     name: str
@@ -176,6 +177,7 @@ class StageExplanation(msgspec.Struct, frozen=True, omit_defaults=True):
     is_at_gate: bool = False
     missing: str = ""
     earlier_failures: dict[str, str] = {}
+    approvals: tuple[str, ...] = ()
 
     def lines(self) -> Iterator[str]:
         """Yield the explanation as text."""
@@ -240,6 +242,8 @@ class PipelineExplanation(msgspec.Struct, frozen=True):
             yield f"started by schedule {self.run.schedule}"
         if self.run.info is not None:
             yield f"due {self.run.info}"
+            if self.run.info.covered:
+                yield f"for the data of {self.run.info.covered}"
             if self.run.info.params:
                 params_json = msgspec.json.encode(self.run.info.params).decode()
                 yield f"params {describe_encoded_values(params_json)}"
@@ -255,7 +259,10 @@ class PipelineExplanation(msgspec.Struct, frozen=True):
         for stage in self.stages:
             yield from stage.lines()
             for signal in () if self.replaced_by else stage.signals:
-                yield f"  to send it: coord pipeline signal {self.id} {signal}"
+                if signal in stage.approvals:
+                    yield f"  to approve it: coord pipeline approve {self.id} {signal}"
+                else:
+                    yield f"  to send it: coord pipeline signal {self.id} {signal}"
 
     @property
     def waits_for(self) -> str:
@@ -315,7 +322,7 @@ async def explain(
             wait_reasons += await _describe_blocked_jobs(site, pipeline, stage.name)
         failed_ids = list(counts[stage.name].failed)
         errors = await _read_failures(site, pipeline, stage.name, failed_ids) if failed_ids else ()
-        partitions = await read_partition_reports(site, run, stage)
+        partitions = await read_partition_reports(site, pipeline, run, stage)
         stages.append(
             _explain_stage(
                 spec=spec,
@@ -460,6 +467,7 @@ def _explain_stage(
     ]
     if not unfinished_stages(spec, run, stage.name):
         missing_signals += approval_names_of(stage.gate)
+    signals = tuple(name for name in missing_signals if is_waiting and name not in facts.signals)
     return StageExplanation(
         name=stage.name,
         run=stage_run,
@@ -467,7 +475,8 @@ def _explain_stage(
         done=counts.done,
         failed={job: state.value for job, state in counts.failed.items()},
         waits_for=evaluate_stage(stage, run, facts) if is_waiting else None,
-        signals=tuple(name for name in missing_signals if is_waiting and name not in facts.signals),
+        signals=signals,
+        approvals=tuple(name for name in signals if name in spec.approvals),
         partitions=partitions,
         is_at_gate=is_waiting
         and all(run.stages[name].state in STAGE_ENDED for name in stage.awaits),

@@ -27,6 +27,7 @@ from coord.durations import exact_text
 from coord.workers.gates.condition_reads import Observation
 from coord.workers.gates.conditions import (
     AllOf,
+    AnyOf,
     Approval,
     Condition,
     Ended,
@@ -96,7 +97,7 @@ class Facts:
             revision at which that run was stored.
         soft_cancel: like `cancel`, but spares the stages with when="always".
         observed: by stage, what its gate waits for outside of the pipeline, if that was read.
-        is_replaced: whether a later run has replaced it; see `opens_without_approval`.
+        held: stages that must not open because of another run; see `starting_stages`.
     """
 
     tally: Callable[[str], Tally]
@@ -106,7 +107,7 @@ class Facts:
     reviving: Mapping[str, int] = field(factory=dict, kw_only=True)
     soft_cancel: str | None = field(default=None, kw_only=True)
     observed: Mapping[str, Observation] = field(factory=dict, kw_only=True)
-    is_replaced: bool = field(default=False, kw_only=True)
+    held: frozenset[str] = field(default=frozenset(), kw_only=True)
 
     def to_revive(self, stage: str) -> list[str]:
         """Return a stage's failed jobs to requeue, except those that failed again this round."""
@@ -222,20 +223,16 @@ def newly_ended(before: Run, after: Run) -> tuple[str, ...]:
     )
 
 
-def opens_without_approval(spec: Pipeline, before: Run, after: Run, facts: Facts) -> bool:
-    """Tell whether a step opens a stage in place of its reviewer, for example at a deadline.
-
-    A replaced run must not take such a step. Only then is `Facts.is_replaced` needed. The cleanup
-    of a stopping run does not count, because that run has to end.
-    """
-    return after.state is RunState.RUNNING and any(
-        after.stages[name].opened_unix_ms and not before.stages[name].opened_unix_ms
+def newly_opened(before: Run, after: Run) -> list[str]:
+    """Return the stages that open in the step to `after`."""
+    return [
+        name
         for name in changed_stages(before, after)
-        if _is_unapproved(spec.stage(name), facts)
-    )
+        if after.stages[name].opened_unix_ms and not before.stages[name].opened_unix_ms
+    ]
 
 
-def _is_unapproved(stage: Stage, facts: Facts) -> bool:
+def is_unapproved(stage: Stage, facts: Facts) -> bool:
     """Tell whether a stage's gate has approvals, and none of them was given."""
     names = approval_names_of(stage.gate)
     return bool(names) and facts.signals.keys().isdisjoint(names)
@@ -307,12 +304,20 @@ def gate_of(stage: Stage) -> Condition:
 
 
 def _with_remaining_gate(stage: Stage, stage_run: StageRun) -> Stage:
-    """Return a stage without the conditions that it has passed, or that an operator has waived."""
+    """Return a stage without the conditions that it has passed, or that an operator has waived.
+
+    After a rejection, the gate needs an approval even if a deadline could open it.
+    """
     if stage_run.opened_unix_ms and not stage_run.needs_approval:
         return msgspec.structs.replace(stage, gate=None)
+    approvals = tuple(map(Approval, approval_names_of(stage.gate)))
+    gate = stage.gate
     if stage_run.opened_unix_ms or stage_run.gate_override:
-        return msgspec.structs.replace(stage, gate=only_approvals(stage.gate))
-    return stage
+        gate = only_approvals(gate)
+    if stage_run._was_rejected and approvals and only_approvals(gate) is None:
+        person = AnyOf(approvals) if approvals[1:] else approvals[0]
+        gate = AllOf((gate, person)) if gate else person
+    return stage if gate is stage.gate else msgspec.structs.replace(stage, gate=gate)
 
 
 def evaluate_stage(stage: Stage, run: Run, facts: Facts) -> Evaluation:
@@ -597,7 +602,7 @@ def _advance_waiting_stage(stage: Stage, stage_run: StageRun, run: Run, facts: F
         return stage_run if outcome is None else _mark_ended(stage_run, *outcome)
     if stage_run.opened_unix_ms:
         return msgspec.structs.replace(stage_run, state=StageState.OPEN, needs_approval=False)
-    if facts.is_replaced and _is_unapproved(stage, facts):
+    if stage.name in facts.held:
         return stage_run
     evidence = evaluation.evidence() if evaluation.parts else ()
     return msgspec.structs.replace(

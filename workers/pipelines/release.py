@@ -8,7 +8,7 @@ import itertools
 import math
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from functools import partial
-from typing import TypeVar
+from typing import Self, TypeVar
 
 import msgspec
 from attrs import define, field, frozen
@@ -19,10 +19,13 @@ from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.protocol.requests import Compare, Put, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import Pages
+from coord.workers.jobs.fields.stage_note import StageNote
 from coord.workers.jobs.fields.type_notes import NotedValue, notes_of, with_argument_notes
-from coord.workers.jobs.job import JobOutcome, is_json
+from coord.workers.jobs.job import JobOutcome, encode_outcome, is_json, rank
+from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lifecycle.transitions import enqueue, limits_of
+from coord.workers.jobs.lifecycle.item_records import ItemRecord, outcome_of
+from coord.workers.jobs.lifecycle.transitions import PendingTxn, enqueue, limits_of
 from coord.workers.jobs.run_info import RunInfo, run_headers
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import INLINE_PAGE, KEYED_PAGES, PipelinePlaces, group_of
@@ -39,8 +42,8 @@ from coord.workers.pipelines.results import (
     results_by_name,
     successes,
 )
-from coord.workers.pipelines.run import Calls, Cursor, StageRun, StageState, decode_calls
-from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Stage
+from coord.workers.pipelines.run import Calls, Cursor, Run, StageRun, StageState, decode_calls
+from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline, Stage
 
 # The most items that are passed as a job's argument. A job must read any more itself.
 COLLECTED_MAX = 100_000
@@ -56,6 +59,8 @@ VALUES_BYTES_MAX = 768 * 1024
 T = TypeVar("T")
 PageCalls = Callable[[int], AsyncIterator[JobTemplate]]
 """Yields the calls of a page, from a position."""
+Decide = Callable[[JobTemplate], StageNote | ItemRecord | None]
+"""Returns the note for a call's job, or the record whose result it keeps without running."""
 
 
 @frozen
@@ -81,6 +86,24 @@ class StagePages:
     is_fed: bool
     causes: Mapping[str, str] = field(factory=dict)
     passes: tuple[int, ...] = ()
+
+    @classmethod
+    def of(cls, job_space: JobSpace, pipeline: str, spec: Pipeline, run: Run, name: str) -> Self:
+        """Return the pages of one stage of a run."""
+        stage = spec.stage(name)
+        return cls(
+            client=job_space.client,
+            places=PipelinePlaces(job_space.places),
+            pipeline=pipeline,
+            stage=stage,
+            is_fed=name in spec.fed,
+            causes=run.causes if stage.collect else {},
+            passes=run.stages[name].passes,
+        )
+
+    async def read_all(self) -> list[JobTemplate]:
+        """Return all calls of the stage."""
+        return [call async for _, calls in self.lazily_after("") async for call in calls(0)]
 
     async def after(self, page: str) -> AsyncIterator[tuple[str, Calls]]:
         """Yield the name and the complete list of calls of each page after `page`."""
@@ -319,6 +342,7 @@ async def next_batch(
     info: RunInfo | None = None,
     *,
     beside: Sequence[Batch] = (),
+    decide: Decide = lambda _: None,
 ) -> Batch:
     """Return the next jobs of an open stage.
 
@@ -330,6 +354,7 @@ async def next_batch(
         tags: further tags for each job.
         info: the run that each job belongs to.
         beside: the batches that are in the same transaction.
+        decide: see `Decide`.
 
     Raises:
         Misuse: a job cannot be enqueued; the message says why.
@@ -354,7 +379,7 @@ async def next_batch(
         async for call in calls(item_index):
             try:
                 current_call = apply_changes_to_call(call, at.changes)
-                fits = builder.add(current_call, current_call.queue in limited)
+                fits = builder.add(current_call, current_call.queue in limited, decide(call))
             except Misuse as error:
                 if pages.stage.collect is not None and error.code is ErrorCode.VALUE_TOO_LARGE:
                     raise _build_too_large_error() from None
@@ -389,8 +414,17 @@ class _BatchBuilder:
     queues: dict[str, None] = field(factory=dict)
     filled: dict[str, None] = field(factory=dict)
 
-    def add(self, call: JobTemplate, queue_limited: bool) -> bool:
-        """Add a job; return False if it does not fit."""
+    def add(
+        self, call: JobTemplate, queue_limited: bool, decision: StageNote | ItemRecord | None
+    ) -> bool:
+        """Add a job, or the result that it keeps; return False if it does not fit."""
+        if isinstance(decision, ItemRecord):
+            # The key is that of a job with a new ID, so the results stay in the order of the calls.
+            key = (
+                self.places.group_ended(self.group) + f"{call.queue}:{rank(call.priority)}".encode()
+            )
+            outcome = encode_outcome(outcome_of(decision, self.now_unix_ms))
+            return self._add_txn(PendingTxn((), (ops.put(key, outcome, sequence=True),)))
         job = call.job(self.group, self.now_unix_ms, self.feeds)
         limits = limits_of(job, call.queue, queue_limited=queue_limited)
         job = msgspec.structs.replace(
@@ -400,8 +434,17 @@ class _BatchBuilder:
             headers=job.headers | self.headers,
             checked=self.at.checked,
             needs_hooks=not self.at.hooked,
+            _stage_note=decision,
         )
         enqueue_txn = enqueue(self.places, call.queue, call.priority, job, self.now_unix_ms)
+        if not self._add_txn(enqueue_txn):
+            return False
+        self.filled[call.queue] = None
+        if not queue_limited:
+            self.queues[call.queue] = None
+        return True
+
+    def _add_txn(self, enqueue_txn: PendingTxn) -> bool:
         size_bytes = _sum_value_bytes(enqueue_txn.ops)
         # The first job is always taken, or a large one would stop its stage for ever.
         if (self.jobs or self.others) and (
@@ -410,12 +453,9 @@ class _BatchBuilder:
         ):
             return False
         self.jobs += 1
-        self.filled[call.queue] = None
         self.values_bytes += size_bytes
         self.steps += enqueue_txn.ops
         self.compare.update(dict.fromkeys(enqueue_txn.compare))
-        if not queue_limited:
-            self.queues[call.queue] = None
         return True
 
     def batch(self, state: StageState, cursor: Cursor) -> Batch:

@@ -4,18 +4,16 @@ A recomputation that found its data unchanged replaces nothing, because the earl
 """
 
 from attrs import frozen
+from msgspec.structs import replace
 
 from coord.protocol.requests import Compare
 from coord.recipes.parts.paging import read_keys
-from coord.workers.gates.windows import read_opening
-from coord.workers.jobs.fields.encoded import is_encoded
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.keys import is_pipeline_id
 from coord.workers.jobs.lifecycle.transitions import unchanged_since
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import RunInfo, RunOutcome
-from coord.workers.pipelines.keys import start_revision
+from coord.workers.pipelines.other_runs import are_other_params
 from coord.workers.pipelines.run import Run
 from coord.workers.timetable.intervals import NO_PIPELINE, Fired, read_fired_for
 from coord.workers.timetable.times import iso
@@ -76,7 +74,11 @@ async def read_replacement(
         revision = (await client.get(history)).revision
         later_runs = await read_later_runs(job_space, pipeline, run.info)
         if not for_repair:
-            later_runs = [later for later in later_runs if not _has_other_params(later, run.info)]
+            later_runs = [
+                later
+                for later in later_runs
+                if not are_other_params(later.firing.params or {}, run.info.params)
+            ]
         keys = [places.run_outcome(run.schedule, later.number) for later in later_runs]
         outcomes = [
             decode_as(kv.value, RunOutcome) if kv else None for kv in await read_keys(client, keys)
@@ -92,16 +94,11 @@ async def is_replaced(job_space: JobSpace, pipeline: str, run: Run) -> bool:
     return bool((await read_replacement(job_space, pipeline, run)).run_id)
 
 
-async def has_replacement_opened(job_space: JobSpace, pipeline: str, run: Run, stage: str) -> bool:
-    """Tell whether a pipeline was replaced, and a stage has opened since its replacement began."""
-    assert run.info is not None
-    opening = await read_opening(job_space.client, job_space.places, run.info, stage)
-    if opening is None:
-        return False
-    run_id = (await read_replacement(job_space, pipeline, run)).run_id
-    if run_id == NO_PIPELINE or not is_pipeline_id(run_id):
-        return False
-    return opening.opened_revision > start_revision(run_id)
+async def overrule_replacement(job_space: JobSpace, pipeline: str, run: Run) -> Run:
+    """Return a run that continues although it was replaced, because a person has decided that."""
+    return replace(
+        run, _continues_despite=(await read_replacement(job_space, pipeline, run)).run_id
+    )
 
 
 async def read_later_runs(job_space: JobSpace, pipeline: str, info: RunInfo) -> list[Fired]:
@@ -110,15 +107,3 @@ async def read_later_runs(job_space: JobSpace, pipeline: str, info: RunInfo) -> 
         job_space.client, job_space.places, info.schedule, info.due_unix_ms, after=info.number
     )
     return [later for later in runs if later.firing.is_decisive and later.job_id != pipeline]
-
-
-def _has_other_params(later: Fired, info: RunInfo) -> bool:
-    """Tell whether a person has asked for other parameters than an earlier run has.
-
-    A changed default does not count. Nor do encrypted values, which differ even if they are equal.
-    """
-    return any(
-        value != info.params[name] and not (is_encoded(value) or is_encoded(info.params[name]))
-        for name, value in (later.firing.params or {}).items()
-        if name in info.params
-    )

@@ -17,6 +17,7 @@ import heapq
 import math
 from collections.abc import AsyncIterator, Sequence
 from functools import partial
+from typing import TypeGuard
 
 import msgspec
 
@@ -206,11 +207,12 @@ def results_by_name(stages: Sequence[str]) -> dict[str, object]:
 
 def named_results(job: Job) -> dict[str, list[str]]:
     """Return the stages that each placeholder argument of a job refers to."""
-    return {
-        arg: value[_BY_NAME]
-        for arg, value in job.args.items()
-        if type(value) is dict and value.keys() == {_BY_NAME}
-    }
+    return {arg: value[_BY_NAME] for arg, value in job.args.items() if is_reference(value)}
+
+
+def is_reference(argument: object) -> TypeGuard[dict[str, list[str]]]:
+    """Tell whether an argument is a placeholder from `results_by_name`."""
+    return type(argument) is dict and argument.keys() == {_BY_NAME}
 
 
 async def read_referenced_results(client: KeyStore, places: Places, job: Job) -> dict[str, object]:

@@ -15,7 +15,7 @@ Special cases:
 - A spawned job holds its unique key until the key's window ends, so it cannot run again before
   then. `retry` warns about this.
 - Stages that feed the same stage can only be restarted together.
-- A job whose record was purged cannot be retried. Use `give-up` instead.
+- A job whose record was deleted cannot be retried. Use `give-up`, or restart its stage.
 """
 
 from collections import Counter
@@ -38,6 +38,7 @@ from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import PipelineStillRunning, UnknownPipeline
 from coord.workers.gates.conditions import signal_names_of
 from coord.workers.gates.run_reads import read_schedule_as
+from coord.workers.gates.windows import own_opening_key
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fleet.functions import last_functions_key
 from coord.workers.jobs.job_space import JobSpace
@@ -55,10 +56,16 @@ from coord.workers.pipelines.corrections import (
     with_stage_of,
 )
 from coord.workers.pipelines.data_versions import carry_baseline
+from coord.workers.pipelines.dead_jobs import check_jobs_exist
 from coord.workers.pipelines.explanation import count_stage
 from coord.workers.pipelines.gating.approvals import build_revoke_ops
-from coord.workers.pipelines.gating.run_gates import build_repair_ops, build_skip_wait_ops
-from coord.workers.pipelines.gating.stage_partitions import stages_with_late_partitions
+from coord.workers.pipelines.gating.run_gates import (
+    build_repair_ops,
+    build_skip_wait_ops,
+    can_be_outdated,
+)
+from coord.workers.pipelines.gating.stage_partitions import find_late_partitions
+from coord.workers.pipelines.items.history import find_newly_declared_stages
 from coord.workers.pipelines.journals import (
     check_old_children,
     find_jobs_with_lost_journals,
@@ -215,7 +222,9 @@ async def prepare_retry(
     stored_definition = decode_pipeline(spec_kv.value)
     job_counts = await _read_job_counts(job_space, pipeline, run)
     job_counts = job_counts.without(*request.given_up) if request.given_up else job_counts
-    request = await _with_late_partitions(job_space, stored_definition, run, request)
+    request = await _with_outdated_stages(
+        job_space, pipeline, stored_definition, run, request, definition
+    )
     has_explicit_definition = definition is not None
     original_request = request
     stages_to_rerun = set[str]()
@@ -295,10 +304,13 @@ async def prepare_retry(
     new_run = apply_retry_plan(spec, correction.run, plan, now_unix_ms, revision)
     new_run = _with_decision(new_run, request, now_unix_ms)
     new_run = _with_baseline(new_run, run, request)
+    new_run = _with_repetitions(new_run, run, spec, plan, request)
+    await _check_continued_jobs(job_space, pipeline, plan, request)
     remarks: list[str] = []
     extra_ops = build_revoke_ops(
         PipelinePlaces(job_space.places), pipeline, spec, new_run, restarted_stages
     )
+    extra_ops += _build_forget_openings_ops(job_space, pipeline, run, spec, plan)
     if request.scope == "done":
         with if_permitted():
             marked_stage = spec.stage(request.stage)
@@ -352,14 +364,73 @@ async def prepare_retry(
     )
 
 
-async def _with_late_partitions(
-    job_space: JobSpace, spec: Pipeline, run: Run, request: RetryRequest
+async def _with_outdated_stages(
+    job_space: JobSpace,
+    pipeline: str,
+    spec: Pipeline,
+    run: Run,
+    request: RetryRequest,
+    definition: Pipeline | None,
 ) -> RetryRequest:
-    """For a retry of a whole scheduled run, mark stages with late partitions as outdated."""
+    """For a retry of a whole scheduled run, add the stages that have to restart.
+
+    Those have late partitions, or have stopped for lack of a declaration that now exists.
+    """
     if not run.schedule or request.scope != "all" or request.stage or request.given_up:
         return request
-    late_stages = await stages_with_late_partitions(job_space, spec, run)
-    return evolve(request, outdated=(*request.outdated, *late_stages))
+    late = await find_late_partitions(job_space, pipeline, spec, run)
+    if definition is None and (schedule := await _read_edited_schedule(job_space, run, 0)):
+        definition = schedule.pipeline
+    declared = find_newly_declared_stages(run, definition) if definition else []
+    return evolve(
+        request,
+        outdated=(*request.outdated, *late, *declared),
+        outdated_by=request.outdated_by or next(iter(late.values()), ""),
+    )
+
+
+def _with_repetitions(
+    new_run: Run, run: Run, spec: Pipeline, plan: Sequence[StageRetry], request: RetryRequest
+) -> Run:
+    """Record which stages changed input restarts, and which ones a person wants to repeat."""
+    outdated = spec.later_than(*(name for name in request.outdated if name in spec.positions))
+    requested = spec.later_than(request.stage) if request.again and request.stage else set()
+    for step in plan:
+        stage_run = new_run.stages[step.stage]
+        if step.action == "redo":
+            is_recomputed = step.stage in outdated and run.stages[step.stage].released > 0
+            stage_run = replace(
+                stage_run,
+                _is_recomputed=stage_run._is_recomputed or is_recomputed,
+                _may_repeat=False,
+            )
+        if step.action in ("redo", "start") and step.stage in requested:
+            stage_run = replace(stage_run, _may_repeat=True)
+        new_run = new_run.with_stage(step.stage, stage_run)
+    return replace(new_run, _outdated_by=request.outdated_by or run._outdated_by)
+
+
+async def _check_continued_jobs(
+    job_space: JobSpace, pipeline: str, plan: Sequence[StageRetry], request: RetryRequest
+) -> None:
+    """Refuse to retry all failed jobs of a stage if one of them was deleted."""
+    if request.scope != "job" and not request.given_up:
+        for name in (step.stage for step in plan if step.action == "continue"):
+            await check_jobs_exist(job_space, pipeline, name)
+
+
+def _build_forget_openings_ops(
+    job_space: JobSpace, pipeline: str, run: Run, spec: Pipeline, plan: Sequence[StageRetry]
+) -> list[TxnOp]:
+    """Build the operations that delete the own openings of the stages that will open again."""
+    if not run.schedule or run.info is None:
+        return []
+    deletes = [
+        ops.delete(own_opening_key(job_space.places, run.info, pipeline, step.stage))
+        for step in plan
+        if step.action in ("redo", "start") and can_be_outdated(spec.stage(step.stage))
+    ]
+    return [ops.txn((), deletes)] if deletes else []
 
 
 def _with_baseline(new_run: Run, run: Run, request: RetryRequest) -> Run:

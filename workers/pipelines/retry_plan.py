@@ -17,6 +17,7 @@ from coord.errors import ErrorCode, Refused, error_from
 from coord.workers.errors import NothingToRetry, PipelineStillRunning
 from coord.workers.gates.conditions import Approval, Size, leaves
 from coord.workers.jobs.lifecycle.durable import WITH_NEW_KEYS
+from coord.workers.pipelines.cause_codes import REJECTED
 from coord.workers.pipelines.data_flow import REACTING, find_consumers, iter_sources
 from coord.workers.pipelines.gating.approvals import approved_stages
 from coord.workers.pipelines.run import (
@@ -80,6 +81,7 @@ class RetryRequest:
             stages after them.
         reason: for "done" and "open", who has decided that and why.
         given_up: the stage and id of a failed job that is given up together with the retry.
+        outdated_by: how that input has changed.
         is_automatic: whether it is a recomputation by the steward, which data versions can end.
     """
 
@@ -92,6 +94,7 @@ class RetryRequest:
     is_redefined: bool = False
     given_up: tuple[str, str] | None = None
     outdated: Collection[str] = ()
+    outdated_by: str = ""
     is_automatic: bool = False
 
 
@@ -164,6 +167,9 @@ def plan_retry(
             dict.fromkeys(sorted(outdated_stages), "the input of the run has changed")
             | initial_restarts
         )
+    if request.is_automatic:  # only a person retries an item that may have had its effect
+        failed_items = (name for name in sorted(continued_stages) if spec.stage(name).item_key)
+        initial_restarts = dict.fromkeys(failed_items, "it has failed items") | initial_restarts
     is_adopting = request.is_redefined and run.state is not RunState.DONE
     if not (
         continued_stages
@@ -362,6 +368,7 @@ def apply_retry_plan(
                 cause="",
                 cause_code="",
                 is_announced=False,
+                _was_rejected=stage_run._was_rejected or stage_run.cause_code == REJECTED,
             )
         stages[step.stage] = replace(
             stage_run, when=fresh_stage.when, last_round=fresh_stage.last_round
@@ -504,7 +511,7 @@ def _check_can_open(spec: Pipeline, run: Run, name: str) -> None:
     elif run.stages.get(name, StageRun()).opened_unix_ms:
         why = "it has already started"
     elif all(isinstance(leaf, Approval) for leaf in leaves(gate)):
-        why = "it waits only for an approval. Give that with `coord pipeline signal`"
+        why = "it waits only for an approval. Give that with `coord pipeline approve`"
     else:
         return
     raise Refused(f"cannot open a gate for stage {name}, because {why}")

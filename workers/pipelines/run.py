@@ -11,13 +11,14 @@ from enum import Enum
 from functools import cached_property
 from itertools import compress
 from operator import is_not
-from typing import Any
+from typing import Annotated, Any, ClassVar
 
 import msgspec
 from attrs import define, evolve
 
 from coord.errors import ErrorCode, error_from
 from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten, decode_as
 from coord.workers.jobs.job import is_json
 from coord.workers.jobs.run_info import (
@@ -84,6 +85,22 @@ class OptionChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     is_declared: bool = False
 
 
+class StageHistory(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
+    """What a stage of a scheduled run knew about its period's earlier runs when it opened.
+
+    Attributes:
+        revision: item records up to this revision belong to earlier runs.
+        lacks_records: whether an earlier run has processed items without recording them.
+        refuses_keys: whether its jobs must not get idempotency keys; see `items.history`.
+    """
+
+    since: ClassVar[int] = 8
+
+    revision: int = 0
+    lacks_records: bool = False
+    refuses_keys: bool = False
+
+
 class StageRun(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     """The progress of a stage.
 
@@ -144,6 +161,19 @@ class StageRun(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     gate_override: str = ""
     needs_approval: bool = False
     _version_warning: str = ""  # why its data version has no effect
+    # Set when it opens. With None, the ends of its jobs are not recorded.
+    _history: Annotated[StageHistory | None, Since(8)] = None
+    # Whether changed input has restarted it, and whether a person has asked for `again` since.
+    _is_recomputed: Annotated[bool, Since(8, is_optional=True)] = False
+    _may_repeat: Annotated[bool, Since(8, is_optional=True)] = False
+    # Whether a reviewer has rejected it or its period, so that no deadline opens it.
+    _was_rejected: Annotated[bool, Since(8, is_optional=True)] = False
+
+    @property
+    def has_started(self) -> bool:
+        """Whether a job of the stage may have run, also before a repair restarted it."""
+        is_ended = self.state is StageState.DONE and not self.cause  # saved copies lack `released`
+        return bool(self.released or is_ended or self.has_run_before or self._is_recomputed)
 
     @property
     def is_skipped_at_timeout(self) -> bool:
@@ -246,6 +276,10 @@ class Run(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, dict=True)
     cause_code: str = ""
     _baseline: Baseline | None = None
     _versions: DataVersions = NO_VERSIONS
+    # The change of its input for which it was last repaired.
+    _outdated_by: Annotated[str, Since(8, is_optional=True)] = ""
+    # The run that has replaced it, if a person has decided that it continues anyway.
+    _continues_despite: Annotated[str, Since(8, is_optional=True)] = ""
 
     @property
     def title(self) -> str:

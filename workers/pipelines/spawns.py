@@ -43,7 +43,8 @@ def joined(own: Job, job: Job, stage: str = "", when_taken: WhenTaken = WhenTake
         )
     if not stage or group_ends_in(own.group, stage):
         group = "" if own.has_parent else own.group
-        return msgspec.structs.replace(job, group=group, feeds=own.feeds)
+        note = own._stage_note and own._stage_note.for_spawned_job()
+        return msgspec.structs.replace(job, group=group, feeds=own.feeds, _stage_note=note)
     pipeline_and_stage = stage_of(own.group)
     if pipeline_and_stage is None:
         raise _build_error(

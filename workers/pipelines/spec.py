@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import cached_property
 from itertools import chain
-from typing import TYPE_CHECKING, Any, Literal, Self
+from typing import TYPE_CHECKING, Annotated, Any, Literal, Self
 
 import msgspec
 from msgspec.structs import asdict, astuple, replace
@@ -40,6 +40,7 @@ from coord.workers.jobs.calls.order import (
 )
 from coord.workers.jobs.fields.headers import exchange_headers
 from coord.workers.jobs.fields.partition_names import partition_name
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.templates import limit_names
 from coord.workers.jobs.fields.type_notes import add_note_headers
 from coord.workers.jobs.job import DAY_MS, PRIORITY_DEFAULT, Backoff, Job
@@ -260,6 +261,11 @@ class Stage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
             retry does not guess this for a stage with when="always"; () says that there is none.
         partition_days_ago: its gate waits for the partitions of this many days before the run's
             own days. Use 1 for a morning run on yesterday's data.
+        item_key: a template of its jobs' arguments that identifies an item, such as
+            "{share[payee]}"; any constant for a stage with one job. When a schedule runs the same
+            period again, only new and changed items run; see `Context.previous`.
+        repeat: whether a recomputation may run all its jobs again with new idempotency keys.
+            Without this or `item_key`, a recomputed job fails when it reads `ctx.key`.
 
     Raises:
         BadArguments: the function of a `template` does not take the arguments that it would get.
@@ -282,6 +288,8 @@ class Stage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
     on_timeout: Literal["fail", "skip"] = "fail"
     removes: tuple[str, ...] | None = None
     partition_days_ago: int = 0
+    item_key: Annotated[str, Since(8)] = ""
+    repeat: Annotated[bool, Since(8)] = False
 
     def __post_init__(self) -> None:
         as_seconds(self, "gate_timeout")

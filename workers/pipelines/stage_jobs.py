@@ -223,7 +223,8 @@ async def build_revive_txn(
     new_job = replace(
         new_job, checked=job.checked, needs_hooks=job.needs_hooks, position=job.position
     )
-    new_job = replace(new_job, retry_for_ms=job.retry_for_ms)
+    note = job._stage_note and job._stage_note.after_retry()
+    new_job = replace(new_job, retry_for_ms=job.retry_for_ms, _stage_note=note)
     remove_txn = build_remove_failed_txn(job_space, job_id, kv, stored_job)
     enqueue_txn = enqueue(places, queue, priority, new_job, now_unix_ms)
     delete_outcome = ops.delete(places.group_ended(job.group) + job_id.encode())

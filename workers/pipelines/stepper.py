@@ -5,7 +5,7 @@ a run requires that the run is as it was read and that this process is still the
 stewards act at once, or a step is sent twice, only one of them takes effect.
 """
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 import structlog
@@ -15,6 +15,7 @@ from coord.client import ops
 from coord.errors import Misuse
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, Put, RangeReply, TxnOp
+from coord.workers.gates.windows import OWN_OPENINGS_LEVEL, Opening, own_opening_key
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
@@ -26,6 +27,7 @@ from coord.workers.pipelines.data_versions import find_unchanged_stage
 from coord.workers.pipelines.gating.missing_sources import check_sources
 from coord.workers.pipelines.gating.run_gates import build_trim_openings_op
 from coord.workers.pipelines.gating.stage_observation import StageObservation
+from coord.workers.pipelines.job_notes import JobNotes
 from coord.workers.pipelines.keys import PipelinePlaces, start_revision
 from coord.workers.pipelines.plan import (
     Clear,
@@ -37,13 +39,12 @@ from coord.workers.pipelines.plan import (
     newly_ended,
     next_check_unix_ms,
     next_work,
-    opens_without_approval,
     stopped_stages,
     with_failure,
 )
 from coord.workers.pipelines.release import BY_NUMBER, Batch, StagePages, limit_reads
 from coord.workers.pipelines.release import next_batch as next_jobs
-from coord.workers.pipelines.replacement import has_replacement_opened, is_replaced, read_later_runs
+from coord.workers.pipelines.replacement import read_later_runs
 from coord.workers.pipelines.results import is_mixed
 from coord.workers.pipelines.run import (
     RUN_ENDED,
@@ -61,6 +62,7 @@ from coord.workers.pipelines.run import (
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.pipelines.stage_jobs import JOBS_AT_ONCE, JobsGone, RetryChildren, StageJobs
 from coord.workers.pipelines.stage_reset import clear_stage
+from coord.workers.pipelines.starting_stages import StageStarts, check_starts
 from coord.workers.pipelines.stops import failed_stages, failure_cause
 from coord.workers.pipelines.unchanged_runs import is_baseline_valid
 from coord.workers.steward.chore import Tenure
@@ -85,7 +87,8 @@ class _Snapshot:
         kv, run: the pipeline's run, stored and decoded.
         absent_cancels: the cancel keys that did not exist in the cache.
         observed: the external conditions of each stage's gate, once they have been read.
-        source_records: operations that record what the stages that stop waiting have lacked.
+        source_records: operations that record the input of the stages that stop waiting.
+        starts: what the other runs of its scheduled time mean for the stages that open.
     """
 
     id: str
@@ -94,6 +97,7 @@ class _Snapshot:
     absent_cancels: tuple[bytes, ...]
     observed: Mapping[str, StageObservation] = field(factory=dict, kw_only=True)
     source_records: tuple[TxnOp, ...] = field(default=(), kw_only=True)
+    starts: StageStarts = field(factory=StageStarts, kw_only=True)
 
 
 class Stepper:
@@ -113,6 +117,7 @@ class Stepper:
         self._places = PipelinePlaces(site.places)
         self._cancel_requested: dict[str, set[str]] = {}
         self._limited_queues: set[str] = set()
+        self._notes = JobNotes(site)
         self._decoded_runs: dict[str, tuple[bytes, Run]] = {}
         """Each pipeline's last run with its encoded form, to avoid decoding it again."""
         self.looks: dict[str, int] = {}
@@ -171,30 +176,36 @@ class Stepper:
         facts = self._view.facts(snapshot.id, spec, tallies, now_unix_ms)
         facts = evolve(facts, reviving=reviving_revisions, observed=observations)
         new_run = advance(spec, snapshot.run, facts)
-        if opens_without_approval(spec, snapshot.run, new_run, facts) and await is_replaced(
-            self._job_space, snapshot.id, snapshot.run
-        ):
-            # Plan again: a run that a later run has replaced must not skip an approval.
-            facts = evolve(facts, is_replaced=True)
-            new_run = advance(spec, snapshot.run, facts)
+        run = snapshot.run
+        ends_early = find_unchanged_stage(new_run) and not find_unchanged_stage(run)
+        if ends_early and not await is_baseline_valid(self._job_space, snapshot.id, new_run):
+            # The run would reuse the output of an earlier run, its baseline, because the data is
+            # unchanged. That output is no longer valid, so plan again without the baseline.
+            run = msgspec.structs.replace(run, _baseline=None)
+            new_run = advance(spec, run, facts)
+        # No later plan may open a stage that this check has not seen.
+        starts = await check_starts(self._job_space, snapshot.id, spec, run, new_run, facts)
+        snapshot = evolve(snapshot, starts=starts)
+        run = starts.with_rejections(run)
+        if starts.held or starts.rejected:
+            # Plan again without the stages that must not start by themselves.
+            facts = evolve(facts, held=starts.held)
+            new_run = advance(spec, run, facts)
         done_waiting = _find_stages_done_waiting(snapshot, new_run)
         if len(done_waiting) > GATES_A_STEP:
             # Plan again with only the first gates. The next step handles the others.
             first_gates = {name: observations[name] for name in done_waiting[:GATES_A_STEP]}
             snapshot = evolve(snapshot, observed=first_gates)
             facts = evolve(facts, observed=snapshot.observed)
-            new_run = advance(spec, snapshot.run, facts)
+            new_run = advance(spec, run, facts)
         snapshot = _with_version_deletes(snapshot, new_run)
         snapshot = await self._with_missing_sources(snapshot, spec, new_run)
         if any(observation.missing_text for observation in snapshot.observed.values()):
             # Plan again, so that a gate's timeout error names the missing sources.
             facts = evolve(facts, observed=snapshot.observed)
-            new_run = advance(spec, snapshot.run, facts)
-        ends_early = find_unchanged_stage(new_run) and not find_unchanged_stage(snapshot.run)
-        if ends_early and not await is_baseline_valid(self._job_space, snapshot.id, new_run):
-            # The run would reuse the output of an earlier run, its baseline, because the data is
-            # unchanged. That output is no longer valid, so plan again without the baseline.
-            new_run = advance(spec, msgspec.structs.replace(snapshot.run, _baseline=None), facts)
+            new_run = advance(spec, run, facts)
+        new_run, history_ops = await starts.record(self._job_space, snapshot.id, spec, run, new_run)
+        snapshot = evolve(snapshot, source_records=(*snapshot.source_records, *history_ops))
         if new_run != snapshot.run and _is_new(snapshot):
             # Record the functions' declared options, so that a repair can tell what has changed.
             new_run = msgspec.structs.replace(new_run, declared=await self._view.declared(spec))
@@ -205,6 +216,16 @@ class Stepper:
         for gate_observation in observations.values():
             self._schedule_check(snapshot.id, gate_observation.wake_unix_ms)
         await self._carry_out(snapshot, spec, new_run, facts)
+        if starts.is_replaced:
+            await self._give_up_turn(snapshot, new_run)
+        elif starts.held:  # the progress of another run does not wake this one
+            self._schedule_check(snapshot.id, now_unix_ms + ASK_AGAIN_MS)
+
+    async def _give_up_turn(self, snapshot: _Snapshot, run: Run) -> None:
+        """Let a schedule start other runs once a replaced run has stopped between two stages."""
+        if run == snapshot.run and not stages_in(run, StageState.OPEN, StageState.RUNNING):
+            turn = self._places.space.standing(run.schedule) + snapshot.id.encode()
+            await self._job_space.client.txn(self._build_guards(snapshot), [ops.delete(turn)])
 
     async def _carry_out(
         self, snapshot: _Snapshot, spec: Pipeline, new_run: Run, facts: Facts
@@ -212,7 +233,7 @@ class Stepper:
         """Enqueue the next jobs, store the planned run, or retry, cancel or clear jobs."""
         match next_work(new_run, facts):
             case Release():
-                await self._release(snapshot, spec, new_run, stopped_stages(new_run, facts))
+                await self._release(snapshot, spec, new_run, facts)
             # Store the run before acting on jobs. Retrying and cancelling jobs is not conditional
             # on the run, so it must follow only from a decision that is already committed.
             case _ if new_run != snapshot.run:
@@ -256,10 +277,9 @@ class Stepper:
         if unix_ms is not None:
             self.looks[pipeline] = min(unix_ms, self.looks.get(pipeline, unix_ms))
 
-    async def _release(
-        self, snapshot: _Snapshot, spec: Pipeline, run: Run, stopped: Collection[str]
-    ) -> None:
+    async def _release(self, snapshot: _Snapshot, spec: Pipeline, run: Run, facts: Facts) -> None:
         """Enqueue the next jobs of the open stages, as far as they fit into one transaction."""
+        stopped = stopped_stages(run, facts)
         open_stages = stages_in(run, StageState.OPEN)
         names = [
             name for name in open_stages if not run.stages[name].reviving and name not in stopped
@@ -272,7 +292,7 @@ class Stepper:
             for name in names[:STAGES_A_STEP]:
                 try:
                     batches[name] = await self._build_batch(
-                        snapshot.id, spec, run, info, name, [*batches.values()]
+                        snapshot.id, spec, run, facts, info, name, [*batches.values()]
                     )
                 except Misuse as error:
                     await self._fail_stage(snapshot, run, name, str(error))
@@ -289,6 +309,7 @@ class Stepper:
         pipeline: str,
         spec: Pipeline,
         run: Run,
+        facts: Facts,
         info: RunInfo | None,
         name: str,
         other_batches: Sequence[Batch],
@@ -301,18 +322,10 @@ class Stepper:
         source = stage.for_each.stage if stage.for_each and is_first else ""
         if source and await is_mixed(job_space.client, job_space.places, pipeline, source):
             stage_run = msgspec.structs.replace(stage_run, cursor=Cursor(BY_NUMBER))
-        causes = run.causes if stage.collect else {}
-        pages = StagePages(
-            client=job_space.client,
-            places=self._places,
-            pipeline=pipeline,
-            stage=stage,
-            is_fed=name in spec.fed,
-            causes=causes,
-            passes=stage_run.passes,
-        )
+        pages = StagePages.of(job_space, pipeline, spec, run, name)
+        decide, last_ops = await self._notes.prepare(pages, spec, run, facts.signals)
         now_unix_ms = job_space.timer.now_unix_ms()
-        return await next_jobs(
+        batch = await next_jobs(
             pages=pages,
             at=stage_run,
             now_unix_ms=now_unix_ms,
@@ -320,7 +333,10 @@ class Stepper:
             tags=run.tags,
             info=info,
             beside=other_batches,
+            decide=decide,
         )
+        is_last = batch.stage.state is not StageState.OPEN
+        return evolve(batch, steps=(*batch.steps, *last_ops)) if is_last else batch
 
     async def _commit_batches(
         self, snapshot: _Snapshot, run: Run, batches: Mapping[str, Batch]
@@ -463,7 +479,13 @@ class Stepper:
         run_ops = noting(self._places, snapshot.id, new_run)  # stores or finalises the run
         run_ops += await self._build_repaired_failure_ops(snapshot.id, new_run)
         reply = await self._job_space.client.txn(
-            [*self._build_guards(snapshot), *no_open_jobs, *gate_guards, *extra_guards],
+            [
+                *self._build_guards(snapshot),
+                *no_open_jobs,
+                *gate_guards,
+                *extra_guards,
+                *snapshot.starts.guards,
+            ],
             [*run_ops, *events, *notices, *marker_deletions, *extra_ops],
             failure_reads,
         )
@@ -472,6 +494,8 @@ class Stepper:
             if new_run.state not in RUN_ENDED and isinstance(run_ops[0], Put):
                 self._decoded_runs[snapshot.id] = run_ops[0].value, new_run
             return []
+        if snapshot.starts.guards:  # no watch of this pipeline reports a change of another run
+            self._view.mark_changed(snapshot.id)
         return [op_reply for op_reply in reply.replies if isinstance(op_reply, RangeReply)]
 
     async def _build_repaired_failure_ops(self, pipeline: str, run: Run) -> list[TxnOp]:
@@ -495,18 +519,18 @@ class Stepper:
         """
         if new_run.info is None or not new_run.schedule:
             return guards, txn_ops
+        space = self._places.space
+        levels = self._job_space.levels
         opening_ops: list[TxnOp] = []
         for name in _find_stages_done_waiting(snapshot, new_run)[:GATES_A_STEP]:
             opening_txn = snapshot.observed[name].step_to(new_run.stages[name])
-            # All runs of a scheduled time share one opening, which tells what input the latest has
-            # used. If a replaced run overwrote it, the latest would no longer look outdated.
-            if opening_txn.ops and await has_replacement_opened(
-                self._job_space, snapshot.id, new_run, name
-            ):
-                continue
+            stage_run = new_run.stages[name]
+            has_passed = stage_run.opened_unix_ms or stage_run.is_skipped_at_timeout
+            if opening_txn.ops and has_passed and await levels.is_reached(OWN_OPENINGS_LEVEL):
+                key = own_opening_key(space, new_run.info, snapshot.id, name)
+                opening_ops.append(Opening(stage_run.since_unix_ms, is_open=True).put(key))
             guards = [*guards, *opening_txn.compare]
             opening_ops = [*opening_ops, *opening_txn.ops]
-        space = self._places.space
         if opening_ops:
             opening_ops.append(build_trim_openings_op(space, new_run.info))
         if new_run.state not in RUN_ENDED and any(
@@ -552,6 +576,7 @@ class Stepper:
         """Drop all cached data of a pipeline that has ended. The store is not changed."""
         self._view.forget(pipeline)
         self._decoded_runs.pop(pipeline, None)
+        self._notes.forget(pipeline)
         self._cancel_requested.pop(pipeline, None)
 
 

@@ -44,7 +44,7 @@ from coord.workers.pipelines import explanation, start
 from coord.workers.pipelines import results as reading
 from coord.workers.pipelines.cleanup import build_tombstone_ops, clear, removal
 from coord.workers.pipelines.explanation import PipelineExplanation
-from coord.workers.pipelines.gating.approve import approve, reject
+from coord.workers.pipelines.gating.approve import approve, check_is_approval, reject
 from coord.workers.pipelines.job_repair import give_up
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.repair import (
@@ -53,6 +53,7 @@ from coord.workers.pipelines.repair import (
     read_schedule_warnings,
     try_commit_retry,
 )
+from coord.workers.pipelines.replacement import overrule_replacement
 from coord.workers.pipelines.results import Failure
 from coord.workers.pipelines.retries import PreparedRetry, prepare_retry
 from coord.workers.pipelines.retry_plan import (
@@ -290,7 +291,8 @@ class PipelineStore:
             if_retries: the value of `Run.retries` from before you read the results. If a repair
                 has changed that number since, the signal is rejected. None skips this check.
             allow_outdated: approve the results even if the run's input has changed since, or
-                another run for the same scheduled time has replaced it.
+                another run for the same scheduled time has replaced it. A replaced run starts no
+                further stage without this.
 
         Raises:
             PipelineEnded: it has already ended.
@@ -309,7 +311,7 @@ class PipelineStore:
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
         user = await user_of(self.job_space.client)
         record = SignalRecord(self.job_space.timer.now_unix_ms(), by, message, user)
-        if name in spec.approvals or if_retries is not None:
+        if name in spec.approvals or if_retries is not None or allow_outdated:
             await approve(
                 self.job_space, pipeline, name, record, if_retries, allow_outdated=allow_outdated
             )
@@ -325,7 +327,8 @@ class PipelineStore:
 
         The gated stage and the stages that need it do not run. Cleanup stages and independent
         branches do. The run then ends as `cancelled`, and `Run.is_rejected` is true. With
-        `recompute`, the next change of its input starts a new run, which asks again.
+        `recompute`, the next change of its input starts a new run, which asks again. Only
+        a person can then release that period, even if the gate has a deadline.
 
         Args:
             pipeline: the id of the pipeline.
@@ -341,11 +344,7 @@ class PipelineStore:
             Refused: the earlier stages have not ended, somebody has already approved or rejected
                 the results, or `if_retries` does not match. Nothing was changed.
         """
-        approvals = (await self.spec(pipeline)).approvals
-        if name not in approvals:
-            names = ", ".join(approvals) or "none"
-            detail = f"no stage waits for the approval {name!r}; there are: {names}"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        check_is_approval(await self.spec(pipeline), name)
         decision_text = await format_decision(self.job_space, "rejected", reason, by)
         await reject(self.job_space, pipeline, name, decision_text, if_retries)
 
@@ -553,6 +552,10 @@ class PipelineStore:
         guards = await check_may_continue(
             self.job_space, pipeline, retry.run, again=request.again, allow_outdated=allow_outdated
         )
+        if allow_outdated:
+            retry = evolve(
+                retry, after=await overrule_replacement(self.job_space, pipeline, retry.after)
+            )
         return evolve(retry, guards=guards)
 
     @recorded("pipeline")

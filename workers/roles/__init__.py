@@ -4,6 +4,6 @@ predefined  the permissions of each role
 renewal     updates stored roles after an upgrade (no I/O)
 """
 
-from coord.workers.roles.predefined import enqueuer, operator, signaller, viewer, worker
+from coord.workers.roles.predefined import enqueuer, operator, reviewer, signaller, viewer, worker
 
-__all__ = ["enqueuer", "operator", "signaller", "viewer", "worker"]
+__all__ = ["enqueuer", "operator", "reviewer", "signaller", "viewer", "worker"]

@@ -130,6 +130,21 @@ def signaller(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...
     )
 
 
+def reviewer(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
+    """May read everything, and approve or reject the results of pipelines.
+
+    An approval is stored as a signal to one pipeline, and a rejection in that pipeline's progress.
+    """
+    _reject_queues(queues)
+    layout = Places(space)
+    return (
+        *viewer(space),
+        _grant_pattern(layout.live_pipelines, b"*/signal/*"),
+        _grant_pattern(layout.live_pipelines, b"*"),
+        _grant_pattern(layout.activity, b""),
+    )
+
+
 def operator(
     space: bytes, queues: Sequence[str] = (), schedules: Sequence[str] = ()
 ) -> tuple[Permission, ...]:

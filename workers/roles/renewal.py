@@ -254,7 +254,7 @@ def _iter_candidate_recipes(role: RoleInfo, space: bytes) -> Iterator[RoleRecipe
     ]
     write_keys = [permission.key for permission in write_permissions]
     base_recipe = RoleRecipe("", space)
-    for kind in ("viewer", "signaller", "enqueuer", "worker", "operator"):
+    for kind in ("viewer", "reviewer", "signaller", "enqueuer", "worker", "operator"):
         yield replace(base_recipe, kind=kind)
     if queues := _extract_names(read_keys, places.signals, b":"):
         yield replace(base_recipe, kind="viewer", queues=queues)

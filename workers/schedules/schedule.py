@@ -10,7 +10,7 @@ msgpack if arguments contain bytes. The first byte distinguishes the two, as for
 
 from datetime import datetime, timedelta
 from enum import Enum
-from typing import TYPE_CHECKING, Any, Literal, Self, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, Literal, Self, TypeAlias, TypeVar
 
 import msgspec
 
@@ -19,6 +19,7 @@ from coord.durations import looks_like_months, parse_ms
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.type_notes import (
     add_note_headers,
     comparable_notes,
@@ -406,6 +407,7 @@ class Backfill(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     interval_starts: dict[int, int] = {}
     intervals: tuple[Interval, ...] = ()
     has_corrections: bool = False
+    _is_again: Annotated[bool, Since(8, is_optional=True)] = False  # for all its intervals
 
 
 class Deadline(msgspec.Struct, frozen=True):

@@ -80,6 +80,8 @@ class Interval(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     stands_for_unix_ms: int = 0
     covered: Period | None = None
     merged_from_unix_ms: Annotated[int, Since(8)] = 0
+    _is_again: Annotated[bool, Since(8, is_optional=True)] = False  # a person has passed `again`
+    _outdated_by: Annotated[str, Since(8, is_optional=True)] = ""  # the change that it processes
 
     def includes(self, due_unix_ms: int) -> bool:
         """Tell whether the run is for a scheduled time, possibly together with others."""

@@ -676,6 +676,8 @@ def _build_success_outcome(
         reason = held.cancel_reason or "no reason was given"
         log = f"{log}\nit succeeded although it was cancelled: {reason}".lstrip("\n")
     done = _build_outcome(held, _DONE, worker, now_unix_ms, "", log, result, outcome.result_msgpack)
+    if outcome.has_read_key:
+        done = msgspec.structs.replace(done, _has_read_key=True)
     return (
         msgspec.structs.replace(done, _type_note=outcome.type_note) if outcome.type_note else done
     )

@@ -103,6 +103,7 @@ def add(
     enqueuer  enqueues jobs, starts pipelines, waits for results
     signaller sends signals to durable functions, but cannot read jobs
     operator  edits schedules, gates, queues and limits, replays jobs
+    reviewer  sees everything, approves and rejects pipelines
     viewer    sees everything, changes nothing
 
     \b

@@ -19,6 +19,7 @@ from simulation.jobs.combinations.coverage import PAIR, pair_name, table, uncove
 from simulation.jobs.combinations.features import REFUSED, check_refused
 from simulation.jobs.combinations.operated_nights import run_operated
 from simulation.jobs.combinations.partitioned_nights import run_partitioned
+from simulation.jobs.combinations.payout_nights import run_payouts
 from simulation.jobs.combinations.plan import draw_plan
 from simulation.jobs.combinations.repairs import run_gated, run_repairs
 from simulation.jobs.combinations.reviewed_nights import run_reviewed
@@ -35,6 +36,7 @@ _STORIES = {
     "partitioned": run_partitioned,
     "unattended": run_unattended,
     "reviewed": run_reviewed,
+    "payouts": run_payouts,
 }
 
 
@@ -51,6 +53,7 @@ _STORIES = {
 @click.option("--partitioned", is_flag=True, help="Run nights with irregular partitions instead.")
 @click.option("--unattended", is_flag=True, help="Run nights that recompute themselves instead.")
 @click.option("--reviewed", is_flag=True, help="Approve, reject and repair nights instead.")
+@click.option("--payouts", is_flag=True, help="Pay and correct payouts through a bank instead.")
 @click.option("--versioned", is_flag=True, help="Run a night with data versions instead.")
 @click.option(
     "--previous",

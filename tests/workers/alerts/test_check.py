@@ -357,5 +357,5 @@ async def test_a_run_that_has_waited_for_a_day_still_names_its_approval():
         await shop.kit.advance(days=2)
         alerts = (await run_check(shop.store)).alerts.values()
         (stall,) = (alert for alert in alerts if alert.problem == "stalled")
-        command = f"coord pipeline signal {pipeline} release"
+        command = f"coord pipeline approve {pipeline} release"
         assert f"it is waiting for release; to approve: {command}" in stall.text

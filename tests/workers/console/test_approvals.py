@@ -177,3 +177,30 @@ def test_an_incomplete_run_is_shown_approved_and_recomputed(page, shop):
     page.wait_for("dialog", "labels: 1 run")
     page.click("dialog button", "Recompute labels")
     until(lambda: not schedules(lambda store: store.intervals("labels", day, day, outdated=True)))
+
+
+def test_a_reviewer_sees_the_period_and_the_items_of_a_recomputation(page, shop):
+    def schedules(action):
+        return shop.do(lambda jobs: action(ScheduleStore(jobs.client, jobs.places)))
+
+    def pipelines(action):
+        return shop.do(lambda jobs: action(PipelineStore(jobs.client, jobs.places)))
+
+    def start(*orders):
+        calls = tuple(JobTemplate("print_label", {"order": order}, queue=QUEUE) for order in orders)
+        stage = Stage("print", calls, gate=Approval("stamps"), item_key="order {order}")
+        schedule = Schedule.of_pipeline("stamps", Pipeline("stamps", (stage,)), Cron(far_cron()))
+        schedules(lambda store: store.set(replace(schedule, covers="same day")))
+        return schedules(lambda store: store.run("stamps", due=day, again=True))
+
+    day = far_day(2025)
+    first = start(1, 2)
+    pipelines(lambda store: store.signal(first, "stamps"))
+    pipelines(lambda store: store.wait(first))
+    page.open(f"{shop.address}/pipelines/{start(2, 3)}")
+    page.wait_for("p", "These stages have already run for this period: print.")
+    page.click("button", "Approve stamps")
+    page.wait_for("dialog", f"This run processes the data of {day}.")
+    page.wait_for("dialog", "This is a recomputation, because a person has asked for it.")
+    page.wait_for("dialog caption", "1 unchanged, 1 new, 1 vanished")
+    page.wait_for("dialog td", "order 3")

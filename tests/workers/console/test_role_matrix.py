@@ -43,8 +43,8 @@ from tests.workers.console.conftest import Browser, browse, reaching
 pytestmark = pytest.mark.integration
 AT = Places()
 PAGE = Path(__file__).parents[3] / "docs" / "operations" / "users.md"
-KINDS = ("viewer", "signaller", "enqueuer", "worker", "operator")
-RESTRICTABLE = KINDS[:3]
+KINDS = ("viewer", "reviewer", "signaller", "enqueuer", "worker", "operator")
+RESTRICTABLE = ("viewer", "signaller", "enqueuer")
 DENIED = "permission denied"
 PIPELINE = Pipeline("p", (Stage("s", (JobTemplate("f"),), gate=Signal("go")),))
 shop = App()
@@ -226,8 +226,8 @@ OPERATIONS = (
               "pipeline show %", "pipelines/%/details"),
     Operation("start a pipeline", World.pipeline_file, lambda app, _: app.pipelines.start(PIPELINE),
               "pipeline start %", None),
-    Operation("approve a stage", World.pipeline, lambda app, it: app.pipelines.signal(it, "go"),
-              "pipeline signal % go", f"pipelines/%/signals {GO}"),
+    Operation("approve a stage", World.approval, lambda app, it: app.pipelines.signal(it, "go"),
+              "pipeline approve % go", f"pipelines/%/signals {GO}"),
     Operation("reject a stage", World.approval,
               lambda app, it: app.pipelines.reject(it, "go", "wrong"),
               "pipeline reject % go --reason wrong",
@@ -307,8 +307,9 @@ def users(
     roles["enqueuer of mail"] = permissions_of("enqueuer", AT.space, ["mail"], isolated=True)
     if request.param == "0.4.0":  # as that release has stored them
         golden = json.loads((Path(__file__).parents[2] / "golden/roles-0.4.json").read_text())
-        stored = {name: golden[name.replace(" of ", "-")]["stored"] for name in roles}
-        roles = {name: records.roles.decode(bytes.fromhex(stored[name])).granted for name in roles}
+        old = roles.keys() - {"reviewer"}
+        stored = {name: golden[name.replace(" of ", "-")]["stored"] for name in old}
+        roles |= {name: records.roles.decode(bytes.fromhex(stored[name])).granted for name in old}
     folder = tmp_path_factory.mktemp("roles")
     with started_cluster(folder, nodes=1) as cluster, ExitStack() as stack:
         at, enter = cluster.endpoints, stack.enter_context

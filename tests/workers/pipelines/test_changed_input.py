@@ -223,8 +223,8 @@ def test_upstream_input_that_arrives_during_an_approval_rejects_it(sales, monkey
     store = app.wait(app.store())
     check = OutdatedSearch.of_unfinished
 
-    async def check_and_change(search, run):
-        stale = await check(search, run)
+    async def check_and_change(search, *run):
+        stale = await check(search, *run)
         if late_input == "signal":
             schedules = ScheduleStore(store.client, store.places, store.job_space.timer)
             await schedules.signal("nightly", "rates", march(1))

@@ -16,6 +16,9 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.limits.rule import Rule
 from coord.workers.limits.store import LimitStore
 from coord.workers.pipelines.chore import PipelineChore
+from coord.workers.pipelines.repair import try_commit_retry
+from coord.workers.pipelines.retries import prepare_retry
+from coord.workers.pipelines.retry_plan import RetryRequest
 from coord.workers.pipelines.run import RunState, StageState
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.steward.steward import PAUSE_MS_MIN, Steward
@@ -138,8 +141,9 @@ async def test_a_job_whose_record_was_purged_cannot_be_put_back_and_says_so() ->
         await settle()
         await worker.end(other, State.CANCELLED)
         await world.store.wait(made)
-        await jobs.purge("default", State.DEAD)
-        await world.store.retry(made)
+        retry = await prepare_retry(world.store.job_space, made, RetryRequest(), None)
+        await jobs.purge("default", State.DEAD)  # after the plan, which would refuse the retry
+        assert await try_commit_retry(world.store.job_space, retry, overlap=True)
         run = await world.store.wait(made)
         assert (run.state, run.retries) == (RunState.FAILED, 1)
         assert f"1 jobs are no longer stored, {dead.id} among them" in run.cause

@@ -74,7 +74,7 @@ def test_a_rejected_run_only_cleans_up_and_asks_again_after_a_correction(shop):
     rejected = shop.last_run
     assert shop.ran == ["scan", "draft", "other"]
     assert (rejected.is_rejected, rejected.error) == (True, "rejected by ann: north is a typo")
-    assert record_row(rejected)[1] == "cancelled (rejected)"
+    assert record_row(rejected)[1] == "rejected"
     assert "because it was rejected by ann" in shop.explain()
     _, entry = shop.app.wait(newest_activity(shop))
     assert (entry.action, entry.by, entry.detail) == ("reject", "ann", "release; north is a typo")
@@ -350,7 +350,7 @@ def test_the_forced_repair_of_a_replaced_run_does_not_hide_a_later_failure(shop)
     old_id, new_id = start_twice(shop, Signal("go"))
     shop.errors["mail"] = [NoRetry(), NoRetry()]
     for pipeline in (old_id, new_id):
-        shop.app.pipelines.signal(pipeline, "go")
+        shop.app.pipelines.signal(pipeline, "go", allow_outdated=True)
         shop.kit.run()
     shop.app.pipelines.retry(old_id, allow_outdated=True)
     shop.kit.run()
@@ -404,6 +404,7 @@ def test_a_replaced_run_that_publishes_last_makes_its_day_outdated(shop, way):
     if way == "slow":
         shop.errors["mail"] = [Retry(after="1h")]
         shop.app.pipelines.signal(old_id, "release")
+        shop.kit.run()
     shop.rerun(overlap=True)
     shop.approve()
     if way == "forced":

@@ -22,7 +22,7 @@ from coord.workers.console.operation import (
 )
 from coord.workers.console.responses import read_request_catalog
 from coord.workers.doctor.approvals import read_awaited_signals
-from coord.workers.formatting.pipeline_text import explanation_json, run_json
+from coord.workers.formatting.pipeline_text import explanation_json, review_json, run_json
 from coord.workers.formatting.redaction import redacted_pipeline
 from coord.workers.functions.pipeline_data import pipeline_from
 from coord.workers.gates.conditions import Approval, leaves
@@ -33,7 +33,8 @@ from coord.workers.jobs.run_info import local_time
 from coord.workers.pipelines.gating.outdated import read_outdated_reason
 from coord.workers.pipelines.job_repair import plan_give_up
 from coord.workers.pipelines.repair import collect_retry_warnings
-from coord.workers.pipelines.run import RUN_ENDED, RunState, StageState
+from coord.workers.pipelines.review import read_review
+from coord.workers.pipelines.run import RUN_ENDED, Run, RunState, StageState
 from coord.workers.pipelines.store import PipelineStore, plan_mark_done, plan_open_gate
 from coord.workers.timetable.times import parse_time
 from coord.workers.timetable.zones import find_zone
@@ -152,12 +153,23 @@ class RetriedPipeline(ChangedPipeline, omit_defaults=True):
 PIPELINE_ROW = {
     **{"id": str, "name": str, "title": str, "state": str, "cause": str, "schedule": str},
     **{"user": str, "started_unix_ms": int, "ended_unix_ms": int, "info": JsonObject | None},
-    **{"unchanged_at?": str, "results_in?": str, "is_rejected?": bool},
+    **{"unchanged_at?": str, "results_in?": str, "is_rejected?": bool, "period?": str},
 }
 _STAGE = {
     **{"name": str, "state": str, "needs": list[str], "when": str, "signals": list[str]},
     "partitions": list[JsonObject],
     "approvals?": list[str],
+}
+_ITEM = {
+    "item": str,
+    "kind": str,
+    "why": str,
+    "before": JsonObject | None,
+    "after": JsonObject | None,
+}
+_REVIEW = {
+    **{"cause": str, "notes": list[str]},
+    "stages": [{"name": str, "has_run_before": bool, "counts": dict[str, int], "items": [_ITEM]}],
 }
 
 
@@ -172,7 +184,7 @@ async def list_pipelines(
 ) -> dict[str, Any]:
     """Return a page of the running pipelines, or of the finished ones if `ended` is true.
 
-    `text` selects the pipelines whose title or state contains all of its words.
+    `text` selects the pipelines whose title, period or state contains all of its words.
     """
     words = text.casefold().split()
     read_limit = SEARCHED_PIPELINES if words else limit
@@ -182,7 +194,7 @@ async def list_pipelines(
     matches = [
         (pipeline_id, run)
         for pipeline_id, run in candidates
-        if all(word in f"{run.title} {run.state.value}".casefold() for word in words)
+        if all(word in _searchable_text(run) for word in words)
     ][:limit]
     if len(matches) == limit:
         after = matches[-1][0]
@@ -191,6 +203,22 @@ async def list_pipelines(
     else:
         after = ""
     return {"pipelines": [redacted_pipeline(run_json(*match)) for match in matches], "after": after}
+
+
+def _searchable_text(run: Run) -> str:
+    period = run.info and run.info.covered
+    return f"{run.title} {period or ''} {run.state.value} {'rejected' * run.is_rejected}".casefold()
+
+
+@operation("GET /pipelines/{id}/review", answer=_REVIEW)
+async def review_pipeline(request: Request, id: Id) -> dict[str, Any]:
+    """Return why a period runs again, which stages have already run, and which items differ.
+
+    Up to 100 items of each kind are listed, with their earlier and their new arguments.
+    """
+    pipelines = console_of(request).pipelines
+    run = await pipelines.status(id)
+    return review_json(await read_review(pipelines.job_space, id, await pipelines.spec(id), run))
 
 
 @operation("GET /approvals")
@@ -223,7 +251,6 @@ async def show_pipeline(
         stage["needs"] = needs[stage["name"]]
         conditions = leaves(spec.stage(stage["name"]).gate)
         has_input = any(not isinstance(leaf, Approval) for leaf in conditions)
-        stage["approvals"] = [name for name in stage["signals"] if name in spec.approvals]
         stage["can_open_gate"] = has_input and not stage["opened_unix_ms"]
     return redacted_pipeline(details)
 

@@ -20,4 +20,4 @@ export async function addApprovals(runs) {
 }
 
 /** The state to show for a run, after `addApprovals`. */
-export const runState = (run) => (run.approvals ? "approval" : stateOf(run));
+export const runState = (run) => (run.approvals ? "approval" : run.is_rejected ? "rejected" : stateOf(run));

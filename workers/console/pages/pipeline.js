@@ -17,7 +17,7 @@ import {
 } from "./components.js";
 import { formatShortDuration, pipelineTitle, plural } from "./format.js";
 import { argumentRows, giveUpButton, reasonField, repairPlan } from "./questions.js";
-import { approvalDetails, inputWarnings } from "./run_questions.js";
+import { approvalDetails, inputWarnings, reviewDetails } from "./run_questions.js";
 import { resetGraph, stageGraph } from "./stage_graph.js";
 import { jobRow } from "./stage_job.js";
 import { detail, timeAxis } from "./time_axis.js";
@@ -27,6 +27,7 @@ const FAILED_STAGES_SHOWN = 5;
 const ENDED = ["done", "failed", "cancelled", "skipped"];
 const STAGES_ASKED = 8; // named in a question
 const RETRIED = "Failed and stopped jobs run again. Stages that already ran in response to the failure also run again.";
+const ASKED_AGAIN = "The rejected stage starts only after a person has approved it.";
 const CANCELLED = "Waiting jobs are cancelled, and running jobs are asked to stop.";
 
 export const topic = "all"; // the progress of a stage is that of its jobs
@@ -44,12 +45,14 @@ export async function load({ name, query }) {
   const at = `/api/v1/pipelines/${name}/stages/${encodeURIComponent(selected.name)}`;
   const after = query.get("after") ?? "";
   const unlessGone = (error) => (error.status === 404 ? null : Promise.reject(error)); // its stage may run anew
-  const [page, job, approvals] = await Promise.all([
+  const [page, job, approvals, review] = await Promise.all([
     get(`${at}?after=${encodeURIComponent(after)}`),
     query.has("job") ? get(`${at}/jobs/${encodeURIComponent(query.get("job"))}`).catch(unlessGone) : null,
     get(`/api/v1/approvals?id=${data.id}`),
+    get(`/api/v1/pipelines/${name}/review`),
   ]);
-  return { ...data, title: pipelineTitle(data), selected, after, page, job, needsApproval: data.id in approvals };
+  const title = pipelineTitle(data);
+  return { ...data, title, selected, after, page, job, review, needsApproval: data.id in approvals };
 }
 
 /** @param {Loaded<typeof load>} data */
@@ -61,7 +64,7 @@ export function view(data, _route, { refresh, draw }) {
   const cleansUp = runs && unended.some((stage) => stage.when === "always");
   return [
     pageHeader(
-      [data.title, " ", badge(data.needsApproval ? "approval" : data.state)],
+      [data.title, " ", badge(data.needsApproval ? "approval" : data.is_rejected ? "rejected" : data.state)],
       data.stages.flatMap((stage) =>
         stage.signals.map((signal) =>
           actionButton(
@@ -84,21 +87,20 @@ export function view(data, _route, { refresh, draw }) {
         ),
       ),
       data.stages.flatMap((stage) => (stage.approvals ?? []).map((name) => rejectButton(data, stage, name, refresh))),
-      ["failed", "cancelled"].includes(data.state) || (data.state === "running" && failedStages(data).length > 0)
+      canRetry(data)
         ? actionButton(
             data.is_rejected ? "Ask for approval again" : "Retry",
             `${at}/retry`,
             {},
             {
-              question: `Retry ${data.title}?`,
-              details: async () => [
-                stageChange(
-                  data.stages.filter((each) => ["failed", "cancelled"].includes(each.state)),
-                  "continues",
-                  RETRIED,
-                ),
-                await repairPlan(`${at}/retry`, {}),
-              ],
+              question: data.is_rejected ? `Ask again for the approval of ${data.title}?` : `Retry ${data.title}?`,
+              details: async () => {
+                const stopped = data.stages.filter((each) => ["failed", "cancelled"].includes(each.state));
+                const plan = await repairPlan(`${at}/retry`, {});
+                return data.is_rejected
+                  ? [stageChange(stopped, "waiting", ASKED_AGAIN), plan]
+                  : [stageChange(stopped, "continues", RETRIED), plan];
+              },
               style: "strong",
               ...reloads,
             },
@@ -136,6 +138,7 @@ export function view(data, _route, { refresh, draw }) {
     ),
     facts(
       ["Schedule", data.schedule && link(`/schedules/${data.schedule}`, data.schedule)],
+      ["Data of", data.period],
       ["Started", absoluteTime(data.started_unix_ms)],
       [
         runs ? "Running for" : "Duration",
@@ -157,6 +160,7 @@ export function view(data, _route, { refresh, draw }) {
         " still apply.",
       ),
     inputWarnings(data),
+    reviewDetails(data.review),
     data.stages
       .flatMap((stage) => stage.partitions.filter((report) => report.late))
       .map(({ late }) => h("p", { class: "bad" }, `This run is outdated: ${late} succeeded after its gate opened.`)),
@@ -167,6 +171,10 @@ export function view(data, _route, { refresh, draw }) {
     section("Timeline", timeAxis(data.stages.map((stage) => stageRow(data, stage, refresh)))),
   ];
 }
+
+const canRetry = (data) =>
+  !data.replaced_by &&
+  (["failed", "cancelled"].includes(data.state) || (data.state === "running" && failedStages(data).length > 0));
 
 /** The details of a question that changes some stages alike. */
 const stageChange = (stages, after, ...effects) =>

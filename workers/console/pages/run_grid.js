@@ -18,6 +18,7 @@ const MARKS = {
   approval: "?",
   waiting: "",
   cancelled: "–",
+  rejected: "–",
   outdated: "↻",
   incomplete: "½",
 };
@@ -156,7 +157,7 @@ const onRequest = ({ pipeline }, form) =>
 function drawnState(run) {
   const { outdated, incomplete } = run;
   const state = runState(run);
-  if (outdated && !["failed", "expired", "cancelled"].includes(state)) return "outdated";
+  if (outdated && !["failed", "expired", "cancelled", "rejected"].includes(state)) return "outdated";
   return incomplete && state === "done" ? "incomplete" : state;
 }
 

@@ -1,10 +1,11 @@
 // What the dialogs show before a run is approved or recomputed.
 
 import { get, post, withoutEffect } from "./api.js";
-import { beforeAndAfter, jsonText } from "./components.js";
+import { beforeAndAfter, jsonText, table } from "./components.js";
 import { formatDay } from "./dates.js";
 import { h } from "./dom.js";
 import { plural } from "./format.js";
+import { displayJson } from "./json.js";
 
 const STAGES_SHOWN = 4;
 const JOBS_SHOWN = 5; // of each stage
@@ -12,11 +13,13 @@ const JOBS_SHOWN = 5; // of each stage
 /** The results that a signal approves in the pipeline at `path`, and warnings about their input. */
 export async function approvalDetails(path, signal, { allowsOutdated = false } = {}) {
   // Requested only now, because the check reads the history of all upstream runs.
-  const run = await get(`${path}/details?brief=true&outdated=true`);
+  const [run, review] = await Promise.all([get(`${path}/details?brief=true&outdated=true`), get(`${path}/review`)]);
   const stages = stagesBefore(run, signal).filter((stage) => stage.done > 0);
   const results = await Promise.all(stages.slice(0, STAGES_SHOWN).map((stage) => stageResults(path, stage)));
   const consent = h("input", { type: "checkbox", name: "allow_outdated", required: true });
   return [
+    Boolean(run.period) && h("p", null, `This run processes the data of ${run.period}.`),
+    reviewDetails(review),
     results,
     stages.length > STAGES_SHOWN && notShown(plural(stages.length - STAGES_SHOWN, "earlier stage")),
     inputWarnings(run),
@@ -24,6 +27,34 @@ export async function approvalDetails(path, signal, { allowsOutdated = false } =
       h("p", { class: "bad" }, `These results are outdated: ${run.outdated_by}.`),
       allowsOutdated && h("label", null, consent, " Approve the outdated results anyway"),
     ],
+  ];
+}
+
+/** What a recomputation repeats, and the items that differ from the earlier runs of its period. */
+export const reviewDetails = (review) => [
+  review.notes.map((text) => h("p", null, text)),
+  review.stages.filter((stage) => Object.keys(stage.counts).length > 0).map(itemChanges),
+];
+
+function itemChanges({ name, counts, items }) {
+  const kinds = Object.entries(counts).map(([kind, count]) => `${count} ${kind}`);
+  const caption = `Items of stage ${name}: ${kinds.join(", ")}`;
+  if (!items.length) return h("p", null, `${caption}.`);
+  const values = (args) => args && h("code", null, displayJson(args));
+  const differing = Object.values(counts).reduce((sum, count) => sum + count) - (counts.unchanged ?? 0);
+  return [
+    table(
+      caption,
+      [
+        ["item", (each) => each.item],
+        ["change", (each) => [each.kind, Boolean(each.why) && h("small", null, ` because ${each.why}`)]],
+        ["earlier", (each) => values(each.before)],
+        ["new", (each) => values(each.after)],
+      ],
+      items,
+      (each) => each.item,
+    ),
+    differing > items.length && h("p", { class: "quiet" }, `The list omits ${plural(differing - items.length, "item")}.`),
   ];
 }
 

@@ -8,6 +8,7 @@ headers, zones                 the headers of a job; time zones
 encoded, bad_arguments         arguments that codecs have encoded, or that do not fit
 cause_codes                    why an attempt or a job ended, independently of the message
 tracebacks, secret_patterns    the line that names an error; what to hide in it
+stage_note                     what the steward tells a job about its pipeline stage
 stored_fields, unknown_fields  the format level of a field; keeping those of newer releases
 type_notes                     the classes and unset fields that a value's plain form loses
 private_fields                 keeps stored bookkeeping out of public JSON

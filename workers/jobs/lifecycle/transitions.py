@@ -56,6 +56,7 @@ from coord.workers.jobs.lifecycle.error_kinds import (
     is_retrying,
 )
 from coord.workers.jobs.lifecycle.events import emit_job_end
+from coord.workers.jobs.lifecycle.item_records import build_record_ops
 from coord.workers.jobs.run_info import record_job_outcome
 from coord.workers.jobs.states import State
 
@@ -545,6 +546,8 @@ def replay(
         attempts.reset(job), snoozes=0, started_unix_ms=0, due_unix_ms=0,
         expires_unix_ms=expires_unix_ms, was_claimed=False, in_line_revision=0,
     )  # fmt: skip
+    if job._stage_note and kv.key.startswith(queue_keys.dead):
+        reset_job = msgspec.structs.replace(reset_job, _stage_note=job._stage_note.after_retry())
     operations = into_line(places, job_id, reset_job, queue_limited=queue_limited)
     if expires_unix_ms:
         operations.append(due_put(places, expires_unix_ms, job_id, DueKind.EXPIRE))
@@ -716,7 +719,7 @@ def end_steps(  # noqa: C901 - one test for each index
         operations.append(ops.delete(places.unique(job.unique) + encoded_id))
     if job.group:
         operations += _build_group_end_ops(
-            places, encoded_id, job, ending, lease, keeps_copy=keeps_copy
+            places, job_id, job, ending, lease, keeps_copy=keeps_copy
         )
     return operations
 
@@ -732,7 +735,7 @@ def _get_success_counter(places: Places, queue: str) -> tuple[tuple[Compare, ...
 
 def _build_group_end_ops(
     places: Places,
-    encoded_id: bytes,
+    job_id: JobId,
     job: Job,
     outcome: JobOutcome,
     lease: int,
@@ -740,7 +743,8 @@ def _build_group_end_ops(
     keeps_copy: bool,
 ) -> list[TxnOp]:
     """Build the operations that move a job from its group's open jobs to the ended ones."""
-    operations: list[TxnOp] = []
+    encoded_id = job_id.encode()
+    operations = build_record_ops(places, job_id, job, outcome) if job._stage_note else []
     if job.has_parent:
         # The parent deletes its group when it no longer needs the outcomes. The condition keeps a
         # child that finishes later from leaving an outcome that nobody would delete.

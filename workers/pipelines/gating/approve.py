@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from coord.client import ops
 from coord.client.reserve import using_reserve
-from coord.errors import Refused
+from coord.errors import ErrorCode, Misuse, Refused
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare
 from coord.recipes.errors import Contended
@@ -29,6 +29,8 @@ from coord.workers.pipelines.replacement import (
     advise_on_replaced,
     describe_replacement,
     is_replaced,
+    overrule_replacement,
+    read_later_runs,
     read_replacement,
 )
 from coord.workers.pipelines.run import (
@@ -39,6 +41,7 @@ from coord.workers.pipelines.run import (
     decode_run,
     encode_run,
 )
+from coord.workers.pipelines.spec import Pipeline
 
 _OVERRIDE_ADVICE = (
     "To approve the old results anyway, use the pipeline's console page, or pass "
@@ -63,6 +66,14 @@ class _Review:
     guard: Compare
 
 
+def check_is_approval(spec: Pipeline, name: str) -> None:
+    """Raise Misuse unless a stage of the pipeline waits for an approval with this name."""
+    if name not in spec.approvals:
+        names = ", ".join(spec.approvals) or "none"
+        detail = f"no stage waits for the approval {name!r}; there are: {names}"
+        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+
+
 async def approve(
     job_space: JobSpace,
     pipeline: str,
@@ -84,10 +95,13 @@ async def approve(
     for _ in range(TRIES_MAX):
         review = await _read_review(job_space, pipeline, name, if_retries, refusal)
         guards = [review.guard]
+        writes = [put]
         if not allow_outdated:
             guards += await _check_current(job_space, pipeline, review, refusal)
+        elif (run := await overrule_replacement(job_space, pipeline, review.run)) != review.run:
+            writes.append(ops.put(PipelinePlaces(job_space.places).run(pipeline), encode_run(run)))
         with using_reserve():
-            if (await job_space.client.txn(guards, [put])).succeeded:
+            if (await job_space.client.txn(guards, writes)).succeeded:
                 return
     raise Contended
 
@@ -119,6 +133,7 @@ async def reject(
             since_unix_ms=job_space.timer.now_unix_ms(),
             cause=decision,
             cause_code=cause_codes.REJECTED,
+            _was_rejected=True,
         )
         # An approval requires the run to be unchanged, and this requires that there is no approval.
         # Of two concurrent decisions, exactly one is therefore stored.
@@ -195,12 +210,16 @@ async def _check_current(
             f"{advise_on_replaced(pipeline, run, replacement)}. {_OVERRIDE_ADVICE}"
         )
     search = OutdatedSearch(job_space)
-    stale_stages = await search.of_unfinished(run)
+    stale_stages = await search.of_unfinished(pipeline, run)
     if stale_stages:
         staleness = next(iter(stale_stages.values()))
+        origin = staleness.origin
+        command = f"schedule backfill {origin.schedule} --from {origin.day} --outdated --downstream"
+        assert run.info is not None
+        if origin.schedule == run.schedule and await read_later_runs(job_space, pipeline, run.info):
+            command = f"pipeline retry {pipeline} --allow-outdated"  # a backfill takes the latest
         raise Refused(
             f"{refusal}, because {run.title} is outdated: {staleness.reason}. "
-            f"Recompute it with `coord schedule backfill {staleness.origin.schedule} --from "
-            f"{staleness.origin.day} --outdated --downstream`. {_OVERRIDE_ADVICE}"
+            f"Recompute it with `coord {command}`. {_OVERRIDE_ADVICE}"
         )
     return [*replacement.guards, *search.unchanged_since(review.revision)]

@@ -10,6 +10,7 @@ from coord.workers.jobs.keys import is_pipeline_id
 from coord.workers.jobs.run_info import RunOutcome
 from coord.workers.pipelines.data_flow import REACTING
 from coord.workers.pipelines.lookup import read_pipeline
+from coord.workers.pipelines.other_runs import read_other_work
 from coord.workers.pipelines.run import STAGE_ENDED, Run
 from coord.workers.timetable.intervals import NO_PIPELINE, Fired
 
@@ -25,7 +26,10 @@ async def describe_overwrite(
     if latest is None or latest.state != "done":
         return ""
     # A continued pipeline has several entries, of which the last has its current outcome.
-    numbers = {run.job_id: run.number for run in runs if _is_pipeline(run)}
+    other_work = await read_other_work(job_space, schedule, runs[-1], runs)
+    numbers = {
+        run.job_id: run.number for run in runs if _is_pipeline(run) and run.job_id not in other_work
+    }
     numbers.pop(runs[-1].job_id, None)
     keys = [job_space.places.run_outcome(schedule, number) for number in numbers.values()]
     for pipeline, kv in zip(numbers, await read_keys(job_space.client, keys), strict=True):

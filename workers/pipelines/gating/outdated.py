@@ -28,7 +28,13 @@ from coord.workers.gates.partition_reads import find_partitioned_queues, find_su
 from coord.workers.gates.partitions import Window, partition_leaves
 from coord.workers.gates.run_reads import AwaitedRun, RuleVersions, RunHistory, read_schedule_as
 from coord.workers.gates.run_states import format_scheduled_time
-from coord.workers.gates.windows import Opening, decode_opening, opening_key
+from coord.workers.gates.windows import (
+    Opening,
+    as_opened_at,
+    decode_opening,
+    opening_key,
+    own_openings_prefix,
+)
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import is_pipeline_id
@@ -164,7 +170,7 @@ async def read_outdated_reason(job_space: JobSpace, pipeline: str) -> str:
         if run and (replaced_by := (await read_replacement(job_space, pipeline, run)).run_id):
             return describe_replacement(replaced_by)
         if run:
-            return first_reason(await OutdatedSearch(job_space).of_unfinished(run))
+            return first_reason(await OutdatedSearch(job_space).of_unfinished(pipeline, run))
     return ""
 
 
@@ -213,7 +219,7 @@ class OutdatedSearch:
             return {}
         if state == "cancelled":
             run = await read_pipeline(self._job_space, pipeline)
-            return await self.of_unfinished(run) if run and run.is_rejected else {}
+            return await self.of_unfinished(pipeline, run) if run and run.is_rejected else {}
         checked_run = await self._check_with_upstream((schedule, due_unix_ms))
         stale = checked_run.stale if checked_run else {}
         if state == "done" or not stale:
@@ -222,13 +228,13 @@ class OutdatedSearch:
             await self._job_space.client.get(PipelinePlaces(self._job_space.places).run(pipeline))
         )
         run = decode_run(kv.value) if kv else None
-        return await self.of_unfinished(run) if run else stale
+        return await self.of_unfinished(pipeline, run) if run else stale
 
-    async def of_unfinished(self, run: Run) -> dict[str, Staleness]:
+    async def of_unfinished(self, pipeline: str, run: Run) -> dict[str, Staleness]:
         """Return the outdated stages of an unfinished run, by the names that it uses for them."""
         if run.info is None or not run.schedule:
             return {}
-        checked_run = await self._check_with_upstream((run.schedule, run.info.due_unix_ms))
+        checked_run = await self._check_pipeline((run.schedule, run.info.due_unix_ms), pipeline)
         if checked_run is None:
             return {}
         stale_stages = {}
@@ -285,6 +291,19 @@ class OutdatedSearch:
                 guards.append(replace(unchanged_since(low, revision), range_end=high))
         return guards
 
+    async def _check_pipeline(self, key: RunKey, pipeline: str) -> _CheckedRun | None:
+        """Check one pipeline of a scheduled time, which need not be its latest."""
+        name, due_unix_ms = key
+        inputs = await self._load_inputs(name)
+        fired = inputs.find_older_run(due_unix_ms, pipeline) if inputs else None
+        if inputs is None or fired is None:
+            return await self._check_with_upstream(key)
+        run = await inputs.check_run(fired)
+        for dependency in reversed(run.unchecked):
+            if upstream := await self._check_with_upstream(dependency.key):
+                run.inherit(dependency, upstream)
+        return run
+
     async def _check_with_upstream(self, key: RunKey) -> _CheckedRun | None:
         """Check a run and all runs that it depends on; return None if there is no such run."""
         # Not recursive, because a schedule that waits for itself has a chain of thousands of runs.
@@ -333,7 +352,7 @@ class OutdatedSearch:
 class _ScheduleInputs:
     """Compares the openings of one schedule's stages with their direct inputs.
 
-    An opening is the stored record that a stage passed its gate for a scheduled time, with the
+    An opening is the stored record that a stage of a run passed its gate, with the
     revision at which it did so. Input that was written after that revision is a change.
     """
 
@@ -377,8 +396,17 @@ class _ScheduleInputs:
     async def check(self, due_unix_ms: int) -> _CheckedRun | None:
         """Check a scheduled time's run for changes of its direct inputs; None without a run."""
         fired = self._decisive_runs.get(due_unix_ms)
-        if fired is None:
-            return None
+        return await self.check_run(fired) if fired else None
+
+    def find_older_run(self, due_unix_ms: int, pipeline: str) -> Fired | None:
+        """Return the entry of a pipeline, unless that is the latest run of its scheduled time."""
+        runs = self._runs_by_due.get(due_unix_ms, [])
+        fired = next((run for run in reversed(runs) if run.job_id == pipeline), None)
+        return None if fired is self._decisive_runs.get(due_unix_ms) else fired
+
+    async def check_run(self, fired: Fired) -> _CheckedRun:
+        """Check one run for changes of its direct inputs."""
+        due_unix_ms = fired.firing.due_unix_ms
         records = await self._read_records(fired)
         openings = records.openings
         outcome_kv = records.outcome_kv
@@ -400,7 +428,7 @@ class _ScheduleInputs:
         if outcome_kv and fired.job_id == NO_PIPELINE:
             change = await self._describe_input_after(records, outcome_kv.mod_revision)
             run.note(WHOLE_RUN, change and f"{change} after it was marked as done")
-        elif outcome_kv and len(runs := self._runs_by_due[due_unix_ms]) > 1:
+        elif outcome_kv and (runs := self._runs_by_due[due_unix_ms])[1:] and fired is runs[-1]:
             overwrite = await describe_overwrite(self._job_space, self._schedule, runs, outcome_kv)
             run.note(WHOLE_RUN, overwrite)
         run.unchecked.reverse()  # the earliest one is checked first, and becomes the origin
@@ -448,17 +476,34 @@ class _ScheduleInputs:
         outcome_key = places.run_outcome(self._schedule, fired.number)
         prefixes = (
             opening_key(places, self._schedule, info.due_unix_ms),
+            own_openings_prefix(places, self._schedule, info.due_unix_ms),
             *signal_prefixes(places, info),
         )
         reads = [ops.get(outcome_key), *(ops.get(prefix, prefix=True) for prefix in prefixes)]
-        outcome_reply, openings_reply, day_signals, time_signals = await read_each(
+        outcome_reply, openings_reply, own_reply, day_signals, time_signals = await read_each(
             self._job_space.client, reads
         )
         opening_kvs = {_parse_name(kv): kv for kv in openings_reply.kvs}
+        # A stage that has run alone since has opened in place of the run's own.
+        stage_runs = self._last_runs_by_stage.get(info.due_unix_ms, {}).values()
+        pipelines = {
+            fired.job_id,
+            *(run.job_id for run in stage_runs if not run.firing.is_decisive),
+        }
+        own_kvs = {
+            _parse_name(kv): kv
+            for kv in sorted(own_reply.kvs, key=lambda kv: kv.mod_revision)
+            if kv.key.split(b"/")[-2].decode() in pipelines
+            and kv.mod_revision > _start_revision(fired)
+        }
         return _Records(
             info,
             only(outcome_reply),
-            {name: opening for name, kv in opening_kvs.items() if (opening := decode_opening(kv))},
+            {
+                name: as_opened_at(opening, own_kvs.get(name))
+                for name, kv in opening_kvs.items()
+                if (opening := decode_opening(kv))
+            },
             {name: kv.create_revision for name, kv in opening_kvs.items()},
             (*day_signals.kvs, *time_signals.kvs),
         )

@@ -44,6 +44,7 @@ from coord.workers.gates.windows import (
     counted_leaves,
     mark_key,
     opening_key,
+    own_openings_prefix,
     read_openings,
     success_queues,
 )
@@ -120,8 +121,14 @@ def signal_prefixes(places: Places, run: RunInfo) -> tuple[bytes, bytes]:
 
 def build_trim_openings_op(places: Places, run: RunInfo) -> TxnOp:
     """Return the operation that deletes a schedule's openings from before its history."""
-    end = opening_key(places, run.schedule, oldest_kept_unix_ms(run))
-    return ops.delete(opening_key(places, run.schedule, 0), range_end=end)
+    oldest_unix_ms = oldest_kept_unix_ms(run)
+    deletes = [
+        ops.delete(
+            prefix(places, run.schedule, 0), range_end=prefix(places, run.schedule, oldest_unix_ms)
+        )
+        for prefix in (opening_key, own_openings_prefix)
+    ]
+    return ops.txn((), deletes)
 
 
 def oldest_kept_unix_ms(run: RunInfo) -> int:

@@ -77,7 +77,7 @@ class PartitionReport(msgspec.Struct, frozen=True):
 
 
 async def read_partition_reports(
-    job_space: JobSpace, run: Run, stage: Stage
+    job_space: JobSpace, pipeline: str, run: Run, stage: Stage
 ) -> tuple[PartitionReport, ...]:
     """Return a report for each partitioned queue in the gate of a stage."""
     if run.info is None:
@@ -96,7 +96,7 @@ async def read_partition_reports(
             failed=Names.of(tally.by_state[PartitionState.FAILED]),
             running=Names.of(tally.by_state[PartitionState.RUNNING]),
             not_arrived=Names.of(not_arrived),
-            late=await _find_late_partition(job_space, run, stage, queue),
+            late=await _find_late_partition(job_space, pipeline, run, stage, queue),
             has_expired=await has_expired(job_space.client, keys, window),
             was_missing_before=not expected.previous.issuperset(not_arrived),
         )
@@ -104,14 +104,16 @@ async def read_partition_reports(
     return tuple(reports)
 
 
-async def stages_with_late_partitions(job_space: JobSpace, spec: Pipeline, run: Run) -> list[str]:
-    """Return the stages of a scheduled run for which a job succeeded after they had opened."""
-    return [
-        stage.name
+async def find_late_partitions(
+    job_space: JobSpace, pipeline: str, spec: Pipeline, run: Run
+) -> dict[str, str]:
+    """Describe, by stage, a partition that succeeded after that stage had opened."""
+    return {
+        stage.name: f"partition {partition} of queue {queue} succeeded"
         for stage in spec.stages
         for queue in await _read_partitioned_queues(job_space, stage)
-        if await _find_late_partition(job_space, run, stage, queue)
-    ]
+        if (partition := await _find_late_partition(job_space, pipeline, run, stage, queue))
+    }
 
 
 async def _read_partitioned_queues(job_space: JobSpace, stage: Stage) -> list[str]:
@@ -160,11 +162,13 @@ def _find_current_stage(current: Pipeline, run: Run, stage: Stage, queue: str) -
     return max(candidates, key=similarity, default=stage)
 
 
-async def _find_late_partition(job_space: JobSpace, run: Run, stage: Stage, queue: str) -> str:
+async def _find_late_partition(
+    job_space: JobSpace, pipeline: str, run: Run, stage: Stage, queue: str
+) -> str:
     """Return a partition of `queue` that succeeded after the stage opened; "" if none."""
     if run.info is None or not run.stages[stage.name].opened_unix_ms:
         return ""
-    opening = await read_opening(job_space.client, job_space.places, run.info, stage.name)
+    opening = await read_opening(job_space.client, job_space.places, run.info, pipeline, stage.name)
     if opening is None:
         return ""
     window = Window.of(run.info, await _read_days_ago(job_space, run, stage, queue))

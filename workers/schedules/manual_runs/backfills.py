@@ -219,6 +219,7 @@ def _new_backfill(
         total=len(times),
         intervals=tuple(nondefault_intervals),
         has_corrections=request.outdated,
+        _is_again=request.rerun.again,
     )
 
 

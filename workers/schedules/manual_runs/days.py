@@ -25,7 +25,16 @@ from coord.workers.schedules.scheduler.firing import ScheduleSnapshot, unchanged
 from coord.workers.schedules.scheduler.intervals import IntervalRecord
 from coord.workers.schedules.scheduler.misses import build_catch_up_ops
 from coord.workers.schedules.scheduler.stored_form import encode_state
-from coord.workers.timetable.intervals import KEPT_MS, NO_PIPELINE, Cause, Interval, read_fired
+from coord.workers.timetable.coverage import parse_covers
+from coord.workers.timetable.intervals import (
+    KEPT_MS,
+    KEPT_RUNS_MAX,
+    NO_PIPELINE,
+    Cause,
+    Interval,
+    last_runs,
+    read_fired,
+)
 from coord.workers.timetable.times import dues, iso, next_due, unpaused
 
 MARKED_AT_ONCE = 128  # holes per transaction; each takes seven operations
@@ -67,7 +76,7 @@ async def signal(
     )
     record = SignalRecord(now_unix_ms, by, message, await user_of(context.client))
     if schedule.pipeline and signal_name in schedule.pipeline.approvals:
-        pipeline = await _find_run_to_approve(context, name, due, range(first, last + 1))
+        pipeline = await find_run_to_review(context, name, due)
         await approve(
             job_space_of(context),
             pipeline,
@@ -93,22 +102,56 @@ async def signal(
     await context.client.txn(success=steps)
 
 
-async def _find_run_to_approve(
-    context: EditContext, name: str, due: Day, times_unix_ms: range
-) -> str:
+async def find_due_for_period(context: EditContext, name: str, day: Day) -> str:
+    """Return the scheduled time whose run processes the data of a day or time.
+
+    Of overlapping periods, such as "previous 7 days", this takes the one that ends first.
+
+    Raises:
+        Misuse: the schedule has no `covers`, or no single run has that data.
+    """
+    schedule = (await known_schedule(context, name)).schedule
+    if not schedule.covers:
+        raise _invalid_option_error(f"schedule {name!r} has no covers, so use --due")
+    rule = unpaused(schedule.rule)
+    first, last = span(day, rule.zone)
+    coverage = parse_covers(schedule.covers)
+    reach_ms = coverage.reach_ms
+    nearby = islice(dues(rule, max(first - reach_ms, 0), last + reach_ms), KEPT_RUNS_MAX)
+    # A run keeps its period when the schedule is edited, so recorded runs come first.
+    recorded = last_runs(await read_fired(context.client, context.places.space, name))
+    for periods in (
+        {due: run.firing.covered for due, run in recorded.items()},
+        {due: coverage.period_of(rule, due) for due in nearby},
+    ):
+        matches = sorted(
+            (period.end_unix_ms, due)
+            for due, period in periods.items()
+            if period and period.start_unix_ms <= first and last < period.end_unix_ms
+        )
+        if matches and (len(matches) == 1 or matches[0][0] < matches[1][0]):
+            return iso(matches[0][1], rule.zone)
+    raise _invalid_option_error(
+        f"schedule {name!r} has no single run for the data of {day}. Use --due with one of the "
+        f"times from `coord schedule runs {name}`"
+    )
+
+
+async def find_run_to_review(context: EditContext, name: str, due: Day) -> str:
     """Return the one unfinished pipeline of a day. An approval is never stored for later runs."""
     places = PipelinePlaces(context.places.space)
+    first, last = span(due, (await known_schedule(context, name)).schedule.rule.zone)
     firings = await read_fired(context.client, places.space, name)
-    run_ids = sorted({run.job_id for run in firings if run.firing.due_unix_ms in times_unix_ms})
+    run_ids = sorted({run.job_id for run in firings if first <= run.firing.due_unix_ms <= last})
     kvs = await read_keys(context.client, [places.run(pipeline) for pipeline in run_ids])
     unfinished_ids = [pipeline for pipeline, kv in zip(run_ids, kvs, strict=True) if kv]
     if not unfinished_ids:
-        raise Refused(f"nothing was approved, because {name} has no unfinished run for {due}")
+        raise Refused(f"nothing was changed, because {name} has no unfinished run for {due}")
     unfinished_ids = await without_replaced(job_space_of(context), unfinished_ids)
     if len(unfinished_ids) > 1:
         raise Refused(
-            f"nothing was approved, because {name} has {len(unfinished_ids)} unfinished runs for "
-            f"{due}. Approve one of them with `coord pipeline signal ID NAME`"
+            f"nothing was changed, because {name} has {len(unfinished_ids)} unfinished runs for "
+            f"{due}. Name one of them, as in `coord pipeline approve ID NAME`"
         )
     return unfinished_ids[0]
 

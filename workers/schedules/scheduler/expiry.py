@@ -35,6 +35,7 @@ def build_delete_ops(places: SchedulePlaces, name: str) -> list[TxnOp]:
         places.space.run_outcomes(name),
     )
     prefixes += (places.space.openings(name), places.space.day_signals(name))
+    prefixes += (places.space.items(name), places.space.vanished_items + name.encode() + b"/")
     prefixes += (places.misses(name), places.space.expired_dues_of(name))
     return [*map(ops.delete, keys), *(ops.delete(prefix, prefix=True) for prefix in prefixes)]
 

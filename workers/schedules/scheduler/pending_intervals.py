@@ -115,7 +115,8 @@ def pending_backfill_intervals(backfill: Backfill, rule: Rule) -> Iterator[Inter
         else selected_times
     ):
         record = stored_by_due.get(due) or default_backfill_interval(rule, due)
-        yield replace(record, params=(record.params or {}) | backfill.params)
+        params = (record.params or {}) | backfill.params
+        yield replace(record, params=params, _is_again=record._is_again or backfill._is_again)
 
 
 def merge_backfills(current: Backfill, added: Backfill, rule: Rule) -> Backfill:
@@ -142,6 +143,7 @@ def merge_backfills(current: Backfill, added: Backfill, rule: Rule) -> Backfill:
             run for run in runs if run != default_backfill_interval(rule, run.due_unix_ms)
         ),
         has_corrections=current.has_corrections or added.has_corrections,
+        _is_again=False,
     )
 
 

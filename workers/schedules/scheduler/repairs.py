@@ -146,6 +146,8 @@ class Repairs:
         record = Interval(last.due_unix_ms, cause, 0, last.start_unix_ms)
         if last.outdated_by:
             record = replace(record, params=_reusable_params(self._schedule, last) or None)
+        if request.kind != "backfill" or cause is Cause.RECOMPUTE:  # a backfill may be very long
+            record = replace(record, _is_again=request.again, _outdated_by=last.outdated_by)
         if request.stage:
             return await self._plan_single_stage(last, record)
         last, own_run = await self._read_last_real_run(last)

@@ -14,9 +14,10 @@ from coord.cli.output import Format, print_json, print_table, write_out
 from coord.doctor.finding import Finding, Severity, warning
 from coord.errors import CoordError, NotDone
 from coord.workers.declarations.store import ManifestStore
-from coord.workers.doctor.facts import find_facts, with_failures
+from coord.workers.doctor.facts import Facts, find_facts, with_failures
 from coord.workers.doctor.findings import findings, is_healthy
 from coord.workers.doctor.isolation import Isolation
+from coord.workers.doctor.problems import find_approval_findings
 from coord.workers.doctor.report import document, lines, write_archive
 from coord.workers.functions.catalog import Catalog
 from coord.workers.jobs.queries.error_groups import with_whole_lines
@@ -58,8 +59,10 @@ async def doctor(
     facts = await find_facts(store, compare_all=compare)
     isolation = Isolation(store.job_space)
     unstored = list[Finding]()
+    approvals = list[Finding]()
     if facts.overview is not None:
         overview = facts.overview
+        approvals = await isolation.read("approvals", _note_approvals(store, facts), [])
         of_celery = await isolation.read("celery_holds", _read_celery_holds(store), [])
         if with_values:
             reading = with_whole_lines(store.job_space, overview.errors)
@@ -69,7 +72,7 @@ async def doctor(
         unstored = await _find_unstored_declarations(store)
     all_findings = findings(with_failures(facts, isolation))
     problems = sum(finding.severity is not Severity.NOTE for finding in all_findings)
-    all_findings[problems:problems] = unstored
+    all_findings[problems:problems] = unstored + approvals
     endpoints = click.get_current_context().params.get("endpoints")
     report = document(facts, all_findings, endpoints, with_values=with_values)
     if form is Format.JSON:
@@ -88,6 +91,12 @@ async def doctor(
         click.echo(f"wrote {out}", err=True)
     if not is_healthy(all_findings):
         raise click.exceptions.Exit(ExitCode.NOT_DONE)
+
+
+async def _note_approvals(store: JobStore, facts: Facts) -> list[Finding]:
+    """Return the waiting approvals as notes, because waiting for a person is not a problem."""
+    waiting = await find_approval_findings(store.job_space, facts)
+    return [attrs.evolve(finding, severity=Severity.NOTE) for finding in waiting]
 
 
 async def _read_celery_holds(store: JobStore) -> list[str]:

@@ -41,6 +41,8 @@ from coord.workers.timetable.times import parse_time
 from coord.workers.timetable.zones import find_zone
 
 _IN_OTHER_MODULES = {
+    "approve": "pipeline_review:approve",
+    "reject": "pipeline_review:reject",
     "show": "pipeline_show:show",
     "wait": "pipeline_show:wait",
 }
@@ -146,7 +148,8 @@ async def list_(
             print_table(COLUMNS, rows)
         else:
             for name, run in runs:
-                click.echo(f"{name} {run.name} {run.state.value} {run.info or ''}".rstrip())
+                state = "rejected" if run.is_rejected else run.state.value
+                click.echo(f"{name} {run.name} {state} {run.info or ''}".rstrip())
         if is_cut:
             warn_cut(is_cut, limit, "pipelines", f"continue with --after {runs[-1][0]}")
 
@@ -202,15 +205,13 @@ async def signal(
     if_retries: int | None,
     allow_outdated: bool,
 ) -> None:
-    """Send a signal or an approval to a pipeline.
+    """Send a signal to a pipeline.
 
-    A signal remains set until the pipeline ends. An approval is accepted only when the earlier
-    stages have ended, and the run is not outdated or replaced (see --allow-outdated). The approval
-    must be given again if a repair recomputes their results. See also `coord pipeline reject`.
+    A signal remains set until the pipeline ends. For an approval, see `coord pipeline approve`.
 
     \b
     Example:
-        coord pipeline signal ID release --message "tested by ann"
+        coord pipeline signal ID release --message "the export is complete"
     """
     await _pipelines(store).signal(
         id_,
@@ -222,34 +223,6 @@ async def signal(
         allow_outdated=allow_outdated,
     )
     click.echo(f"signal {name} is set")
-
-
-@pipeline.command(name="reject")
-@click.argument("id_", metavar="ID")
-@click.argument("name")
-@REASON
-@click.option("--by", default="", help="Name to record. Default: the current user.")
-@IF_RETRIES
-@write_out()
-@with_job_store
-async def reject(
-    store: JobStore, form: Format, id_: str, name: str, reason: str, by: str, if_retries: int | None
-) -> None:
-    """Reject the results that wait for an approval.
-
-    NAME is the name of the approval. Its stage and the stages that need it do not run, but cleanup
-    stages do. If the schedule has `recompute`, the next correction starts a new run, which asks
-    again. To undo the rejection, use `coord pipeline retry ID`.
-
-    \b
-    Example:
-        coord pipeline reject ID release --reason "north has sent last week's file"
-    """
-    await _pipelines(store).reject(id_, name, reason, by=by or this_person(), if_retries=if_retries)
-    if form is Format.JSON:
-        print_json({"id": id_, "name": name})
-    else:
-        click.echo(f"{name} is rejected")
 
 
 @pipeline.command(name="cancel")

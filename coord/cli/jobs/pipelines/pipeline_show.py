@@ -15,12 +15,18 @@ from coord.cli.rich_console import EscapingConsole
 from coord.errors import ErrorCode, Unavailable
 from coord.process.terminal import clear_screen
 from coord.workers.errors import PipelineFailed
-from coord.workers.formatting.pipeline_text import explanation_json, run_json
+from coord.workers.formatting.pipeline_text import (
+    explanation_json,
+    review_json,
+    review_lines,
+    run_json,
+)
 from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
 from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.explanation import PipelineExplanation
 from coord.workers.pipelines.gating.outdated import warn_if_outdated
 from coord.workers.pipelines.progress import PipelineProgress
+from coord.workers.pipelines.review import read_review
 from coord.workers.pipelines.run import RUN_ENDED, Run, RunState
 from coord.workers.pipelines.store import PipelineStore
 
@@ -35,7 +41,8 @@ LINES_APART_S = 1.0
 async def show(store: JobStore, form: Format, id_: str, watch: bool) -> None:
     """Show the progress of each stage.
 
-    Includes each stage's conditions, with their current values and targets.
+    Includes each stage's conditions, with their current values and targets. For a recomputation,
+    also shows its cause, the stages that have already run, and the items that differ.
 
     With --watch, print it again after each change until the pipeline has ended.
 
@@ -48,10 +55,11 @@ async def show(store: JobStore, form: Format, id_: str, watch: bool) -> None:
 
     async def show_now() -> PipelineExplanation:
         explanation = await pipelines.explain(id_, brief=form is not Format.JSON)
+        review = await read_review(store.job_space, id_, await pipelines.spec(id_), explanation.run)
         if form is Format.JSON:
-            print_json(explanation_json(explanation))
+            print_json(explanation_json(explanation) | {"review": review_json(review)})
         else:
-            click.echo(hide_url_secrets("\n".join(explanation.lines())))
+            click.echo(hide_url_secrets("\n".join((*explanation.lines(), *review_lines(review)))))
         sys.stdout.flush()
         return explanation
 

@@ -10,6 +10,7 @@ import click
 
 from coord.cli.jobs.parts.approval_options import ALLOW_OUTDATED, IF_RETRIES
 from coord.cli.jobs.parts.confirmation import REASON, YES, announce, confirm
+from coord.cli.jobs.parts.period_option import PERIOD, resolve_due
 from coord.cli.jobs.parts.removed_options import removed_options, removed_stages
 from coord.cli.jobs.parts.run_params import param_option, parse_params
 from coord.cli.jobs.parts.schedule_store import this_person, with_schedules
@@ -52,6 +53,7 @@ _OUTDATED = click.option(
 @click.option(
     "--due", metavar="DAY", help="The past day or scheduled time to run for. Default: now."
 )
+@PERIOD
 @param_option
 @click.option("--overlap", is_flag=True, help="Run even if the previous run is unfinished.")
 @_AGAIN
@@ -88,6 +90,8 @@ async def run(
         coord job wait "$(coord schedule run report)"
         coord schedule run nightly --due 2026-11-20 --param region=us
     """
+    if options["period"] is not None:
+        due = await resolve_due(store, name, due, options["period"])
     given = parse_params(params, (await store.find(name)).schedule.params)
     asked: dict[str, Any] = {
         "overlap": overlap,
@@ -186,6 +190,11 @@ async def intervals(
 @click.argument("name")
 @click.option("--from", "first", metavar="DAY", help="First day or scheduled time.")
 @click.option(
+    "--period",
+    metavar="DAY",
+    help="Instead of --from: the first date of the data. --to is then the last.",
+)
+@click.option(
     "--to", "last", metavar="DAY", help="Last day or scheduled time, included. Default: now."
 )
 @click.option("--failed", is_flag=True, help="Only scheduled times whose last run did not succeed.")
@@ -232,6 +241,11 @@ async def backfill(
         coord schedule backfill nightly --cancel
     """
     actions = [action for action in ("pause", "resume", "cancel") if options.pop(action)]
+    if period := options.pop("period"):
+        if options["first"]:
+            raise click.UsageError("give either --from or --period")
+        options["first"] = await resolve_due(store, name, None, period)
+        options["last"] = options["last"] and await resolve_due(store, name, None, options["last"])
     if not actions and options["first"]:
         start = _start_chain if options["downstream"] else _start
         await start(store, form, name, yes, options)
@@ -244,9 +258,8 @@ async def backfill(
 @click.command(name="signal")
 @click.argument("name")
 @click.argument("signal_name", metavar="SIGNAL")
-@click.option(
-    "--due", metavar="DAY", required=True, help="The day of the runs, or one scheduled time."
-)
+@click.option("--due", metavar="DAY", help="The day of the runs, or one scheduled time.")
+@PERIOD
 @click.option("--message", default="", help="A comment.")
 @IF_RETRIES
 @ALLOW_OUTDATED
@@ -257,7 +270,8 @@ async def signal(
     form: Format,
     name: str,
     signal_name: str,
-    due: str,
+    due: str | None,
+    period: str | None,
     message: str,
     if_retries: int | None,
     allow_outdated: bool,
@@ -271,6 +285,7 @@ async def signal(
     Example:
         coord schedule signal nightly north --due 2026-11-20
     """
+    due = await resolve_due(store, name, due, period)
     await store.signal(
         name,
         signal_name,
@@ -288,15 +303,25 @@ async def signal(
 
 @click.command(name="mark-done")
 @click.argument("name")
+@click.option("--due", metavar="DAY", help="The day or scheduled time, or the first one.")
+@PERIOD
 @click.option(
-    "--due", metavar="DAY", required=True, help="The day or scheduled time, or the first one."
+    "--to",
+    "last",
+    metavar="DAY",
+    help="Last day or scheduled time, included. With --period, the last date of the data.",
 )
-@click.option("--to", "last", metavar="DAY", help="Last day or scheduled time, included.")
 @REASON
 @write_out()
 @with_schedules
 async def mark_done(
-    store: ScheduleStore, form: Format, name: str, due: str, last: str | None, reason: str
+    store: ScheduleStore,
+    form: Format,
+    name: str,
+    due: str | None,
+    period: str | None,
+    last: str | None,
+    reason: str,
 ) -> None:
     """Mark failed and missing runs as done.
 
@@ -306,6 +331,9 @@ async def mark_done(
     Example:
         coord schedule mark-done nightly --due 2026-11-20 --reason "all shops were closed"
     """
+    due = await resolve_due(store, name, due, period)
+    if period and last:
+        last = await resolve_due(store, name, None, last)
     due_times = await store.mark_done(name, due, last, reason=reason, by=this_person())
     if form is Format.JSON:
         print_json(

@@ -26,6 +26,7 @@ from coord.workers.pipelines import cause_codes
 from coord.workers.pipelines.gating.outdated import OutdatedSearch, describe_run
 from coord.workers.pipelines.gating.run_gates import RunGates, can_be_outdated
 from coord.workers.pipelines.gating.stage_observation import StageObservation
+from coord.workers.pipelines.items.history import find_newly_declared_stages
 from coord.workers.pipelines.lookup import read_pipeline
 from coord.workers.pipelines.repair import try_commit_retry
 from coord.workers.pipelines.retries import prepare_retry
@@ -137,12 +138,13 @@ class RecentRuns:
         run = None if last_run.state == "done" else await read_pipeline(job_space, last_run.id)
         changed_input = await self._search.changed_input(schedule.name, due, run)
         timed_out = self._stages_failed_at_gate(run) if run and not changed_input else []
+        is_declared = bool(run and find_newly_declared_stages(run, self._pipeline))
         backfill = self._snapshot.backfill
         backfill_intervals = pending_backfill_intervals(backfill, schedule.rule) if backfill else ()
         facts = Facts(
             "cancelled" if run and run.cause_code == cause_codes.CANCELLED else last_run.state,
             is_pipeline=True,
-            is_outdated=bool(changed_input or timed_out),
+            is_outdated=bool(changed_input or timed_out or is_declared),
             is_marked=last_run.id == NO_PIPELINE,
             is_rejected=last_run.is_rejected,
             is_queued=any(interval.due_unix_ms == due for interval in backfill_intervals),
@@ -161,6 +163,9 @@ class RecentRuns:
         if any(gate.counted for gate in gates.values()):
             return None
         tallies = [tally for gate in gates.values() for tally in gate.tallies.values()]
+        other_reason = "the input of its gate has arrived"
+        if is_declared:
+            other_reason = "its stopped stage has declared item_key or repeat"
         record = IntervalRecord(
             start_unix_ms=self.infos[due].previous_unix_ms,
             due_unix_ms=due,
@@ -168,7 +173,7 @@ class RecentRuns:
             state=last_run.state,
             params=fired.firing.params or {},
             id=last_run.id,
-            outdated_by=next(iter(changed_input.values()), "the input of its gate has arrived"),
+            outdated_by=next(iter(changed_input.values()), other_reason),
             is_rejected=last_run.is_rejected,
         )
         return NeededRerun(
@@ -191,7 +196,10 @@ class RecentRuns:
         snapshot = self._snapshot
         places = SchedulePlaces(job_space.places)
         pipeline = str(need.record.id)
-        request = RetryRequest(outdated=need.outdated_stages, is_automatic=True)
+        outdated_by = need.record.outdated_by if need.outdated_stages else ""
+        request = RetryRequest(
+            outdated=need.outdated_stages, outdated_by=outdated_by, is_automatic=True
+        )
         if need.decision is RerunDecision.REPAIR:
             repair = await prepare_retry(job_space, pipeline, request, None)
             fence = PendingTxn((tenure.guard(), need.guard, *unchanged(places, snapshot)), ())

@@ -337,3 +337,27 @@ def test_an_approval_checks_the_retries_and_the_input(coord_command, group):
     assert _At(coord_command).work() == 0
     assert coord_command(*approve, "--if-retries", "0", "--allow-outdated").exit_code == 0
     assert _At(coord_command).work() == 1
+
+
+def test_a_run_is_found_by_the_date_of_its_data_and_then_rejected_and_approved(coord_command):
+    send = Stage("send", (JobTemplate("send"),), gate=Approval("go"))
+    nightly = Schedule.of_pipeline("nightly", Pipeline("nightly", (send,)), Cron("0 1 * * *"))
+    schedules = ScheduleStore(coord_command.store.client)
+    asyncio.run(schedules.set(msgspec.structs.replace(nightly, covers="previous day")))
+    period = ("--period", "2025-03-01")
+    run = coord_command("schedule", "run", "nightly", *period).stdout.strip()
+    shown = coord_command("pipeline", "show", run).stdout
+    assert "due 2025-03-02 01:00 UTC\nfor the data of 2025-03-01" in shown
+    assert f"coord pipeline approve {run} go" in shown
+    assert (
+        "no stage waits for the approval" in coord_command("pipeline", "approve", run, "og").output
+    )
+    coord_command("pipeline", "reject", "nightly", "go", *period, "--reason", "a typo")
+    assert _At(coord_command).work() == 0
+    assert "rejected" in coord_command("pipeline", "list", "--ended", "-w", "simple").stdout
+    coord_command("pipeline", "retry", run)
+    assert coord_command("pipeline", "approve", "nightly", "go", "--due", "2025-03-01").exit_code
+    assert (
+        coord_command("pipeline", "approve", "nightly", "go", *period).stdout == "go is approved\n"
+    )
+    assert _At(coord_command).work() == 1

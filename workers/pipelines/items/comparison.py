@@ -1,0 +1,252 @@
+"""Compares the items of a stage that has an `item_key` with what earlier runs have recorded.
+
+| the item | its job |
+|---|---|
+| has no record | runs as "new" |
+| last succeeded with equal arguments | is "unchanged": it does not run, and keeps its result |
+| last succeeded with other arguments | runs as "changed", and can read that success |
+| may have had an effect that is not recorded | is "uncertain": it fails until a person retries it |
+
+An uncertain item cannot rely on its old idempotency key, because providers forget keys. If a person
+retries it with equal arguments, it still gets that key.
+"""
+
+import hashlib
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from typing import Any, Literal, TypeAlias
+
+import msgspec
+from attrs import define, field, frozen
+
+from coord.errors import ErrorCode, Misuse, error_from
+from coord.recipes.parts.paging import Pages
+from coord.workers.jobs.fields.encoded import MARK
+from coord.workers.jobs.fields.stage_note import StageNote
+from coord.workers.jobs.fields.templates import filled
+from coord.workers.jobs.job_space import JobSpace
+from coord.workers.jobs.lifecycle.item_records import (
+    VALUE_BYTES_MAX,
+    ItemRecord,
+    decode_record,
+    decode_value,
+    encode_record,
+    encode_value,
+    records_prefix,
+)
+from coord.workers.pipelines.other_runs import OtherRuns
+from coord.workers.pipelines.results import is_reference
+from coord.workers.pipelines.run import Run, StageHistory
+from coord.workers.pipelines.spec import JobTemplate, Stage
+
+PAGE_RECORDS = 1000
+ITEMS_LISTED = 100  # of each kind
+
+ItemKind: TypeAlias = Literal["new", "changed", "uncertain", "vanished", "unchanged"]
+
+_FAILED = "an earlier job for it has failed or was cancelled, and may have had its effect"
+_OTHER_WORK = "a run with other parameters has processed it"
+_UNRECORDED = "an earlier run of this period may have processed it, but has no record of its items"
+_NO_RESULT = f"its earlier result was not kept, because it is larger than {VALUE_BYTES_MAX} bytes"
+
+
+class ItemChange(msgspec.Struct, frozen=True):
+    """One item that differs from the earlier runs of its period.
+
+    Attributes:
+        item: its `item_key`, filled in.
+        kind: "new", "changed", "uncertain" or "vanished".
+        before: the arguments of its last success; None if it has none.
+        after: its arguments in this run; None if it has vanished.
+        why: why it is uncertain.
+    """
+
+    item: str
+    kind: ItemKind
+    before: dict[str, Any] | None
+    after: dict[str, Any] | None
+    why: str = ""
+
+
+class ItemChanges(msgspec.Struct, frozen=True):
+    """The number of a stage's items of each kind, and the first 100 of each kind that differs."""
+
+    counts: dict[str, int]
+    listed: tuple[ItemChange, ...]
+
+
+@define
+class _Item:
+    """An item's last success, and its failures since then."""
+
+    success: ItemRecord | None = None
+    failures: list[ItemRecord] = field(factory=list)
+
+
+@frozen
+class Comparison:
+    """What the earlier runs of a period have done with the items of one stage.
+
+    Attributes:
+        stage: the definition of the stage.
+        items: their records, by item.
+        foreign: the items of runs with other parameters.
+        lacks_records: whether an item without a record may have been processed too.
+        seed: differs between all openings of all stages, and makes new keys unique.
+    """
+
+    stage: Stage
+    items: Mapping[str, _Item]
+    foreign: frozenset[str]
+    lacks_records: bool
+    seed: str
+
+    def item_of(self, call: JobTemplate) -> str:
+        """Return the item of a job.
+
+        Raises:
+            Misuse: the item cannot be named, or its arguments are too large to record.
+        """
+        item = filled(call.name, self.stage.item_key, call.args)
+        if any(map(is_reference, call.args.values())) or (
+            len(encode_value(call.args)) > VALUE_BYTES_MAX
+        ):
+            detail = (
+                f"the arguments of item {item!r:.100} take more than {VALUE_BYTES_MAX} bytes, "
+                "the maximum with item_key. Pass a checksum and the location of the data instead"
+            )
+            raise error_from(ErrorCode.VALUE_TOO_LARGE, detail)
+        return item
+
+    def classify(self, item: str, call: JobTemplate) -> tuple[ItemKind, str]:
+        """Return the kind of an item, and for an uncertain one the reason."""
+        known = self.items.get(item)
+        if known is None:
+            if item in self.foreign:
+                return "uncertain", _OTHER_WORK
+            return ("uncertain", _UNRECORDED) if self.lacks_records else ("new", "")
+        if known.failures or known.success is None:
+            return "uncertain", _FAILED
+        if not known.success.result:
+            return "uncertain", _NO_RESULT
+        return ("unchanged" if self._is_same_call(known.success, call) else "changed"), ""
+
+    def decide(self, call: JobTemplate, note: StageNote) -> StageNote | ItemRecord:
+        """Return the note for a job that runs, or the record whose result it keeps."""
+        item = self.item_of(call)
+        kind, why = self.classify(item, call)
+        known = self.items.get(item, _Item())
+        if known.success and kind == "unchanged":
+            return known.success
+        old_keys = (failed.key for failed in known.failures if self._is_same_call(failed, call))
+        new_key = hashlib.sha256(f"{self.seed}/{item}".encode(errors="replace")).hexdigest()[:32]
+        return msgspec.structs.replace(
+            note,
+            key=next(filter(None, old_keys), new_key),
+            previous=encode_record(known.success) if known.success else b"",
+            doubt=why and f"item {item!r:.100} did not run, because {why}",
+        )
+
+    def summarize(self, calls: list[JobTemplate]) -> ItemChanges:
+        """Compare all jobs of the stage with their records.
+
+        Raises:
+            Misuse: two jobs have the same item, or as for `item_of`.
+        """
+        counts = Counter[str]()
+        listed = []
+        for change in self._iter_changes(calls):
+            counts[change.kind] += 1
+            if change.kind != "unchanged" and counts[change.kind] <= ITEMS_LISTED:
+                listed.append(change)
+        return ItemChanges(dict(counts), tuple(listed))
+
+    def _iter_changes(self, calls: list[JobTemplate]) -> Iterator[ItemChange]:
+        seen = set()
+        for call in calls:
+            item = self.item_of(call)
+            if item in seen:
+                detail = (
+                    f"two jobs have the item {item!r:.100}, but item_key="
+                    f"{self.stage.item_key!r} must be different for each job. Merge these jobs, "
+                    "or add another field to item_key"
+                )
+                raise error_from(ErrorCode.INVALID_OPTION, detail)
+            seen.add(item)
+            kind, why = self.classify(item, call)
+            yield ItemChange(item, kind, self._get_earlier_args(item), call.args, why)
+        for item in sorted(self.items.keys() - seen):
+            yield ItemChange(item, "vanished", self._get_earlier_args(item), None)
+
+    def _get_earlier_args(self, item: str) -> dict[str, object] | None:
+        success = self.items[item].success if item in self.items else None
+        return success.plain_args if success else None
+
+    def _is_same_call(self, record: ItemRecord, call: JobTemplate) -> bool:
+        return self._get_comparable(record.plain_args) == self._get_comparable(call.args)
+
+    def _get_comparable(self, args: Mapping[str, object]) -> object:
+        """Drop the pipeline's ID and the marks of codecs, which differ even for equal work."""
+        comparable = {
+            name: value
+            for name, value in args.items()
+            if name != self.stage.id_arg and not name.startswith(MARK)
+        }
+        return decode_value(encode_value(comparable))  # tuples become lists, as in a record
+
+
+async def read_comparison(
+    job_space: JobSpace,
+    pipeline: str,
+    run: Run,
+    stage: Stage,
+    history: StageHistory,
+    others: OtherRuns,
+) -> Comparison:
+    """Read the records that a stage's items had when it opened."""
+    items: dict[str, _Item] = {}
+    foreign = set()
+    lacks_records = history.lacks_records
+    for earlier_id, record in await _read_records(job_space, run, stage, history.revision):
+        item = _find_item(stage, record)
+        if item is None:
+            lacks_records |= earlier_id not in others.other_work
+        elif earlier_id in others.other_work:
+            foreign.add(item)
+        elif record.is_done:
+            items[item] = _Item(record)
+        else:
+            items.setdefault(item, _Item()).failures.append(record)
+    seed = f"{pipeline}/{run.started_unix_ms}/{stage.name}/{history.revision}"
+    return Comparison(stage, items, frozenset(foreign), lacks_records, seed)
+
+
+async def _read_records(
+    job_space: JobSpace, run: Run, stage: Stage, revision: int
+) -> list[tuple[str, ItemRecord]]:
+    """Return a stage's records up to a revision, oldest first, each with its pipeline.
+
+    The stage inherits the records of a former stage with the same function.
+    """
+    assert run.info is not None
+    prefix = records_prefix(job_space.places, run.info)
+    functions = {call.name for call in stage.calls}
+    records = []
+    async for page in Pages(job_space.client, prefix, limit=PAGE_RECORDS):
+        for kv in page.kvs:
+            pipeline, name, job = kv.key.removeprefix(prefix).decode().split("/", 2)
+            is_former = name not in run.stages and not run.is_partial
+            if job and kv.mod_revision <= revision and (name == stage.name or is_former):
+                record = decode_record(kv.value)
+                if name == stage.name or record.name in functions:
+                    records.append((kv.mod_revision, pipeline, record))
+    records.sort(key=lambda entry: entry[0])
+    return [(pipeline, record) for _, pipeline, record in records]
+
+
+def _find_item(stage: Stage, record: ItemRecord) -> str | None:
+    """Return the item of a record; None if its arguments are missing, or have another form."""
+    try:
+        return filled(record.name, stage.item_key, record.plain_args) if record.args else None
+    except Misuse:
+        return None
