@@ -159,6 +159,23 @@ def sent():
     sentry_sdk.get_global_scope().set_client(None)
 
 
+def test_sentry_gets_the_fifth_failure_of_a_job_without_options(sent):
+    app = App(hooks=[Sentry()])
+
+    @app.job
+    def send() -> None:
+        raise ConnectionRefusedError
+
+    with Kit(app) as kit:
+        handle = send.enqueue()
+        kit.advance(seconds=10)
+        assert not sent("event")
+        kit.advance(seconds=6)
+        assert len(sent("event")) == 1
+        kit.advance(hours=1)
+        assert (len(sent("event")), handle.status().state.label) == (1, "later")
+
+
 def test_sentry_gets_one_event_for_a_dead_job_and_none_for_what_only_steers(sent):
     app = App(hooks=[Sentry()])
     errors = {

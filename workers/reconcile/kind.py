@@ -58,6 +58,10 @@ class Kind(ABC, Generic[T]):
         """Normalize a definition to the form in which it would be stored."""
         return value
 
+    def with_older_defaults(self, value: T) -> T:
+        """Return a definition as the releases that kept no record would have stored it."""
+        return value
+
     def groups(self, stored: Fields, declared: Fields) -> Iterable[Collection[str]]:
         """Return the groups of fields that a merge must take entirely from one version."""
         return ()

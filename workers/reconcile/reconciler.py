@@ -309,8 +309,9 @@ async def _infer_record(definition: Definition[T], stored: T | None) -> LastDecl
     kind = definition.kind
     declared = definition.value
     if stored is not None and declared is not None:
-        fields = kind.fields(declared)
-        for version in await kind.versions(definition.name):
-            if changed_fields(kind.fields(version), fields) <= definition.unstated:
-                return LastDeclared(value=kind.encode(declared))
+        versions = [kind.fields(version) for version in await kind.versions(definition.name)]
+        for candidate in (declared, kind.with_older_defaults(declared)):
+            fields = kind.fields(candidate)
+            if any(changed_fields(version, fields) <= definition.unstated for version in versions):
+                return LastDeclared(value=kind.encode(candidate))
     return None

@@ -98,9 +98,15 @@ def test_nothing_stored_shows_a_secret_and_the_program_reads_it_all():
         failing = charge.enqueue(SECRET, 7)
         with pytest.raises(DuplicateJob):
             charge.enqueue(SECRET, 7)
-        revision = app.schedule("s", timedelta(days=9), charge.call(SECRET, 0))
-        assert app.schedule("s", timedelta(days=9), charge.call(SECRET, 0)) == revision
-        assert app.schedule("s", timedelta(days=9), charge.call(SECRET, 1)) > revision
+        revision = app.schedule("s", timedelta(days=9), charge.options(unique=None).call(SECRET, 0))
+        assert (
+            app.schedule("s", timedelta(days=9), charge.options(unique=None).call(SECRET, 0))
+            == revision
+        )
+        assert (
+            app.schedule("s", timedelta(days=9), charge.options(unique=None).call(SECRET, 1))
+            > revision
+        )
         run = app.pipelines.start(Pipeline("p", (Stage("a", listed(charge.call(SECRET, 0))),)))
         kit.advance(minutes=1)
         assert list(app.pipelines.results(run, "a")) == [SECRET]

@@ -24,7 +24,7 @@ def _note(log: str, text: object) -> None:
         print(text, file=file)
 
 
-@app.job
+@app.job(restartable=True)
 def beat(ctx: Context, log: str, until: str) -> str:
     ctx.progress(0, 0, "beating")
     _note(log, os.getpid())
@@ -32,14 +32,14 @@ def beat(ctx: Context, log: str, until: str) -> str:
     return "done"
 
 
-@app.job(exclusive=True)
+@app.job(exclusive=True, restartable=True)
 def beat_alone(log: str, until: str) -> None:
     script = f"echo $$ >> {log}; until [ -e {until} ]; do sleep 0.2; done"
     group = 0 if sys.platform == "linux" else None  # one of its own, as under `timeout`
     subprocess.Popen(["sh", "-c", script], process_group=group).wait()
 
 
-@app.job
+@app.job(restartable=True)
 def beat_on(log: str, until: str) -> None:
     _note(log, os.getpid())
     with suppress(WorkerStopping):

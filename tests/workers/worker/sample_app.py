@@ -73,7 +73,7 @@ def quit_politely() -> None:
     sys.exit(4)
 
 
-@app.job
+@app.job(restartable=True)
 def hang(ctx: Context, started: str) -> str:
     """Hang until killed; looks at nothing."""
     Path(started).write_text(str(os.getpid()))

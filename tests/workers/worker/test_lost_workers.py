@@ -52,7 +52,7 @@ class Shop:
         self.starts: asyncio.Queue[tuple[str, int, object]] = asyncio.Queue()
         self.store = JobStore(cluster.client())
 
-        @self.app.job
+        @self.app.job(restartable=True)
         async def work(ctx: Context, name: str) -> None:
             self.starts.put_nowait((name, ctx.attempt, ctx.position))
             if name == "export":

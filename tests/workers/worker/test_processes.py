@@ -255,6 +255,21 @@ def test_a_worker_that_is_only_steward_moves_delayed_jobs_and_runs_none(
     assert "mutually exclusive" in shop.run("start", "--only-steward", "--no-steward").stderr
 
 
+def test_a_worker_without_queues_serves_those_that_its_application_declares(
+    shop: Shop, tmp_path: Path
+) -> None:
+    (tmp_path / "mailer.py").write_text(
+        "from coord.workers import App\n"
+        "app = App()\n"
+        "for queue in ('mail', 'video'):\n"
+        "    app.job(name=queue, queue=queue)(lambda: None)\n"
+    )
+    shop.client.put(f"{shop.space}queue/mail/ready/5", encode_job(Job("mail")), sequence=True)
+    worker = shop.worker("w", "--until-empty", "-X", "video", app="mailer", folder=tmp_path)
+    assert "slots for default, mail, on" in worker.communicate(timeout=60)[1]
+    assert shop.client.get(f"{shop.space}queue/mail/done/", prefix=True).count == 1
+
+
 def test_errors_are_counted_retried_and_recorded_by_commands(shop: Shop, endpoints: str) -> None:
     def run(*words: str) -> str:
         ran = CliRunner().invoke(main, [*words, "--endpoints", endpoints, "--space", shop.space])

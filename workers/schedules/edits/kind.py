@@ -24,7 +24,14 @@ from coord.workers.schedules.edits.edits import EditAuthor, EditContext, report_
 from coord.workers.schedules.edits.history import pauses_in_force, read_history
 from coord.workers.schedules.job_settings import JOB_OPTIONS, readable_args, without_declared_retry
 from coord.workers.schedules.pauses.stops import with_pause
-from coord.workers.schedules.schedule import FOR_GOOD, Overlap, Schedule, decode, encode
+from coord.workers.schedules.schedule import (
+    FOR_GOOD,
+    Overlap,
+    Schedule,
+    decode,
+    encode,
+    with_older_defaults,
+)
 from coord.workers.schedules.settings import MAPPINGS, WHEN, settings_of, with_settings
 
 # A field that is merged like a setting, but is not one: `build` applies it to the job separately.
@@ -125,6 +132,10 @@ class ScheduleKind(Kind[Schedule]):
         """Return the schedule for this space, without a `retry_for` that its function declares."""
         declared = self.catalog.options(value.job.name) if value.job.retry_for_ms else None
         return await self.context.for_format_level(without_declared_retry(value, declared))
+
+    def with_older_defaults(self, value: Schedule) -> Schedule:
+        """Return the schedule with the overlap policy and the attempts that were the defaults."""
+        return with_older_defaults(value)
 
     def groups(self, stored: Fields, declared: Fields) -> Iterable[Collection[str]]:
         """Yield the fields that merge as a unit, so that unlike rules or jobs are not mixed."""

@@ -48,7 +48,8 @@ def test_only_a_whole_sheet_suggests_removals(coord):  # noqa: F811
     assert "add --remove b" in preview("--source", "menu")
     assert "remove b" in preview("--remove", "b").splitlines()
     Path("soup.csv").write_text(HEAD + "a,Lunch,push,daily,12:00,Stew\n")
-    assert "add --remove b" in preview()
+    assert "add --remove b or --keep. Nothing was changed" in preview("--yes")
+    assert "done" in coord("schedule", "import", "soup.csv", "--keep", "--overwrite", "--yes")
 
 
 def test_bad_rows_are_named_and_nothing_is_changed(coord):  # noqa: F811

@@ -1,0 +1,53 @@
+"""The defaults of format level 8 are stored, and kept from workers that cannot read them."""
+
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from coord.workers import App, Kit, Overlap, PipelineBuilder
+from coord.workers.flows.records import Kind, Record, Status
+from coord.workers.jobs.calls.checks import DEFAULT_BACKOFF
+from coord.workers.jobs.fleet.format_level import announcing
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.lifecycle.partition_records import mark_key
+from coord.workers.schedules.schedule import Cron, Schedule
+from coord.workers.timetable.intervals import Cause, Interval
+
+pytestmark = pytest.mark.quick
+GOLDEN = Path(__file__).parents[3] / "golden" / "defaults-level-8.jsonl"
+PATIENT = Job("send", backoff=DEFAULT_BACKOFF)
+RECORDS = (
+    msgspec.structs.replace(PATIENT, _patience_end_unix_ms=7_200_000),
+    Schedule("hourly", PATIENT, Cron("0 * * * *"), overlap=Overlap.MERGE),
+    Interval(7_200_000, Cause.DUE, previous_unix_ms=0, merged_from_unix_ms=3_600_000),
+    Record(Kind.STEP, Status.FAILED, is_unintended=True),
+    mark_key(b"date/2026-03-02/north/00000000000001ae0003").decode(),
+)
+
+
+def test_the_records_are_written_and_read_as_in_the_golden_file():
+    for record, line in zip(RECORDS, GOLDEN.read_bytes().splitlines(), strict=True):
+        assert msgspec.json.encode(record) == line
+        assert msgspec.json.decode(line, type=type(record)) == record
+
+
+@pytest.mark.parametrize("level", [7, 8])
+def test_definitions_get_the_new_defaults_only_if_all_workers_know_them(level):
+    app = App()
+    send = app.job(name="send")(lambda: None)
+    night = PipelineBuilder("night")
+    night.stage(send)()
+    with Kit(app) as kit:
+        kit.client.put(app.places.workers + b"other", b"")
+        kit.client.txn(success=announcing(app.places, "other", 0, level))
+        app.schedule("job", "0 3 * * *", send)
+        app.schedule("pipeline", "0 3 * * *", night.build())
+        app.pipelines.start(night.build())
+        stored = [kv.value for kv in kit.client.get(app.places.space, prefix=True).kvs]
+        has_new_defaults = [b'"patient"' in value or b'"merge"' in value for value in stored]
+        assert sum(has_new_defaults) >= 3 if level == 8 else not any(has_new_defaults)
+        kit.client.delete(app.places.workers + b"other")
+        app.schedule("job", "0 3 * * *", send)
+        schedule = kit.schedules.get("job").schedule
+        assert (schedule.overlap, schedule.job.backoff) == (Overlap.MERGE, DEFAULT_BACKOFF)
