@@ -50,7 +50,7 @@ def upload(ctx: Context, shop: str, day: date, text: str) -> None:
     ctx.data_version(text)  # the same file again recomputes nothing
 
 
-@app.job(retry_for="6h", no_retry_for=[ValueError])
+@app.job(no_retry_for=[ValueError])
 def parse(ctx: Context, shop: str) -> int:
     day = ctx.run.period.day
     sales = sum(map(int, read(f"upload-{day}-{shop}").split()))

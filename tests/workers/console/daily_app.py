@@ -35,7 +35,7 @@ async def hang() -> None:
     await asyncio.Event().wait()
 
 
-@app.job(name="flaky_push", queue="push")
+@app.job(name="flaky_push", queue="push", max_attempts=5)
 async def flaky_push(text: str) -> str:
     if "closed" in text:
         raise ConnectionError("the provider answered 503")

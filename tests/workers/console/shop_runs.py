@@ -36,7 +36,7 @@ async def push(
     """Send a notification."""
 
 
-@app.job(queue=QUEUE)
+@app.job(queue=QUEUE, max_attempts=5)
 async def load(context: Context, table: str) -> dict[str, int]:
     rows = random.Random(f"{table} {context.run}").randrange(20_000, 90_000)
     context.log.warning("reading %s, attempt %s", table, context.attempt)

@@ -469,7 +469,7 @@ def finish_since_0_7(waiting: dict[str, str]) -> dict[str, object]:
     return results
 
 
-@app.job(queue="sales", partition="{day}/{shop}")
+@app.job(queue="sales", partition="{day}/{shop}", latest_wins=False)
 def sell(day: date, shop: str) -> str:
     return effect(f"sell {day} {shop}")
 

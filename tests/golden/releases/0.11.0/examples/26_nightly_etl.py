@@ -21,7 +21,7 @@ ZONE = ZoneInfo("Europe/Berlin")
 app = App(strict=True)
 
 
-@app.job(queue="uploads", partition="{day}/{shop}")
+@app.job(queue="uploads", partition="{day}/{shop}", latest_wins=True)
 def upload(day: date, shop: str, text: str) -> None:
     Path(str(day)).mkdir(exist_ok=True)
     Path(str(day), f"{shop}.csv").write_text(text)
