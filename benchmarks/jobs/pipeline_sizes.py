@@ -125,7 +125,7 @@ def correction(kit: Kit, size: int) -> float:
     builder = PipelineBuilder("payouts")
     owed = builder.stage(shares, gate=all_done("uploads", 1))()
     builder.stage(pay, item_key="{share[0]}")(owed.each())
-    app.schedule("payouts", "0 0 1 1 *", builder.build(), covers="same day", recompute="35d")
+    app.schedule("payouts", "0 0 * * *", builder.build(), covers="same day", recompute="35d")
     day = datetime.fromtimestamp(kit.now_unix_ms / 1000, UTC).date()
     STATEMENT[:] = [(f"payee-{number}", 100) for number in range(size)]
     upload.enqueue(day, 0, 1)

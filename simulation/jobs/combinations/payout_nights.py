@@ -16,8 +16,10 @@ from datetime import date
 
 from msgspec.structs import replace
 
+from coord.doctor.finding import Severity
 from coord.errors import Refused
-from coord.workers.doctor.problems import ProblemStore
+from coord.workers.doctor.facts import find_facts
+from coord.workers.doctor.findings import findings
 from coord.workers.functions.context import Context, NoRetry, Retry
 from coord.workers.functions.pipeline_builder import PipelineBuilder
 from coord.workers.gates.conditions import AnyOf, Approval, RunTime, all_done
@@ -242,7 +244,14 @@ class _Story(SeededStory):
             raise Violation(self._violations[0])
         expected = self._sum_statements()
         wrong = {payee for payee in _PAYEES if self._paid[payee] != expected[payee]}
-        problems = self.app.wait(ProblemStore(self.app.wait(self.app.store())).list())
+        all_findings = findings(self.app.wait(find_facts(self.app.wait(self.app.store()))))
+        # A note counts only if it names the day, as that of a rejection does.
+        problems = [
+            finding
+            for finding in all_findings
+            if finding.severity is not Severity.NOTE
+            or (finding.about == "schedule payouts" and str(_DAY) in finding.text)
+        ]
         for problem in problems:
             if problem.problem == "vanished_items":  # it excuses only the payees that it names
                 wrong -= {*problem.detail.split(", ")}

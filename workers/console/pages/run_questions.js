@@ -54,7 +54,8 @@ function itemChanges({ name, counts, items }) {
       items,
       (each) => each.item,
     ),
-    differing > items.length && h("p", { class: "quiet" }, `The list omits ${plural(differing - items.length, "item")}.`),
+    differing > items.length &&
+      h("p", { class: "quiet" }, `The list omits ${plural(differing - items.length, "item")}.`),
   ];
 }
 
