@@ -22,7 +22,7 @@ from typing import Any, TypeAlias, TypeVar, cast, overload
 import msgspec
 import msgspec.inspect
 
-from coord.durations import looks_like_months, parse_ms, warn_of_months
+from coord.durations import parse_ms
 from coord.errors import ErrorCode, Misuse
 
 Duration: TypeAlias = timedelta | float | str
@@ -67,9 +67,6 @@ def seconds(name: str, duration: object) -> float:
     if isinstance(duration, timedelta):
         return duration.total_seconds()
     if isinstance(duration, str) and (ms := parse_ms(duration)) is not None:
-        if looks_like_months(duration):
-            detail = f"{name} {duration!r} is ambiguous; write m for minutes, or a month as 30d"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
         return ms / 1000
     is_bool = isinstance(duration, bool)
     if is_bool or not isinstance(duration, int | float) or not -math.inf < duration < math.inf:
@@ -344,7 +341,6 @@ def _seconds_in(name: str, text: str) -> float:
     if (ms := parse_ms(f"{text}s" if text.isdecimal() else text)) is None:
         detail = f"invalid {name} {text!r:.100}: write a duration such as 90s, 5m, 2h or 1d"
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
-    warn_of_months(text)
     return ms / 1000
 
 

@@ -1,7 +1,8 @@
 """Formats and parses human-readable durations."""
 
-import logging
 import re
+
+from coord.errors import ErrorCode, Misuse
 
 _UNITS_MS = {"d": 86_400_000, "h": 3_600_000, "m": 60_000, "s": 1_000, "ms": 1}
 _PART = re.compile(
@@ -12,7 +13,14 @@ _LIKE_MONTHS = re.compile(r"[0-9]+\s*M(?:\s*[0-9]+\s*[dD])?")
 
 
 def parse_ms(text: str) -> int | None:
-    """Return the milliseconds of "90s", "1h30m" or "2 days"; None if it is no such text."""
+    """Return the milliseconds of "90s", "1h30m" or "2 days"; None if it is no such text.
+
+    Raises:
+        Misuse: it has an "M" that other programs read as months, as in "1M".
+    """
+    if looks_like_months(text):
+        detail = f"the duration {text!r:.100} is ambiguous; write m for minutes, or a month as 30d"
+        raise Misuse(f"{detail}. For a monthly schedule, use `repeat`", ErrorCode.INVALID_OPTION)
     text = text.strip().lower()
     if not text or _PART.sub("", text):
         return None
@@ -25,14 +33,6 @@ def parse_ms(text: str) -> int | None:
 def looks_like_months(text: str) -> bool:
     """Return whether a duration has an "M" that other programs read as months."""
     return bool(_LIKE_MONTHS.fullmatch(text.strip()))
-
-
-def warn_of_months(text: str) -> None:
-    """Log a warning if a duration is written as other programs write months."""
-    if looks_like_months(text):
-        logging.getLogger("coord").warning(
-            "the M of the duration %r means minutes, not months; write m for minutes", text
-        )
 
 
 def exact_text(ms: int) -> str:

@@ -40,6 +40,9 @@ def pytest_configure(config: pytest.Config) -> None:
     """
     data_home = tempfile.TemporaryDirectory(prefix="coord-tests-", ignore_cleanup_errors=True)
     config.add_cleanup(data_home.cleanup)
+    # A program may use a store that exists, whether or not the tests run in a terminal.
+    for folder in ("coord", "coord/data"):
+        os.mkdir(os.path.join(data_home.name, folder), 0o700)
     os.environ["XDG_DATA_HOME"] = data_home.name
     os.environ.pop("COORD_HOME", None)
 

@@ -9,8 +9,9 @@ from typing import Any
 import click
 import msgspec
 
-from coord.durations import parse_ms, warn_of_months
+from coord.durations import parse_ms
 from coord.durations import seconds_text as seconds_text
+from coord.errors import Misuse
 from coord.protocol import limits
 
 
@@ -55,12 +56,13 @@ class SecondsType(click.ParamType):  # type: ignore[type-arg]  # generic only in
             return value
         try:
             time_ms = parse_ms(str(value)) or round(float(value) * 1000)
+        except Misuse as error:
+            self.fail(str(error), param, ctx)
         except (ValueError, OverflowError):
             self.fail(f"{value!r} is not a number of seconds", param, ctx)
         if not 1 <= time_ms <= limits.LEASE_TTL_MS_MAX:
             highest = limits.LEASE_TTL_MS_MAX // 1000
             self.fail(f"{value!r} is out of range; expected 0.001 to {highest} seconds", param, ctx)
-        warn_of_months(str(value))
         return time_ms
 
 

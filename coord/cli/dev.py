@@ -15,7 +15,7 @@ from coord.cli.jobs.workers.worker_start import start
 from coord.cli.nodes.console_process import ConsoleProcess, check_installed
 from coord.client.config.connection import Connection
 from coord.client.config.embedded import place_of
-from coord.client.config.settings import ENDPOINTS_VARIABLE
+from coord.client.config.settings import ENDPOINTS_VARIABLE, NO_CREATE_VARIABLE
 from coord.errors import Misuse, Unavailable
 from coord.workers.jobs.keys import Places
 from coord.workers.worker.shutdown import Shutdown, Urgency
@@ -58,10 +58,7 @@ def dev(listen: str | None, no_console: bool, **given: Any) -> int:
     ) -> AsyncIterator[None]:
         nonlocal has_started_store
         _refuse_cluster(connection.endpoints, given["app"])
-        place = place_of(os.environ)
-        has_started_store = embedded.running_pid(place) is None
-        # This command is a choice of the embedded store, so starting that needs no warning.
-        os.environ["COORD_HOME"] = str(place.home)
+        has_started_store = embedded.running_pid(place_of(os.environ)) is None
         # Without the application, the console checks calls against the reloaded worker's functions.
         space = f"--space={os.fsdecode(places.space)}"
         console = ConsoleProcess(None, listen or _free_address(), options=(space,))
@@ -73,6 +70,8 @@ def dev(listen: str | None, no_console: bool, **given: Any) -> int:
             yield
 
     _refuse_cluster(Connection.of(None, {}, os.environ).endpoints, given["app"])
+    # This command chooses the embedded store. COORD_HOME stays unset, for the application's .env.
+    os.environ[NO_CREATE_VARIABLE] = "0"
     # A short lease, so that the jobs of a killed worker soon run again.
     fixed = ["--isolated", "--queues=*", "--fair", "--reload", "--ttl=3"]
     defaults = start.make_context("dev", fixed, parent=context).params

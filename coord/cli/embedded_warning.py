@@ -8,7 +8,7 @@ import os
 
 import click
 
-from coord.client.config.settings import ENDPOINTS_VARIABLE, embedded_home, endpoints_from
+from coord.client.config.settings import ENDPOINTS_VARIABLE, embedded_home, endpoints_to_connect
 
 HELPER = "store-declarations"
 _READ_ONLY = frozenset(
@@ -27,11 +27,15 @@ def warn_own_store(endpoints: str | None) -> None:
     """Print a warning if no endpoint is named, unless the command is read-only.
 
     Raises:
-        Misuse: COORD_ENDPOINTS=required forbids the embedded store.
+        Misuse: no endpoint is named, and the embedded store may not be used.
     """
     context = click.get_current_context(silent=True)
     name = context.info_name if context is not None else None
-    if not endpoints_from(endpoints, os.environ) and name not in _READ_ONLY and not is_helper():
+    if (
+        not endpoints_to_connect(endpoints, os.environ)
+        and name not in _READ_ONLY
+        and not is_helper()
+    ):
         warning = (
             f"neither --endpoints nor {ENDPOINTS_VARIABLE} names a cluster; using {own_store()}"
         )

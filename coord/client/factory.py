@@ -17,7 +17,7 @@ from coord.client.config.settings import (
     Settings,
     check_blocked,
     check_timeout,
-    endpoints_from,
+    endpoints_to_connect,
 )
 from coord.errors import ErrorCode, Misuse
 
@@ -71,7 +71,7 @@ def connect(
     endpoints, access = unpack_connection(endpoints, access, os.environ)
     return Client(
         Settings(
-            endpoints=endpoints_from(endpoints, os.environ),
+            endpoints=endpoints_to_connect(endpoints, os.environ),
             timeout_ms=timeout_ms,
             read_from=read_from,
             blocked_ms_max=blocked_ms_max,

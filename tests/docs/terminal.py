@@ -108,6 +108,7 @@ def terminal(home: Path) -> Iterator[Terminal]:
     ignored = ("COORD_", "XDG_", "PYTHONUNBUFFERED")
     environment = {k: v for k, v in os.environ.items() if not k.startswith(ignored)}
     environment |= {"HOME": str(home), "PATH": path}
+    environment["COORD_EMBEDDED_NO_CREATE"] = "0"  # as if this shell had a terminal
     with subprocess.Popen(
         ["bash", "-e"],
         cwd=home,

@@ -34,7 +34,13 @@ from weakref import WeakKeyDictionary
 
 from coord.client.config.connection import Connection
 from coord.client.config.credentials import Access
-from coord.client.config.settings import REQUIRED, ReadFrom, connection_value, endpoints_from
+from coord.client.config.settings import (
+    REQUIRED,
+    ReadFrom,
+    connection_value,
+    endpoints_from,
+    endpoints_to_connect,
+)
 from coord.client.ops import Text, key_bytes
 from coord.errors import ErrorCode, Misuse
 from coord.recipes.parts.timer import Timer, WallTimer
@@ -352,7 +358,7 @@ class AppBase:
         """Return a client context for the cluster, or an in-memory store in Django tests."""
         if _is_django_testing() and not self._is_configured_by_test:
             return _store_for_django_tests()
-        uses_embedded = not endpoints_from(self._endpoints or None, os.environ)
+        uses_embedded = not endpoints_to_connect(self._endpoints or None, os.environ)
         if uses_embedded and (warning := claim_space(self.places.space, self._declared_in)):
             logging.getLogger("coord.workers").warning(warning)
         from coord.aio import connect  # not before it is needed: it is slow to import

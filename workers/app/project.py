@@ -14,6 +14,7 @@ import sys
 from pathlib import Path
 from types import FrameType
 
+from coord.errors import ErrorCode, Misuse
 from coord.workers.jobs.keys import SPACE_DEFAULT
 
 _ROOT_MARKS = (".git", "pyproject.toml", "setup.py", "manage.py")
@@ -69,10 +70,12 @@ def claim_space(space: bytes, file: str) -> str:
     """Claim the embedded store's default space for the project that contains `file`.
 
     Returns:
-        A warning if another project owns the space; "" otherwise, or if it is not the default.
+        A warning if another project owns the space in a store that COORD_HOME has chosen, as an
+        earlier release of the same project may; otherwise "".
 
     Raises:
-        Misuse: the folder of the embedded store cannot be used.
+        Misuse: another project owns the space and COORD_HOME is not set, or the folder of the
+            embedded store cannot be used.
     """
     if space != SPACE_DEFAULT:
         return ""
@@ -85,10 +88,13 @@ def claim_space(space: bytes, file: str) -> str:
         write_owner(home, project)
     if (owner := read_owner(home)) in (None, project):
         return ""
-    return (
+    conflict = (
         f"the project in {project} shares its jobs with the project in {owner}, because both use"
         " the default space of the embedded store: each project's workers run the other project's"
         ' jobs. Give this project its own space, as in App(space="myproject/"), or set'
         " COORD_HOME. If the other project no longer uses that space, delete the file"
         f" {home / OWNER_FILE}"
     )
+    if not os.environ.get("COORD_HOME"):
+        raise Misuse(conflict, ErrorCode.INVALID_OPTION)
+    return conflict

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal, Self, TypeAlias, Type
 import msgspec
 
 from coord.aliases import ALIAS, AliasedMeta, Aliases, Duration
-from coord.durations import looks_like_months, parse_ms
+from coord.durations import parse_ms
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers.jobs.calls.new_job import NewJob
@@ -71,7 +71,7 @@ def rule_of(when: object, zone: str = "UTC") -> Rule:
         Misuse: a time has no zone, the rule has another zone, or the value has another type.
     """
     match when:
-        case str() if parse_ms(when) is not None and not looks_like_months(when):
+        case str() if parse_ms(when) is not None:
             return Every(interval=when, zone=zone)
         case str():
             return Cron(when, zone)

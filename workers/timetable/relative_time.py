@@ -58,7 +58,7 @@ def resolve_relative(text: str, due_unix_ms: int, zone: str) -> int:
     A time of day means its first occurrence at or after the scheduled time. A time that the clock
     skips is read as if the clock had not yet been set forward.
     """
-    relative = parse_relative("time", text)
+    relative = parse_relative("time", text.lower())  # a stored "30M" means minutes
     if isinstance(relative, int):
         return due_unix_ms + relative
     due = local_time(due_unix_ms, zone)

@@ -22,7 +22,7 @@ from pathlib import Path
 import attrs
 
 from coord.client.config.embedded_folder import open_private, prepare_folder
-from coord.client.config.settings import embedded_home, is_enabled
+from coord.client.config.settings import NO_CREATE_VARIABLE, embedded_home, is_enabled
 from coord.errors import ErrorCode, Misuse, Unavailable
 from coord.process.file_sync import NO_SYNC_WARNING
 from coord.transport.addresses import SOCKET_PATH_BYTES_MAX as SOCKET_PATH_BYTES_MAX
@@ -46,7 +46,7 @@ class EmbeddedPlace:
             sockets.
         sockets: the path to use for sockets: `home`, or a link to it if that path is too long for a
             socket's address.
-        is_chosen: whether the user has chosen this store by setting COORD_HOME.
+        is_chosen: whether the user has chosen this store, as with COORD_HOME or `coord dev`.
     """
 
     home: Path
@@ -86,7 +86,7 @@ def place_of(environment: Mapping[str, str]) -> EmbeddedPlace:
     except OSError as error:
         raise Misuse(f"embedded store: {error}", ErrorCode.INVALID_OPTION) from error
     prepare_folder(home)
-    is_chosen = bool(environment.get("COORD_HOME"))
+    is_chosen = bool(environment.get("COORD_HOME")) or environment.get(NO_CREATE_VARIABLE) == "0"
     if len(os.fsencode(home / "client")) <= SOCKET_PATH_BYTES_MAX:
         return EmbeddedPlace(home, home, is_chosen)
     import tempfile  # slow to import, and rarely needed

@@ -21,10 +21,11 @@ ENDPOINTS_VARIABLE = "COORD_ENDPOINTS"
 REQUIRED = "required"
 """Value of COORD_ENDPOINTS that forbids connecting without an address."""
 NO_CREATE_VARIABLE = "COORD_EMBEDDED_NO_CREATE"
-"""Forbids creating an embedded store unless COORD_HOME chooses it.
+"""1 forbids a new embedded store even in a terminal, unless COORD_HOME chooses it; 0 allows one.
 
 Unlike REQUIRED, it leaves COORD_ENDPOINTS unset, so that a .env file can still supply the address.
 """
+_STANDARD_STREAMS = (0, 1, 2)
 BLOCKED_MS_MAX = 600_000.0
 """How long sessions survive a blocked event loop by default; a loop that hangs must lose them."""
 
@@ -134,7 +135,7 @@ def endpoints_from(
 
     Raises:
         Misuse: the list or an address is empty, an address contains a user, or no address is given
-            and the environment forbids the embedded store.
+            and COORD_ENDPOINTS is "required".
     """
     if value := connection_value(given, environment):
         from coord.client.config.url import read_connection  # few clients need it
@@ -143,7 +144,6 @@ def endpoints_from(
     if given is None:
         named = environment.get(ENDPOINTS_VARIABLE, "")
         if not named.strip():
-            _check_embedded_is_allowed(environment)
             return ()
         given = named
     if isinstance(given, str) and given.strip().lower() == REQUIRED:
@@ -166,17 +166,32 @@ def endpoints_from(
     return tuple(dict.fromkeys(with_scheme))
 
 
-def _check_embedded_is_allowed(environment: Mapping[str, str]) -> None:
-    if not is_enabled(NO_CREATE_VARIABLE, environment) or environment.get("COORD_HOME"):
-        return
-    # An existing store may have unfinished jobs, so it stays usable.
-    if not os.path.isdir(embedded_home(environment) / "data"):
+def endpoints_to_connect(
+    given: str | Iterable[str] | None, environment: Mapping[str, str]
+) -> tuple[str, ...]:
+    """Like `endpoints_from`, for a process that is about to connect.
+
+    Raises:
+        Misuse: also if connecting would create an embedded store that nobody knows of.
+    """
+    endpoints = endpoints_from(given, environment)
+    if not endpoints and not _may_use_embedded(environment):
         detail = (
-            f"no address was given, and {NO_CREATE_VARIABLE} forbids a new embedded store; set "
-            f"{ENDPOINTS_VARIABLE} to the cluster's address, such as tcp://host:7412, or set "
-            "COORD_HOME to a persistent folder for an embedded store"
+            f"no address was given, and there is no embedded store yet. Set {ENDPOINTS_VARIABLE} "
+            "to the cluster's address, such as tcp://host:7412. To create an embedded store on "
+            "this machine, set COORD_HOME to a persistent folder, or run `coord dev`"
         )
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
+    return endpoints
+
+
+def _may_use_embedded(environment: Mapping[str, str]) -> bool:
+    """Tell whether the embedded store exists, or a person would know that it is being created."""
+    if environment.get("COORD_HOME") or os.path.isdir(embedded_home(environment) / "data"):
+        return True
+    if environment.get(NO_CREATE_VARIABLE, "").strip():
+        return not is_enabled(NO_CREATE_VARIABLE, environment)
+    return any(map(os.isatty, _STANDARD_STREAMS))
 
 
 def is_enabled(variable: str, environment: Mapping[str, str]) -> bool:

@@ -30,14 +30,19 @@ WARNING = "shares its jobs with the project in"
 def run(tmp_path):
     """Give a function that runs Python in a folder, and returns what it has logged."""
     environment = {name: os.environ[name] for name in os.environ if not name.startswith("COORD_")}
-    environment["COORD_HOME"] = str(tmp_path / "home")
+    environment["COORD_HOME"] = str(tmp_path / "coord")
 
-    def run(folder, *arguments):
+    def run(folder, *arguments, fails=False, **variables):
         command = [sys.executable, *map(str, arguments)]
         done = subprocess.run(
-            command, cwd=folder, env=environment, capture_output=True, text=True, timeout=90
+            command,
+            cwd=folder,
+            env=environment | variables,
+            capture_output=True,
+            text=True,
+            timeout=90,
         )
-        assert done.returncode == 0, done.stderr
+        assert bool(done.returncode) == fails, done.stderr
         return done.stdout + done.stderr
 
     yield run
@@ -56,6 +61,15 @@ def test_the_programs_and_workers_of_a_second_project_warn(tmp_path, run):
     for arguments in (("shop.py",), WORKER, SUBMIT):
         assert f"{second} {WARNING} {first}," in run(second, *arguments)
     assert WARNING not in run(first, *WORKER)
+
+
+def test_a_second_project_is_refused_in_a_store_that_it_has_not_chosen(tmp_path, run):
+    first, second = project(tmp_path / "first"), project(tmp_path / "second")
+    run(first, "shop.py")
+    unchosen = {"COORD_HOME": "", "XDG_DATA_HOME": str(tmp_path)}
+    for arguments in (("shop.py",), WORKER, SUBMIT):
+        assert f"{second} {WARNING} {first}," in run(second, *arguments, fails=True, **unchosen)
+    assert run(first, "shop.py", **unchosen) == ""
 
 
 def test_a_project_is_the_same_from_any_folder_and_after_a_move(tmp_path, run):

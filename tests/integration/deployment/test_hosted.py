@@ -74,6 +74,7 @@ class Platform:
                 ["bash", "-c", f"exec {command}"],
                 cwd=folder or self.folder,
                 env=self.environment | {"HOME": home} | variables,
+                stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
                 start_new_session=True,
@@ -171,11 +172,6 @@ def test_the_container_fails_without_its_volume_or_its_web_server(platform, tmp_
     assert platform.run(f"{START} false") == 1
 
 
-def test_a_worker_of_the_image_exits_without_an_address(platform):
-    assert platform.run(WORKER) == 2
-    assert re.findall("COORD_ENDPOINTS is 'required'.*", PAGE)[0] in platform.log()
-
-
 def test_the_image_does_not_hide_the_address_in_a_settings_file(platform, tmp_path):
     (tmp_path / "coord.toml").write_text(f'endpoints = "{platform.address}"')
     platform.start(f"{WORKER} --config coord.toml")
@@ -183,9 +179,8 @@ def test_the_image_does_not_hide_the_address_in_a_settings_file(platform, tmp_pa
 
 
 @pytest.mark.parametrize("command", [WORKER, "python wsgi.py"])
-def test_a_forgotten_address_is_in_the_first_lines_of_the_log(platform, command):
-    platform.start(command, COORD_ENDPOINTS="")
-    until(lambda: re.search("accepted:|on the embedded store", platform.log()), platform.log)
-    (warning,) = re.findall(r"(COORD_ENDPOINTS is not set.*) \.\.\.", PAGE)
-    assert warning in "".join(platform.log().splitlines()[:4]), platform.log()
-    assert platform.log().count(warning) == 1
+def test_a_container_without_an_address_creates_no_store(platform, command, tmp_path):
+    assert platform.run(command) != 0
+    assert re.search("no address was given.*COORD_ENDPOINTS.*COORD_HOME", platform.log())
+    assert not re.search("(?m)^accepted:", platform.log())
+    assert not list(tmp_path.rglob("node.log"))

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.client.config.settings import embedded_home, endpoints_from
+from coord.client.config.settings import embedded_home, endpoints_from, endpoints_to_connect
 from coord.errors import Misuse
 
 
@@ -72,14 +72,31 @@ def test_a_comma_may_end_the_addresses():
     assert endpoints_from(None, {"COORD_ENDPOINTS": "a:1,b:2,\r"}) == ("tcp://a:1", "tcp://b:2")
 
 
-def test_no_create_refuses_only_a_new_store_that_was_not_chosen(tmp_path):
-    image = {"COORD_EMBEDDED_NO_CREATE": "1", "HOME": str(tmp_path)}
-    embedded_home(image).mkdir(parents=True)  # as `coord embedded status` does
-    with pytest.raises(Misuse, match="no address was given"):
-        endpoints_from(None, image)
-    assert endpoints_from("a:1", image) == ("tcp://a:1",)
-    assert endpoints_from(None, image | {"COORD_ENDPOINTS": "a:1"}) == ("tcp://a:1",)
-    assert endpoints_from(None, image | {"COORD_HOME": str(tmp_path / "volume")}) == ()
-    assert endpoints_from(None, image | {"COORD_EMBEDDED_NO_CREATE": "0"}) == ()
-    (embedded_home(image) / "data").mkdir()
-    assert endpoints_from(None, image) == ()
+@pytest.mark.parametrize(
+    ("variables", "terminals", "is_created"),
+    [
+        ({}, (), False),
+        ({}, (0,), True),
+        ({}, (2,), True),
+        ({"COORD_HOME": "/volume"}, (), True),
+        ({"COORD_EMBEDDED_NO_CREATE": "0"}, (), True),
+        ({"COORD_EMBEDDED_NO_CREATE": "1"}, (0, 1, 2), False),
+        ({"COORD_EMBEDDED_NO_CREATE": "1", "COORD_HOME": "/volume"}, (), True),
+    ],
+)
+def test_a_store_is_created_only_where_somebody_knows_of_it(
+    variables, terminals, is_created, tmp_path, monkeypatch
+):
+    monkeypatch.setattr("os.isatty", terminals.__contains__)
+    environment = variables | {"HOME": str(tmp_path)}
+    home = embedded_home({"HOME": str(tmp_path)})
+    home.mkdir(parents=True)  # as `coord embedded status` does
+    if is_created:
+        assert endpoints_to_connect(None, environment) == ()
+    else:
+        with pytest.raises(Misuse, match=r"no address was given.*COORD_ENDPOINTS.*COORD_HOME"):
+            endpoints_to_connect(None, environment)
+    assert endpoints_to_connect("a:1", environment) == ("tcp://a:1",)
+    assert endpoints_to_connect(None, environment | {"COORD_ENDPOINTS": "a:1"}) == ("tcp://a:1",)
+    (home / "data").mkdir()
+    assert endpoints_to_connect(None, environment) == ()
