@@ -16,6 +16,7 @@ import pytest
 import structlog
 from hypothesis import settings
 
+from coord.process import under_test
 from coord.transport.zmtp import raise_file_limit
 
 if sys.platform == "darwin":
@@ -24,6 +25,9 @@ if sys.platform == "darwin":
 # In a shell's background, INT is ignored, and the programs that tests interrupt would inherit that.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+# Most tests of coord make jobs fail on purpose. Those of the manual restore the default.
+under_test.checks_failures = False
 
 # Thousands of collected tests make each full collection slow.
 gc.set_threshold(50_000, 20, 20)

@@ -26,7 +26,7 @@ class Shop:
 
     def __init__(self) -> None:
         self.app = App()
-        self.kit = Kit(self.app, start=f"{FIRST_DAY}T12:00:00Z")
+        self.kit = Kit(self.app, check_failures=False, start=f"{FIRST_DAY}T12:00:00Z")
         self._counts: Counter[str] = Counter()
         self._readings: list[Counter[str]] = []
 

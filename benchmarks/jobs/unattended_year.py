@@ -77,7 +77,7 @@ class Year:
 
     def __init__(self, seed: int, shops: int, irregular_share: float) -> None:
         self.app = App()
-        self.kit = Kit(self.app, start=f"{FIRST_DAY}T12:00:00Z")
+        self.kit = Kit(self.app, check_failures=False, start=f"{FIRST_DAY}T12:00:00Z")
         self.events: Counter[str] = Counter()
         self.published: dict[Result, int] = {}
         self.computed_unix_ms: defaultdict[Result, list[int]] = defaultdict(list)

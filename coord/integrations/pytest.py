@@ -7,13 +7,17 @@ import logging
 import sys
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext
+from functools import cached_property
 from importlib.machinery import ModuleSpec, PathFinder
 from types import ModuleType
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 import pytest
 
+from coord.process import under_test
+
 if TYPE_CHECKING:
+    from coord.testing.local import LocalCluster
     from coord.workers.app.app import App
     from coord.workers.app.connections import Connections
     from coord.workers.jobs.store import JobStore
@@ -29,13 +33,10 @@ _KIT = pytest.StashKey["Kit"]()
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Declare the settings."""
-    parser.addini(
-        "coord_app",
-        "The App for the `kit` fixture, as for -A. Also blocks access to real clusters.",
-    )
+    parser.addini("coord_app", "The App for the `kit` fixture, as for -A.")
     parser.addini("coord_eager", "Whether `kit` runs jobs as they are enqueued.", "bool")
     parser.addini(
-        "coord_check_failures", "Whether an unnoticed job failure fails the test.", "bool"
+        "coord_check_failures", "Whether an unnoticed job failure fails the test.", "bool", True
     )
 
 
@@ -54,6 +55,9 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", f"{_MARKER}: allow this test to use a real coord cluster")
     config.pluginmanager.register(_KitLogReporter(config))
     _guard(config)
+    patch = pytest.MonkeyPatch()
+    patch.setattr(under_test, "checks_failures", config.getini("coord_check_failures"))
+    config.add_cleanup(patch.undo)
 
 
 @pytest.fixture
@@ -61,10 +65,11 @@ def coord_app(pytestconfig: pytest.Config) -> "App":
     """Return the application that the setting `coord_app` names; override it to give another."""
     from coord.workers.app.load import load_app
 
-    if (guard := _guard(pytestconfig)) is None:
+    if not pytestconfig.getini("coord_app"):
         pytest.fail('set the App in your pytest configuration: coord_app = "shop.jobs:app"', False)
     # This import may create the Flask application of production, after a fixture has made its own.
     flask = sys.modules.get("coord.integrations.flask")
+    guard = _guard(pytestconfig)
     with guard.reaching(guard.scratch), flask.keeping_applications() if flask else nullcontext():
         return load_app(pytestconfig.getini("coord_app"))
 
@@ -77,26 +82,22 @@ def kit(coord_app: "App", request: pytest.FixtureRequest) -> Iterator["Kit"]:
     from coord.workers.testing.kit import Kit
 
     with Kit(
-        coord_app,
-        start=datetime.now(UTC).isoformat(),
-        check_failures=request.config.getini("coord_check_failures"),
-        eager=request.config.getini("coord_eager"),
+        coord_app, start=datetime.now(UTC).isoformat(), eager=request.config.getini("coord_eager")
     ) as entered:
         request.node.stash[_KIT] = entered
         yield entered
         del request.node.stash[_KIT]
 
 
-def _guard(config: pytest.Config) -> "_Guard | None":
-    """Return the guard, which is created at the first call; None without the setting."""
-    if config.getini("coord_app") and not config.pluginmanager.has_plugin(_GUARD):
+def _guard(config: pytest.Config) -> "_Guard":
+    """Return the guard, which is created at the first call."""
+    if not config.pluginmanager.has_plugin(_GUARD):
         guard = _Guard()
         stack = ExitStack()
         config.pluginmanager.register(guard, _GUARD)
         stack.enter_context(guard.reaching(guard.scratch))
         config.add_cleanup(stack.close)
-    plugin: _Guard | None = config.pluginmanager.get_plugin(_GUARD)
-    return plugin
+    return cast("_Guard", config.pluginmanager.get_plugin(_GUARD))
 
 
 class _PlainImports:
@@ -126,23 +127,17 @@ class _Guard:
 
     _has_refused = False
 
-    def __init__(self) -> None:
+    @cached_property
+    def _scratch(self) -> "LocalCluster":
         from coord.testing.local import LocalCluster
-        from coord.workers.app.connections import Connections
 
-        self._real = Connections.store
-        self._scratch = LocalCluster()
+        return LocalCluster()
 
     @contextmanager
     def reaching(self, store: Any) -> Iterator[None]:
-        """Give every App its store by a function, within a block."""
-        from coord.workers.app.connections import Connections
-
-        async def reach(connections: "Connections") -> Any:
-            return await store(connections)
-
+        """Give every App its store by a function, within a block; None lets it connect."""
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(Connections, "store", reach)  # a kit's subclass has its own
+            patch.setattr(under_test, "store_guard", store)
             yield
 
     async def scratch(self, connections: "Connections") -> "JobStore":
@@ -157,12 +152,12 @@ class _Guard:
     def pytest_runtest_protocol(self, item: pytest.Item) -> Iterator[None]:
         """Guard a test with its fixtures of all scopes, such as Django's `setUpTestData`."""
         self._has_refused = False
-        with self.reaching(self._real if item.get_closest_marker(_MARKER) else self._refuse):
+        with self.reaching(None if item.get_closest_marker(_MARKER) else self._refuse):
             yield
 
-    @pytest.fixture(autouse=True)
-    def _coord_guard(self) -> Iterator[None]:
-        yield
+    @pytest.hookimpl(trylast=True)
+    def pytest_runtest_teardown(self) -> None:
+        """Fail a test that has tried to connect."""
         if self._has_refused:
             pytest.fail(_REFUSAL, pytrace=False)
 
@@ -215,4 +210,3 @@ class _KitLogReporter(logging.Handler):
             for number, (test, text) in enumerate(self._reported):
                 shown = text if number < _TRACEBACKS_MAX else text.partition("\n")[0]
                 terminalreporter.line(f"{test}: {shown}")
-            terminalreporter.line("Set coord_check_failures = true to make these tests fail.")

@@ -2,6 +2,7 @@
 
 import os
 import sys
+from collections.abc import Iterator
 from types import ModuleType
 from typing import Any
 
@@ -35,6 +36,13 @@ def shop(monkeypatch) -> Any:
     for name in ("shop", "shop.jobs", "shop.mail", "shop.reports"):
         monkeypatch.setitem(sys.modules, name, module)
     return module
+
+
+@pytest.fixture(autouse=True)
+def kits_as_users_have_them() -> Iterator[None]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("coord.process.under_test.checks_failures", True)
+        yield
 
 
 @pytest.fixture

@@ -57,9 +57,11 @@ def test_nothing_has_arrived():
 """
 
 
-@pytest.mark.parametrize(("checks", "end"), [("false", "2 passed"), ("true", "1 failed, 1 passed")])
+@pytest.mark.parametrize(
+    ("checks", "end"), [("coord_check_failures = false", "2 passed"), ("", "1 failed, 1 passed")]
+)
 def test_imports_reach_no_cluster_and_unnoticed_failures_are_shown(start, tmp_path, checks, end):
-    settings = f"[pytest]\ncoord_app = shop\ncoord_eager = true\ncoord_check_failures = {checks}"
+    settings = f"[pytest]\ncoord_app = shop\ncoord_eager = true\n{checks}"
     files = {"shop.py": SHOP, "conftest.py": "import shop", "test_shop.py": TESTS}
     for name, text in {**files, "pytest.ini": settings}.items():
         (tmp_path / name).write_text(text)
@@ -69,6 +71,37 @@ def test_imports_reach_no_cluster_and_unnoticed_failures_are_shown(start, tmp_pa
     assert f"{end} in" in log, log
     assert "has failed and is waiting for a retry: KeyError: 'tea'" in log
     assert 'shop.py", line' in log
+
+
+WITHOUT_SETTINGS = """
+import pytest
+from coord.workers import Kit
+from shop import app, ship
+
+def test_real_mail():
+    ship.enqueue()
+
+def test_forgetful():
+    with Kit(app) as kit:
+        ship.enqueue()
+        kit.run()
+
+@pytest.mark.coord_cluster
+def test_nothing_has_arrived():
+    assert not app.schedules.list()
+    assert not app.jobs.queues()
+"""
+
+
+def test_a_suite_without_settings_is_guarded_and_checked(start, tmp_path):
+    (tmp_path / "shop.py").write_text(SHOP)
+    (tmp_path / "test_shop.py").write_text(WITHOUT_SETTINGS)
+    command = "-m", "pytest", "-q", "-p", "coord.integrations.pytest"
+    start(*command, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1").wait(300)
+    log = (tmp_path / "log").read_text()
+    assert "2 failed, 1 passed, 1 error" in log, log
+    assert "ERROR test_shop.py::test_real_mail" in log
+    assert "UnnoticedFailure" in log
 
 
 FACTORY = """
@@ -108,16 +141,18 @@ def test_the_import_of_the_app_does_not_replace_the_flask_application_of_a_test(
 
 
 LOADERS = """
+import sys
 import pytest
 pytest.register_assert_rewrite("coord.durations")  # as pytest does for an installed wheel
 import coord.durations
 
 def test_loader():
     assert type(coord.durations.__loader__).__name__ == "SourceFileLoader"
+    assert not {"coord.workers", "coord.client", "zmq"} & sys.modules.keys()
 """
 
 
-def test_pytest_does_not_compile_coord_again(start, tmp_path):
+def test_pytest_does_not_compile_coord_again_or_import_what_a_suite_does_not_use(start, tmp_path):
     (tmp_path / "test_shop.py").write_text(LOADERS)
     command = "-m", "pytest", "-q", "-p", "coord.integrations.pytest"
     start(*command, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1").wait(300)

@@ -21,6 +21,7 @@ from typing import (
     TYPE_CHECKING,
     Any,
     TypeVar,
+    cast,
 )
 
 from attrs import frozen
@@ -28,6 +29,7 @@ from attrs import frozen
 from coord.client.concurrency.portal import Portal
 from coord.client.concurrency.shield import outlasting
 from coord.errors import ErrorCode, Misuse
+from coord.process import under_test
 from coord.recipes.parts.timer import Timer
 from coord.workers.functions.context import body_here
 from coord.workers.jobs.interfaces import JobClient
@@ -70,6 +72,8 @@ class Connections:
         Raises:
             CoordError: the connection failed; the next call tries again.
         """
+        if under_test.store_guard is not None:
+            return cast("JobStore", await under_test.store_guard(self))
         if self._pid != os.getpid():
             # After a fork, the clients belong to the parent process, even those of the same loop.
             self._pid = os.getpid()

@@ -30,6 +30,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
 
 from coord.aliases import Duration, milliseconds, to_seconds
 from coord.errors import ErrorCode, Misuse
+from coord.process import under_test
 from coord.recipes.blocking_proxy import BlockingProxy, wrap
 from coord.recipes.parts.timer import Timer
 from coord.testing.local import LocalClient
@@ -75,7 +76,7 @@ class _Common:
         start: str | datetime = START,
         patience: Duration | None = None,
         check_flows: bool = True,
-        check_failures: bool = False,
+        check_failures: bool | None = None,
         eager: bool = False,
     ) -> None:
         """Prepare the kit.
@@ -87,7 +88,8 @@ class _Common:
             check_flows: whether to check that durable functions are deterministic. Each function is
                 then replayed once more after it returns.
             check_failures: raise `UnnoticedFailure` on exit if a job failed and the test did not
-                read its state or result afterwards. With False, the failure is only logged.
+                read its state or result afterwards. With False, the failure is only logged. The
+                default is True, or pytest's setting `coord_check_failures`.
             eager: whether enqueuing, and sending a signal, also run everything that can run.
 
         Raises:
@@ -101,7 +103,9 @@ class _Common:
         self._start = start if isinstance(start, str) else start.isoformat()
         self._patience_s = to_seconds("patience", patience, PATIENCE_S)
         self._check_flows = check_flows
-        self._check_failures = check_failures
+        self._check_failures = (
+            under_test.checks_failures if check_failures is None else check_failures
+        )
         self._is_eager = eager
 
     def _new_world(self, driver: Driver | None = None) -> KitWorld:

@@ -55,7 +55,12 @@ def run(name: str, arguments: Sequence[str], given: str | None, app: str) -> Non
     for own in map(logging.getLogger, ("workers", "steward")):  # the error is printed below
         click.get_current_context().call_on_close(partial(own.setLevel, own.level))
         own.setLevel(logging.CRITICAL)
-    kit = Kit(application, start=datetime.now(UTC).isoformat(), patience=timedelta(days=1))
+    kit = Kit(
+        application,
+        start=datetime.now(UTC).isoformat(),
+        patience=timedelta(days=1),
+        check_failures=False,
+    )
     kit._has_declarations = False
     with kit:
         try:

@@ -95,7 +95,7 @@ class MortalKit(Kit):
     def __init__(
         self, app: App, start: str, dies: Callable[[bool], bool], cut_off: list[bytes]
     ) -> None:
-        super().__init__(app, start=start)
+        super().__init__(app, start=start, check_failures=False)
         self._dies = dies
         self._cut_off = cut_off
 

@@ -91,7 +91,7 @@ def test_a_failure_that_the_test_has_not_looked_at_is_reported(call, error, capl
             app.enqueue(call).status()  # too early to count
             kit.run()
 
-    forgetful()
+    forgetful(check_failures=False)
     assert error in "".join(each.message for each in caplog.records if each.name == "coord.kit")
     with pytest.raises(UnnoticedFailure, match=error):
         forgetful(check_failures=True)
