@@ -114,12 +114,6 @@ class NoBackfill(Refused):
         self.name = name
 
 
-class Repetition(str):
-    """A warning (not an error) that a request repeats scheduled times that have succeeded."""
-
-    __slots__ = ()
-
-
 class NotEnded(DuplicateJob):
     """The schedule's previous job or pipeline, `job_id`, is unfinished. Nothing was enqueued."""
 

@@ -16,7 +16,7 @@ Each job space that the prefix touches is held until the last key is written.
 """
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext
 from itertools import groupby
 from struct import Struct
@@ -80,6 +80,7 @@ def copy_prefix(
     is_same_cluster: bool,
     holds_spaces: bool = True,
     keeps_held: bool = False,
+    report_hold: Callable[[str], object] = lambda _: None,
 ) -> Copied:
     """Write the keys that begin with `prefix` and are missing.
 
@@ -97,6 +98,7 @@ def copy_prefix(
         is_same_cluster: if not, all leases count as ended and all keys as changed.
         holds_spaces: False lets workers run meanwhile, except for a rewind.
         keeps_held: leave the job spaces held afterwards, until `coord backup release`.
+        report_hold: gets the description of each hold that is left.
 
     Raises:
         NotDone: the copy would leave jobs inconsistent, or a worker runs; nothing was written.
@@ -153,6 +155,8 @@ def copy_prefix(
             kept = [ops.put(places.holds + holds.RESTORE) for places in held if keeps_held]
             epochs = [ops.delete(places.data_epoch) for places in held]
             client.txn(success=[*ends, *kept, *epochs])
+            for places in held if keeps_held else ():
+                report_hold(holds.describe_hold(places, places.holds + holds.RESTORE))
         elif not dry_run:
             _end_data_epochs(client, touched, saved)
     return copied

@@ -121,7 +121,7 @@ async def _act(actor: Actor, store: ScheduleStore, name: str) -> None:
         await rng.choice(acts)(name)
     else:
         until = store.timer.now_unix_ms()
-        await store.backfill(name, until - rng.randrange(1, 3_000), until)
+        await store.backfill(name, until - rng.randrange(1, 3_000), until, again=True)
         actor.count("schedules: backfills asked for")
 
 

@@ -28,7 +28,7 @@ def test_waiting_work_ends_as_it_would_have(release, source, tmp_path):
     if source == "continuous backup":
         site.coord(ROOT, "backup", "verify", "backup")
         where = ("--name", name, "--data-dir", name, founding)
-        site.coord(ROOT, "snapshot", "restore", "backup", *where)
+        site.coord(ROOT, "snapshot", "restore", "backup", "--no-hold", *where)
     try:
         fleet.start(name, *([founding] if name == "restored" else []))
         fleet.await_voters(name)

@@ -31,7 +31,7 @@ from coord.cli.backups.backup_source import (
     point_text,
     restore_point,
 )
-from coord.cli.backups.restore_preview import offer_hold, print_preview
+from coord.cli.backups.restore_preview import print_preview
 from coord.cli.connection import Connector, cluster_options, with_client
 from coord.cli.exits import ExitCode
 from coord.cli.lazy_commands import LazyCommands
@@ -336,12 +336,10 @@ def verify(
     help="Allow a cluster that is not in the backup. Keys with a lease are then skipped.",
 )
 @click.option(
-    "--no-hold",
-    is_flag=True,
-    help="Copy into a job space while its workers run. They may see an incomplete copy.",
-)
-@click.option(
-    "--hold", is_flag=True, help="Afterwards, hold all jobs until `coord backup release`."
+    "--hold/--no-hold",
+    default=True,
+    help="Whether to hold a job space during the copy, and afterwards until `coord backup "
+    "release`. Default: hold it.",
 )
 @click.option("--dry-run", is_flag=True, help="Only count the keys.")
 @write_out()
@@ -357,7 +355,6 @@ def copy(
     overwrite: bool,
     rewind: bool,
     other_cluster: bool,
-    no_hold: bool,
     hold: bool,
     dry_run: bool,
     form: Format,
@@ -369,16 +366,14 @@ def copy(
     To undo a delete, choose a point before it with --until or --revision. The keys get new
     revisions, and only --rewind deletes any. An interrupted copy can be repeated.
 
-    A copy into a job space is refused while one of its workers runs. Workers that start meanwhile
-    wait until the copy is complete, even if the copy is killed and repeated. --no-hold turns off
-    both protections.
+    A copy into a job space is refused while one of its workers runs. The space then stays held
+    until `coord backup release`, so that you can cancel jobs that must not run again. --no-hold
+    turns off both protections, so workers may see an incomplete copy.
 
     \b
     Example:
         coord backup copy backups --prefix config/ --dry-run
     """
-    if hold and no_hold:
-        raise click.UsageError("give --hold or --no-hold, not both")
     if rewind and until is None and revision is None:
         raise click.UsageError("--rewind needs --until or --revision")
     archive = open_archive(place, encryption_key_file)
@@ -399,7 +394,6 @@ def copy(
             "note: to undo a purge without repeating other work, use `coord queue uncancel`",
             err=True,
         )
-        hold = hold or (not dry_run and offer_hold())
     snapshot = point.store.snapshot(has_history=False)
     copied = copy_prefix(
         snapshot,
@@ -409,8 +403,9 @@ def copy(
         rewind=rewind,
         dry_run=dry_run,
         is_same_cluster=is_known,
-        holds_spaces=not no_hold,
+        holds_spaces=hold,
         keeps_held=hold,
+        report_hold=lambda why: click.echo(f"note: the jobs are held: {why}", err=True),
     )
     if not any(attrs.astuple(copied)):
         raise coord.NotDone(
@@ -448,7 +443,7 @@ def copy(
 def release(client: coord.Client, space: bytes, force: bool) -> None:
     """Let workers run in a restored job space.
 
-    Removes the hold that a restore or a copy with --hold placed on the space.
+    Removes the hold that a restore or a copy placed on the space.
 
     \b
     Example:

@@ -11,6 +11,7 @@ import click
 
 from coord.cli.backups import snapshot
 from coord.cli.backups.backup_source import PathOrUrl, point_options
+from coord.cli.backups.restore_preview import hold_option
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.client.config.embedded import NAME, EmbeddedPlace, place_of, remove_stale_sockets
 from coord.errors import MaybeDone, NotDone
@@ -81,9 +82,7 @@ def stop() -> None:
 @click.option(
     "--salvage", is_flag=True, help="Recover the readable data from the store's damaged folder."
 )
-@click.option(
-    "--hold", is_flag=True, help="Prevent workers from starting jobs until `coord backup release`."
-)
+@hold_option
 @point_options
 def restore(source: str | None, salvage: bool, **options: Any) -> None:
     """Restore or salvage the embedded store.

@@ -1,6 +1,5 @@
-"""Says what will run again before a restore changes anything, and offers to hold the jobs."""
+"""Says what will run again before a restore changes anything."""
 
-import sys
 from collections.abc import Iterable
 
 import attrs
@@ -9,22 +8,26 @@ import click
 _QUEUES_SHOWN = 20
 
 
-@attrs.define
+hold_option = click.option(
+    "--hold/--no-hold",
+    default=True,
+    help="Whether to hold all jobs until `coord backup release`. Default: hold them.",
+)
+
+
+@attrs.frozen
 class RestorePreview:
-    """The preview of a cluster's restore; `hold` is also set by the operator's answer."""
+    """The preview of a cluster's restore."""
 
     hold: bool
     dry_run: bool
-    may_ask: bool
-    """False if several members are restored, because all of them need the same options."""
 
     def show(self, snapshot: Iterable[bytes]) -> None:
         """Print the preview, and end the command if it is a dry run."""
-        has_work = print_preview(snapshot, is_held=self.hold)
+        print_preview(snapshot, is_held=self.hold)
         if self.dry_run:
             click.echo("nothing was changed, because of --dry-run")
             click.get_current_context().exit()
-        self.hold = self.hold or (has_work and self.may_ask and offer_hold())
 
     def refuse_dry_run(self) -> None:
         """Refuse a dry run for a data folder, which can be read only after stopping its member."""
@@ -51,9 +54,7 @@ def print_preview(snapshot: Iterable[bytes], *, is_held: bool, prefix: bytes = b
             "list them with `coord schedule day DAY --overdue`, and skip them with "
             "`coord schedule occurrences skip DAY --overdue`"
         )
-    when = (
-        "after `coord backup release`" if is_held else "immediately, unless you restore with --hold"
-    )
+    when = "after `coord backup release`" if is_held else "immediately, because of --no-hold"
     lines.append(f"jobs and steps that have run since this backup run again {when}")
     lines.append(
         "jobs that are created again, for example by a schedule or a pipeline, get a new ID and "
@@ -62,15 +63,3 @@ def print_preview(snapshot: Iterable[bytes], *, is_held: bool, prefix: bytes = b
     for line in lines:
         click.echo(f"note: {line}", err=True)
     return bool(jobs or schedules)
-
-
-def offer_hold() -> bool:
-    """On a terminal, ask whether to hold the jobs. Scripts are never asked."""
-    if not _is_interactive():
-        return False
-    question = "Hold all jobs until `coord backup release`, as with --hold? Ctrl-C cancels"
-    return click.confirm(question, default=True, err=True)
-
-
-def _is_interactive() -> bool:
-    return sys.stdin.isatty() and sys.stderr.isatty()

@@ -1,6 +1,7 @@
 """`coord backup restore-queue`: brings the lost jobs of one queue back from a backup."""
 
 import asyncio
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
     "--reason", help='Skip jobs that were cancelled for any other reason; a purge gives "purged".'
 )
 @point_options
-@recovery_options
+@partial(recovery_options, holds=True)
 @with_job_store
 async def restore_queue(
     store: JobStore,
@@ -46,8 +47,9 @@ async def restore_queue(
     back if it is now cancelled or has no record. Workers can keep running, and no other job is
     changed. The command first shows what it will do. You can safely repeat it.
 
-    A job that has finished since the point and left no record runs again. Try
-    `coord queue uncancel` first, which never repeats a finished job.
+    A job that has finished since the point and left no record would run again, so the queue
+    is paused until you resume it. Try `coord queue uncancel` first, which never repeats a
+    finished job.
 
     \b
     Example:

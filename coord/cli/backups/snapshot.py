@@ -22,7 +22,7 @@ from coord.cli.backups.backup_source import (
     point_text,
     restore_point,
 )
-from coord.cli.backups.restore_preview import RestorePreview
+from coord.cli.backups.restore_preview import RestorePreview, hold_option
 from coord.cli.backups.snapshot_file import (
     is_standard_output,
     open_backup,
@@ -180,11 +180,7 @@ def status(file: Path, form: Format) -> None:
     help="Data folder of a stopped member. If it requires login and FILE does not, copy its "
     "users and roles, and require login.",
 )
-@click.option(
-    "--hold",
-    is_flag=True,
-    help="Prevent workers from starting jobs or becoming the steward until `coord backup release`.",
-)
+@hold_option
 @click.option("--dry-run", is_flag=True, help="Only check FILE, and show what would run again.")
 @point_options
 def restore(
@@ -247,7 +243,7 @@ def restore(
     pieces: Callable[[], Iterator[bytes]]
     # Beside the data: a container may have no other place to write.
     scratch = next(folder for folder in (data_dir, *data_dir.absolute().parents) if folder.is_dir())
-    preview = RestorePreview(hold, dry_run, may_ask=len(members) == 1)
+    preview = RestorePreview(hold, dry_run)
     if is_continuous(source):
         archive = open_archive(source, encryption_key_file)
         point = _checked_point(archive, until, revision, cluster, scratch, preview, when_checked)

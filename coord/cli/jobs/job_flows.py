@@ -13,11 +13,10 @@ import click
 from coord.cli.arguments import typed_value
 from coord.cli.jobs.job_check import silence_output
 from coord.cli.jobs.parts.application import named_app, named_codecs
-from coord.cli.jobs.parts.confirmation import YES, announce, confirm
+from coord.cli.jobs.parts.confirmation import YES, confirm
 from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
 from coord.cli.jobs.parts.known_names import known_option, refuse_unknown_signal
 from coord.cli.output import Format, print_json, write_out
-from coord.workers.errors import Repetition
 from coord.workers.flows.plaintext import find_if_allowed, refuse_plaintext
 from coord.workers.flows.store import Choice, FlowStore, finished_work
 from coord.workers.formatting.flow_text import describe_repeatable_steps, step_list
@@ -219,7 +218,7 @@ async def answer(
 
 
 async def _announce_repetition(store: JobStore, job_id: JobId, *, alike: bool, yes: bool) -> None:
-    """List the completed steps that `resolve new` may repeat, and ask on a terminal."""
+    """List the completed steps that `resolve new` may repeat, and ask for confirmation."""
     view = await flows_of(store).view(job_id)
     suspension = view.suspension
     loaded = named_app()
@@ -231,7 +230,8 @@ async def _announce_repetition(store: JobStore, job_id: JobId, *, alike: bool, y
     if steps := describe_repeatable_steps(view, suspension):
         text = f"these completed steps of {job_id} may run again, {WITH_NEW_KEYS}: {steps}"
         others = ". The same applies to the other jobs with this cause" if alike else ""
-        announce([Repetition(text + others)], yes=yes)
+        click.echo(f"warning: {text}{others}", err=True)
+        confirm("repeat them", yes)
 
 
 @click.command(name="resolve")

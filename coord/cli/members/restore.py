@@ -10,6 +10,7 @@ import click
 from coord.auth.places import STAMP
 from coord.certificates.hosts import plain_host
 from coord.cli.backups.backup_source import PathOrUrl, point_options
+from coord.cli.backups.restore_preview import hold_option
 from coord.cli.members import invitation
 from coord.cli.members.local_member import LocalMember
 from coord.cli.members.operator import ASK_MS, Operator, as_operator, check_services, wait_option
@@ -38,9 +39,7 @@ _OF_ACCESS = (STAMP, server_passwords.PREFIX, invitation.PREFIX.encode())
     "source", metavar="[BACKUP]", required=False, type=PathOrUrl(exists=True, allow_dash=True)
 )
 @point_options
-@click.option(
-    "--hold", is_flag=True, help="Prevent workers from starting jobs until `coord backup release`."
-)
+@hold_option
 @click.option(
     "--majority-lost", is_flag=True,
     help="Restore from this member's data instead of BACKUP, when the others are permanently "

@@ -16,6 +16,7 @@ from coord.certificates.folder import AUTHORITY, CertificateFolder
 from coord.certificates.hosts import plain_host
 from coord.certificates.issuer import make_authority
 from coord.cli.backups.backup_source import PathOrUrl, point_options
+from coord.cli.backups.restore_preview import hold_option
 from coord.cli.security.cert import AUTHORITY_DAYS
 from coord.cli.security.password_conversion import convert_passwords
 from coord.cli.security.server_passwords import ServerPasswords
@@ -85,10 +86,7 @@ server.add_command(connection)
     help="Load the initial data from a snapshot file or a continuous backup.",
 )  # fmt: skip
 @point_options
-@click.option(
-    "--hold", is_flag=True,
-    help="With --from, hold all jobs until `coord backup release`.",
-)  # fmt: skip
+@hold_option
 @click.option("--dry-run", is_flag=True, help="Only show what would be written.")
 @root_option
 def set_up(
@@ -124,8 +122,6 @@ def set_up(
         point.get(option) is not None for option in ("until", "revision", "cluster")
     ):
         raise click.UsageError("--until, --revision and --cluster need --from")
-    if source is None and point["hold"]:
-        raise click.UsageError("--hold needs --from")
     check_receivers(alerts)
     wanted = _server_from_options(machine, hosts, name, port, {**services, "alerts": alerts})
     wanted = wanted if dry_run else with_alerts_user(machine, wanted)

@@ -196,7 +196,7 @@ restore:
   until: ""  # for "continuous": a time such as 2026-03-01T14:02:59Z
   revision: ""  # or a revision, as a string
   cluster: ""  # the cluster ID, if several clusters have written to the backup
-  hold: false  # no job starts until `coord backup release`
+  hold: true  # no job starts until `coord backup release`
   member: 0
   download: {}  # a container that fetches $(FILE) into /backups; default: the file is in backup.claim
 

@@ -13,6 +13,7 @@ It runs in the test kit, where a month passes at once. Four rules hold:
 import contextlib
 from collections import Counter, defaultdict
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import date
 from functools import partial
 from random import Random
@@ -20,7 +21,7 @@ from random import Random
 from coord.errors import Refused
 from coord.workers.app.app import App
 from coord.workers.doctor.run_health import read_run_health
-from coord.workers.errors import Repetition
+from coord.workers.errors import NothingToRetry
 from coord.workers.functions.context import Context, NoRetry
 from coord.workers.gates.conditions import (
     AllOf,
@@ -317,7 +318,7 @@ class _Story:
         backfill = partial(app.schedules.start_backfill, "bill", _FIRST, failed=True, missing=True)
         ways: dict[str, Callable[[], object]] = {"backfill": backfill}
         if day.state == "missing":
-            return ways | {"run": partial(self._run_from_a_terminal, due)}
+            return ways | {"run": partial(self._run_day, due)}
         ways["run"] = partial(app.schedules.run, "bill", due=due)
         ways["pipeline retry"] = partial(app.pipelines.retry, str(day.id))
         dead = kit.jobs("default", State.DEAD)
@@ -328,12 +329,9 @@ class _Story:
             ways["again"] = partial(self._run_again, due, [status.id for status in dead])
         return ways
 
-    def _run_from_a_terminal(self, due: date) -> None:
-        """Answer no if it asks whether to repeat a day."""
-        if not any(
-            isinstance(warning, Repetition)
-            for warning in self.app.schedules.plan_run("bill", due=due)
-        ):
+    def _run_day(self, due: date) -> None:
+        """Repair a day, which coord refuses if it has succeeded."""
+        with suppress(NothingToRetry):
             self.app.schedules.run("bill", due=due)
 
     def _run_again(self, due: date, dead: list[JobId]) -> None:

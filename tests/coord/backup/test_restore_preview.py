@@ -4,7 +4,6 @@ import pytest
 from click.testing import CliRunner
 
 from coord.backup.archive import Archive
-from coord.cli.backups import restore_preview
 from coord.cli.main import main
 from tests.coord.backup.one_node import Cluster
 
@@ -12,13 +11,10 @@ pytestmark = pytest.mark.quick
 
 
 @pytest.mark.parametrize(
-    ("options", "answer", "is_restored", "is_held"),
-    [(["--dry-run"], "", False, False), ([], "\n", True, True), ([], "n\n", True, False)],
+    ("options", "is_restored", "is_held"),
+    [(["--dry-run"], False, False), ([], True, True), (["--no-hold"], True, False)],
 )
-def test_a_restore_lists_unfinished_work_and_offers_a_hold(
-    tmp_path, monkeypatch, options, answer, is_restored, is_held
-):
-    monkeypatch.setattr(restore_preview, "_is_interactive", lambda: True)
+def test_a_restore_lists_unfinished_work_and_holds_it(tmp_path, options, is_restored, is_held):
     cluster = Cluster()
     for number, state in enumerate([b"ready", b"held/w", b"done"]):
         cluster.put(b"coord/queue/mail/%s/%021x" % (state, number))
@@ -28,7 +24,7 @@ def test_a_restore_lists_unfinished_work_and_offers_a_hold(
     cluster.follow(archive)
     member = ["--name=n1", f"--data-dir={tmp_path}/n1", "--initial-cluster=n1=tcp://127.0.0.1:1"]
     words = ["snapshot", "restore", archive.place, *member, *options]
-    done = CliRunner().invoke(main, words, input=answer)
+    done = CliRunner().invoke(main, words)
     assert done.exit_code == 0, done.output
     assert "coord/queue/mail/ at that point: 2" in done.stderr
     assert "schedules at that point: 1" in done.stderr

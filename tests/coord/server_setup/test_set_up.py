@@ -171,7 +171,6 @@ def test_lost_data_never_become_an_empty_store(machine, first):
         (("--name", "n2"), "set up with --name n1"),
         (("--from", __file__), "already contains data"),
         (("--revision", "3"), "need --from"),
-        (("--hold",), "needs --from"),
         (("-A", "shop", "--app-dir", "/no/such"), "is not a folder"),
         (("--backup", "/my backups"), "is invalid in a systemd unit"),
     ],

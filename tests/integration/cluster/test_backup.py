@@ -179,6 +179,6 @@ def test_one_queue_is_restored_without_touching_another(tmp_path):
             run(*command, "--reason=purged", "--yes")
             with guaranteed():
                 assert ready() == {"mail": 2, "pay": 0}
-        rewind = ("--prefix=coord/", "--rewind", f"--revision={revision}", "--hold")
+        rewind = ("--prefix=coord/", "--rewind", f"--revision={revision}")
         assert "queue/pay/ at that point: 1" in run("backup", "copy", place, *rewind).stderr
         assert "released" in run("backup", "release").stdout

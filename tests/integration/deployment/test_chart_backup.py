@@ -56,9 +56,7 @@ def test_continuous_backup_is_verified_and_restored(tmp_path, request):
         stop(follower)
         fleet.kill("n1")
         fleet.empty("n1")
-        restore = command(
-            "Job", restore={"from": "continuous", "revision": str(kept), "hold": True}
-        )
+        restore = command("Job", restore={"from": "continuous", "revision": str(kept)})
         names = ["--name=n1", f"--initial-cluster=n1={fleet.peer('n1')}", "--cluster-token=coord"]
         (volume := tmp_path / "volume").mkdir()
         subprocess.run(

@@ -39,7 +39,7 @@ PAGES = FIRST_SERVER + "".join(
     for each in ("guide/production.md", "commands/server.md", "operations/cluster.md")
 )
 BACKUP = "/var/backups/coord-continuous"
-SET_UP = "coord server set-up --host 10.0.0.1 -A shop --from laptop.snap"
+SET_UP = "coord server set-up --host 10.0.0.1 -A shop --from laptop.snap --no-hold"
 AS_ROOT = "export COORD_ENDPOINTS=/etc/coord/root.conn"
 PATIENCE = {  # for a busy host
     r"coord (member (?!join)|user|role)": "--timeout 120",
@@ -168,7 +168,13 @@ class Reader:
 
     def restores(self, server: RealMachine, until: str, **how) -> str:
         line = f"coord member restore {BACKUP} --until 2030-05-01T09:30:00Z"
-        return self.types(server, line, ("2030-05-01T09:30:00Z", until), **how)
+        said = self.types(server, line, ("2030-05-01T09:30:00Z", until), **how)
+        release(server)
+        return said
+
+
+def release(server: RealMachine) -> None:
+    server.run(f"{AS_ROOT}\ncoord backup release")
 
 
 @pytest.fixture(scope="module")
@@ -288,7 +294,7 @@ def deploys_releases(reader: Reader, program: RealMachine, server: RealMachine) 
 @pytest.mark.campaign
 def test_the_backup_is_complete_after_a_poweroff(reader):
     server = reader.machine(1)
-    reader.types(server, SET_UP, (" --from laptop.snap", ""))
+    reader.types(server, SET_UP, (" --from laptop.snap --no-hold", ""))
     reader.types(server, AS_ROOT)
     # With this interval, only the save at the shutdown can contain what follows.
     unit = "/etc/systemd/system/coord-backup-follow.service"
@@ -450,6 +456,7 @@ def test_three_servers_survive_a_loss_a_leak_and_a_restore(reader):
     new = reader.machine(1)
     new.run("cp -r /lab/coord-continuous /mnt")
     types(new, "coord server set-up --host 10.0.0.1 -A shop --from /mnt/coord-continuous")
+    release(new)
     reader.connects(laptop, new)
     assert tea(laptop) == "3"
     of_one_server = ("coord doctor", "only-password", "coord-worker@app")
@@ -495,7 +502,7 @@ def test_a_backup_in_a_bucket(reader):
     new = reader.lab.machine(1, server.layers)  # saves a second installation
     new.run("systemctl stop 'coord*'; rm -r /etc/coord /etc/systemd/system/coord* /var/lib/coord/*")
     new.variables |= bucket
-    new.run("coord server set-up --host 10.0.0.1 -A shop --from s3://shop/coord")
+    new.run("coord server set-up --host 10.0.0.1 -A shop --from s3://shop/coord --no-hold")
     reader.types(new, AS_ROOT)
     assert tea(new) == "2"
 
@@ -508,7 +515,7 @@ def test_a_server_of_the_last_release_is_upgraded(reader):
     server = reader.machine(1)
     server.run("tar -xf /lab/last.tar --one-top-level; /opt/coord/bin/pip install ./last")
     deploy(server, 1, server.file(f"{HOME}/last"))
-    reader.types(server, SET_UP, (" --from laptop.snap", ""))
+    reader.types(server, SET_UP, (" --from laptop.snap --no-hold", ""))
     reader.types(server, AS_ROOT)
     server.run("coord put inventory/tea 1; coord server connection app --out app.conn")
     waiting = python(server, "print(release.options(delay=3600).enqueue().id)")

@@ -38,7 +38,7 @@ def test_no_job_starts_before_the_release(tmp_path, monkeypatch):
         stack.callback(run, "embedded stop")
         subprocess.run([sys.executable, "-c", "import shop; shop.charge.enqueue()"], check=True)
         run("backup follow backup --once")
-        assert "coord backup release" in run("embedded restore backup --hold")
+        assert "coord backup release" in run("embedded restore backup")
         output = stack.enter_context(log.open("w"))
         command = [*program, "worker", "start", "-A", "shop:app", "-c", "1"]
         stack.callback(stop, subprocess.Popen(command, stdout=output, stderr=output))

@@ -30,7 +30,7 @@ from coord.workers import (
 )
 from coord.workers.doctor.run_findings import run_findings
 from coord.workers.doctor.run_health import read_run_health
-from coord.workers.errors import NotEnded, NothingToRetry, Repetition, UnknownPipeline
+from coord.workers.errors import NotEnded, NothingToRetry, UnknownPipeline
 from coord.workers.gates.upstream_times import awaited_due_times
 from coord.workers.jobs.run_info import ERROR_CHARS_MAX, RunInfo
 from coord.workers.pipelines.run import LEFT_BEHIND, STALE
@@ -209,13 +209,20 @@ def test_a_failed_run_is_kept_until_it_is_given_up(kit: Kit) -> None:
         app.pipelines.status(made)
 
 
-def test_a_good_day_is_repeated_only_with_a_warning(kit: Kit) -> None:
+def test_a_good_day_is_repeated_only_with_again(kit: Kit) -> None:
     release(stage("scan"))
     kit.advance(hours=2)
-    warnings = list(app.schedules.plan_run("s", due=DAY))
-    app.schedules.plan_backfill("s", DAY, warn=warnings.append)
-    app.schedules.run("s", due=DAY, warn=warnings.append)
-    assert [type(each) for each in warnings] == [str, Repetition, Repetition, Repetition]
+    for request in (app.schedules.plan_run, app.schedules.run):
+        with pytest.raises(NothingToRetry, match=r"has succeeded.*--again"):
+            request("s", due=DAY)
+    warnings: list[str] = []
+    assert app.schedules.start_backfill("s", DAY, warn=warnings.append) == ()
+    assert "--again" in warnings[0]
+    kit.run()
+    assert ran == ["scan 1"]
+    app.schedules.run("s", due=DAY, again=True)
+    kit.run()
+    assert ran == ["scan 1", "scan 1"]
 
 
 @pytest.mark.parametrize("overlap", [False, True])

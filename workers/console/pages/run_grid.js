@@ -270,8 +270,9 @@ function backfillForm(path, { revision, runs, queue, rule: { zone } }, today, ch
           "Start the backfill",
           await sendWarning([{ runs, queue }]),
           beforeAndAfter(
-            [[dueList(dues, zone), only === "all" ? "in any state" : only, "run now"]],
+            [[dueList(dues, zone), only !== "all" ? only : period.again ? "in any state" : "not successful", "run now"]],
             only === "all" &&
+              period.again &&
               "Occurrences that have already run will run again, so their messages are sent a second time.",
             period.again && "Finished jobs and the steps of durable functions are repeated.",
             ...foreseen,
@@ -361,7 +362,7 @@ function backfillForm(path, { revision, runs, queue, rule: { zone } }, today, ch
         "data-own": true,
       }),
     ),
-    h("label", null, "Durable steps", select("steps", "never repeat", "repeat")),
+    h("label", null, "Finished work", select("steps", "never repeat", "repeat")),
     h("button", { class: period.first && "strong" }, "Backfill these days"),
     isAllowed("/api/v1/pipelines") && h("button", { type: "button", onclick: markDone }, "Mark as done"),
   );

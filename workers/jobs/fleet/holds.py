@@ -56,4 +56,4 @@ def describe_hold(places: Places, key: bytes) -> str:
             f"`coord backup copy --prefix {prefix!r}` has not finished; run it again if it was"
             " interrupted"
         )
-    return f"the cluster was restored with --hold; check its data, and run `{release}`"
+    return f"the space was restored from a backup; check its data, and run `{release}`"

@@ -101,7 +101,6 @@ class BackfillRequest:
     removed: Collection[str] | None = None
     stage: str = ""
     outdated: bool = False
-    skip_replaced: bool = False
 
     @property
     def rerun(self) -> Rerun:
@@ -119,7 +118,6 @@ class BackfillRequest:
             self.stage,
             kind="backfill",
             selects=tuple(selects),
-            skip_replaced=self.skip_replaced,
         )
 
 
@@ -158,7 +156,14 @@ async def select_due_times(
                 "1 due time is" if len(in_progress) == 1 else f"{len(in_progress)} due times are"
             )
             warnings.append(f"{count} skipped: {under_way_text(in_progress[0])}")
-        startable = (record for record in selected if record.state not in UNDER_WAY)
+        startable = [record for record in selected if record.state not in UNDER_WAY]
+        if not (request.stage or rerun.selects):
+            if succeeded := sum(record.state == "done" for record in startable):
+                warnings.append(
+                    f"{succeeded} of {len(selected)} due times have succeeded, and are skipped; to "
+                    "repeat them, pass --again (again=True)"
+                )
+            startable = [record for record in startable if record.state != "done"]
         records = await repairs.next_runs(startable, Cause.BACKFILL)
     warnings += await repairs.warnings(records) + rule_warnings
     if request.outdated:
@@ -215,7 +220,7 @@ async def _select_intervals(
         raise Refused(
             f"the history of schedule {snapshot.schedule.name!r} no longer shows the result of "
             f"{iso(unknown[-1].due_unix_ms, unknown[-1].zone)}; start after that, or run all due "
-            "times"
+            "times with --again (again=True)"
         )
     records = [record for record in records if record.state not in UNFINISHED]
     if "outdated" in rerun.selects:

@@ -7,9 +7,7 @@ A manual run or a move of a failed or missed occurrence leaves such a hole. So d
 gives a missed occurrence a later time. Without `again`:
 
 - `run --due` is rejected.
-- A backfill after a manual run fills the hole, with a warning. With `skip_replaced`, or if the job
-  has `expires_after`, the next two rules apply instead.
-- A backfill after an individual move skips the hole, with a warning.
+- A backfill after a manual run or an individual move skips the hole, with a warning.
 - A backfill after an edit of the rule, for a pipeline, or with `overlap="queue_all"` is rejected,
   because skipping the hole could lose data. The error lists the times.
 
@@ -22,7 +20,6 @@ from msgspec.structs import replace
 
 from coord.errors import Refused
 from coord.protocol.requests import Compare
-from coord.workers.errors import Repetition
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.schedules.edits.occurrence_status import read_status
 from coord.workers.schedules.occurrences.pairing import scheduled_time
@@ -90,7 +87,6 @@ class CoveredHoles:
         """
         runnable: list[IntervalRecord] = []
         warnings: list[str] = []
-        repeat_reasons: list[str] = []
         conflicts: list[str] = []
         selected_times = {record.due_unix_ms for record in records}
         for record in records:
@@ -106,9 +102,7 @@ class CoveredHoles:
             decision = (
                 self._decide(record, occurrence_time) if covered_reason else RerunDecision.START
             )
-            if decision is RerunDecision.REPEAT:
-                repeat_reasons.append(covered_reason)
-            if decision in (RerunDecision.START, RerunDecision.REPEAT):
+            if decision is RerunDecision.START:
                 runnable.append(record)
                 selected_times.add(occurrence_time)
             elif decision is RerunDecision.REPLACED:
@@ -123,12 +117,6 @@ class CoveredHoles:
                 "--due TIME --again` (again=True), or skip it with `coord schedule mark-done`. "
                 "Then start the backfill again"
             )
-        if repeat_reasons:
-            text = (
-                f"this repeats earlier runs: {_join_reasons(repeat_reasons)}. To skip those "
-                "intervals, pass --skip-replaced (skip_replaced=True)"
-            )
-            warnings.append(Repetition(text))
         return runnable, warnings
 
     def _occurrence_time(self, due: int) -> int:
@@ -169,7 +157,6 @@ class CoveredHoles:
         facts = Facts(
             hole.state,
             elsewhere=self._how_covered(hole.due_unix_ms, occurrence_time),
-            expires=bool(self._series.schedule.expires_ms),
             needs_every_interval=self._series.is_load,
         )
         return decide(self._request, facts)

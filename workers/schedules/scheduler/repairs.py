@@ -22,7 +22,7 @@ from coord.errors import ErrorCode, Refused
 from coord.recipes.parts.interfaces import only
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.params import decode_run_params
-from coord.workers.errors import NothingToRetry, PipelineStillRunning, Repetition, UnknownPipeline
+from coord.workers.errors import NothingToRetry, PipelineStillRunning, UnknownPipeline
 from coord.workers.functions.catalog import Catalog, read_catalog
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
@@ -115,21 +115,11 @@ class Repairs:
         self._children: dict[int, list[JobStatus]] | None = None
         self.old_children: list[OldChild] = []
         """The waiting jobs that the requested runs replace."""
-        self._repeated: list[IntervalRecord] = []
         self._retry_warnings: dict[str, None] = {}
 
     async def warnings(self, records: Sequence[Interval]) -> list[str]:
-        """Return warnings about work that the planned runs repeat, leave unchanged or outdate."""
+        """Return warnings about work that the planned runs leave unchanged or outdate."""
         warnings = list(self._retry_warnings)
-        repeated = self._repeated
-        if repeated:
-            more_text = f" and {len(repeated) - 1} more" if len(repeated) > 1 else ""
-            text = (
-                f"this repeats all jobs of {_due_text(repeated[0])}{more_text}, which "
-                f"{'may have' if repeated[0].state == 'unknown' else 'have'} succeeded before; "
-                "pass --again (again=True) to confirm that this is intended"
-            )
-            warnings.append(Repetition(text))
         due_times = [record.due_unix_ms for record in records]
         stage = self._request.stage
         return warnings + await collect_downstream_warnings(
@@ -163,14 +153,13 @@ class Repairs:
                 refusal = _might_repeat_error if steps.owner == "unknown" else _would_repeat_error
                 raise refusal(last, steps.explanation)
             case RerunDecision.SUCCEEDED:
+                outcome = "may have" if last.state == "unknown" else "has"
                 raise NothingToRetry(
-                    f"nothing to repair: the repair of {_due_text(last)} has succeeded. To repeat "
-                    "all its jobs, pass --again (again=True)"
+                    f"nothing to repair: the run of {_due_text(last)} {outcome} succeeded. To "
+                    "repeat all its jobs, pass --again (again=True)"
                 )
             case RerunDecision.CONTINUE:
                 return await self._plan_continuation(last, record, has_steps=steps.owner == "own")
-            case RerunDecision.REPEAT:
-                self._repeated.append(last)
         if request.again and last.state not in UNDER_WAY:
             await self.check_old_children(last.due_unix_ms)
         return record
@@ -180,20 +169,17 @@ class Repairs:
     ) -> tuple[RerunDecision, _RecordedSteps]:
         """Read the facts about an interval, and return the decision and its recorded steps."""
         request = self._request
-        is_single = request.kind == "run"
         facts = Facts(
             last.state,
             is_pipeline=own_run is not None and not isinstance(last.id, JobId),
             is_outdated=bool(last.outdated_by) and last.state not in UNFINISHED,
             is_rejected=last.is_rejected,
-            is_queued=is_single and self._is_backfilled(record),
+            is_queued=request.kind == "run" and self._is_backfilled(record),
         )
         decision = decide(request, facts)
         if request.again or decision is RerunDecision.UNDER_WAY:
             return decision, _RecordedSteps()
         steps = await self._find_steps(last, own_run)
-        if own_run and is_single and decision is RerunDecision.REPEAT:
-            facts = evolve(facts, was_repaired=await self._was_repaired(own_run))
         return decide(request, evolve(facts, steps=steps.owner)), steps
 
     async def check_old_children(self, due_unix_ms: int) -> None:
@@ -224,28 +210,6 @@ class Repairs:
         params = real_runs[-1].firing.params or {}
         return evolve(last, state=run.state, id=run.id, params=params), real_runs[-1]
 
-    async def _was_repaired(self, own_run: Fired) -> bool:
-        """Tell whether a successful run was the repair of a failure.
-
-        If so, a further request may be the same repair command sent twice.
-        """
-        previous_runs = self._earlier_runs_by_due.get(own_run.firing.due_unix_ms, [])[-1:]
-        if own_run.firing.continues and not own_run.firing.stage:
-            return True
-        if any(
-            record.state in FAILED
-            for record in await read_runs(self._job_space, self._schedule, previous_runs)
-        ):
-            return True
-        if isinstance(own_run.job_id, JobId) or own_run.firing.stage:
-            return False
-        kv = only(
-            await self._job_space.client.get(
-                PipelinePlaces(self._job_space.places).end(own_run.job_id)
-            )
-        )
-        return bool(kv and (run := decode_run(kv.value)) and run.retries)
-
     async def next_runs(self, lasts: Iterable[IntervalRecord], cause: Cause) -> list[Interval]:
         """Return the result of `next_run` for each of several intervals.
 
@@ -263,8 +227,6 @@ class Repairs:
             return records
         (_, first_error), *others = refusals
         text = f"{first_error}. Nothing was started"
-        if any(last.state == "done" for last, _ in refusals):
-            text += "; --failed --missing skips the due times that have succeeded"
         if others:
             text += (
                 ". Also refused: "

@@ -16,9 +16,9 @@ Without `again`, the last run of the scheduled time decides:
 - It has not ended, or the schedule has yet to start it: a pipeline with a failed job, a late
   partition or an older definition continues. Otherwise `run` is rejected, and a backfill skips the
   scheduled time with a warning.
-- It has succeeded, or is no longer in the history: all jobs run again, with a warning. In a
-  terminal, the command asks first. If the last run was a repair, `run` is rejected, so entering the
-  command twice does no harm.
+- It has succeeded: `run` is rejected, so entering the command twice does no harm. A backfill skips
+  the scheduled time with a warning, unless it selects outdated runs.
+- It is no longer in the history, so it may have succeeded: the request is rejected.
 """
 
 from collections.abc import Mapping
@@ -40,7 +40,6 @@ class RerunDecision(Enum):
     """What happens to one scheduled time."""
 
     START = auto()  #: a new run starts
-    REPEAT = auto()  #: a new run starts, with a warning that it may repeat successful work
     CONTINUE = auto()  #: the unsuccessful pipeline continues, and keeps its finished work
     REPAIR = auto()  #: the unfinished pipeline is repaired in place
     NOT_SELECTED = auto()  #: the request is not about it
@@ -64,7 +63,6 @@ class Rerun:
             or "backfill" for many scheduled times.
         selects: the scheduled times that it is about; empty for all.
         may_overlap: whether `again` also applies while a run of the same time is unfinished.
-        skip_replaced: see `ScheduleStore.start_backfill`.
     """
 
     params: Mapping[str, object] = field(factory=dict)
@@ -74,7 +72,6 @@ class Rerun:
     kind: Literal["run", "send", "backfill"] = "run"
     selects: tuple[Selection, ...] = ()
     may_overlap: bool = False
-    skip_replaced: bool = False
 
     @property
     def only_repairs(self) -> bool:
@@ -95,10 +92,8 @@ class Facts:
         needs_repair: whether its unfinished pipeline has a failed job or an older definition.
         is_queued: whether a backfill will start a run for it.
         has_newer_run: for the retry of a dead job, whether another run has taken its place.
-        was_repaired: whether its successful run was the repair of a failure.
         steps: which run has steps that durable functions have recorded for its interval.
         elsewhere: why its occurrence runs at another time; "" if it does not.
-        expires: whether the schedule's job has `expires_after`, as a notification usually does.
         needs_every_interval: whether skipping an interval of the schedule could lose data.
     """
 
@@ -110,10 +105,8 @@ class Facts:
     needs_repair: bool = False
     is_queued: bool = False
     has_newer_run: bool = False
-    was_repaired: bool = False
     steps: Steps = "none"
     elsewhere: Elsewhere = ""
-    expires: bool = False
     needs_every_interval: bool = False
 
 
@@ -143,7 +136,8 @@ def decide(request: Rerun, facts: Facts) -> RerunDecision:
     if facts.has_newer_run:
         return RerunDecision.REPLACED
     if facts.state in ("done", "unknown"):
-        return _decide_success(request, facts)
+        is_asked_for = facts.is_outdated and request.kind != "send"
+        return RerunDecision.START if is_asked_for else RerunDecision.SUCCEEDED
     return RerunDecision.CONTINUE if can_continue else RerunDecision.START
 
 
@@ -165,14 +159,4 @@ def _decide_covered_hole(request: Rerun, facts: Facts) -> RerunDecision:
     """Decide a missing or failed time whose occurrence runs at another time."""
     if request.kind != "backfill" or facts.elsewhere == "rule edited":
         return RerunDecision.SENDS_TWICE
-    if facts.elsewhere == "run manually" and not (facts.expires or request.skip_replaced):
-        return RerunDecision.REPEAT
     return RerunDecision.SENDS_TWICE if facts.needs_every_interval else RerunDecision.REPLACED
-
-
-def _decide_success(request: Rerun, facts: Facts) -> RerunDecision:
-    """Decide a scheduled time whose last run has succeeded, or may have."""
-    is_repeated_command = request.kind == "run" and facts.was_repaired and not request.params
-    if request.kind == "send" or is_repeated_command:
-        return RerunDecision.SUCCEEDED
-    return RerunDecision.START if facts.is_outdated else RerunDecision.REPEAT

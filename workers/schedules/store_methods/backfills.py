@@ -41,7 +41,7 @@ class Backfills(ScheduleReads):
     ) -> tuple[datetime, ...]:
         """Return the scheduled times that `start_backfill` would run, or refuse as it would.
 
-        `warn` gets its warnings, such as what it would repeat.
+        `warn` gets its warnings, such as what it would skip.
         """
         snapshot = await known_schedule(self._context, name)
         zone = snapshot.schedule.rule.zone
@@ -55,7 +55,6 @@ class Backfills(ScheduleReads):
             removed=removed,
             stage=stage,
             outdated=outdated,
-            skip_replaced=skip_replaced,
         )
         times, warnings = await backfill_plan.plan_backfill(self._context, snapshot, request)
         for text in warnings:
@@ -87,8 +86,9 @@ class Backfills(ScheduleReads):
 
         The steward starts each run exactly once, even if processes crash. A failed run does not
         stop the others. Each scheduled time is treated as by `run`, but without `again`, one whose
-        run has not ended or has yet to start is skipped, with a warning. A hole whose occurrence
-        was moved also needs `again`; without it, the hole is skipped or the call is refused.
+        run has succeeded, has not ended or has yet to start is skipped, with a warning. A hole
+        whose occurrence was moved or run manually also needs `again`; without it, the hole is
+        skipped or the call is refused.
 
         Args:
             name: the name of the schedule.
@@ -104,8 +104,7 @@ class Backfills(ScheduleReads):
             by: who requests it.
             outdated: only those that `intervals` lists as outdated, or these as well. Without
                 `stage`, they join an unfinished backfill, which keeps its `max_running`.
-            skip_replaced: do not fill a hole whose occurrence a manual run has replaced. By
-                default it is filled with a warning, unless the job has `expires_after`.
+            skip_replaced: has no effect, because that is the default.
             again, removed, stage: as for `run`. If one scheduled time is rejected, the whole
                 backfill is rejected. But an unfinished run that cannot be repaired is only skipped.
             warn: gets the warnings, which are otherwise logged.
@@ -135,7 +134,6 @@ class Backfills(ScheduleReads):
             removed,
             stage,
             outdated,
-            skip_replaced,
         )
         times = await backfills.start_backfill(self._context, name, request, warn)
         return tuple(local_time(due, zone) for due in times)

@@ -7,7 +7,6 @@ from pathlib import Path
 import click
 
 from coord.errors import NotDone
-from coord.workers.errors import Repetition
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import JobId
@@ -37,17 +36,10 @@ def confirm(what: str, yes: bool) -> None:
     click.confirm(f"This will {what}. Continue?", abort=True, err=True)
 
 
-def announce(lines: Iterable[str], *, yes: bool = False) -> None:
-    """Say what a repair is about to do; on a terminal, ask before it repeats what is done.
-
-    Raises:
-        Abort: the answer is no.
-    """
+def announce(lines: Iterable[str]) -> None:
+    """Say what a repair is about to do."""
     for line in lines:
-        is_repetition = isinstance(line, Repetition)
-        click.echo(f"warning: {line}" if is_repetition else line, err=True)
-        if is_repetition and not yes and sys.stdin.isatty():
-            click.confirm("Repeat them?", abort=True, err=True)
+        click.echo(line, err=True)
 
 
 async def for_all_possible(

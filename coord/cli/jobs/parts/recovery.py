@@ -99,17 +99,18 @@ class Recovery:
         when = "and pause it" if self.hold else "where workers can start them (--hold pauses it)"
         confirm(f"put {_jobs(count)} back into the queue {queue}, {when}", self.yes)
         if self.hold:
-            await store.pause(queue, "jobs were brought back with --hold")
+            await store.pause(queue, "jobs were brought back, and wait for a check")
             click.echo(f"{queue} is paused until `coord queue resume {queue}`", err=True)
 
 
-def recovery_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the options that are passed as `recovery`."""
+def recovery_options(command: Callable[..., Any], *, holds: bool = False) -> Callable[..., Any]:
+    """Add the options that are passed as `recovery`; `holds` is the default of --hold."""
 
     @click.option("--dry-run", is_flag=True, help="Only show what would be brought back.")
     @click.option(
-        "--hold",
-        is_flag=True,
+        "--hold/--no-hold",
+        default=holds,
+        show_default=True,
         help="Pause the queue first, so that no job starts yet. Required for jobs with order keys.",
     )
     @click.option(

@@ -83,7 +83,7 @@ async def run(
     The exit code is 1 if the previous run has not ended, unless --overlap is given. The next due
     times do not change. If the pipeline of --due has failed or still waits, it continues with the
     current definition, and keeps its completed work. With --due, the command first prints what it
-    will run. In a terminal, it asks before repeating a successful day.
+    will run. A successful day is repeated only with --again.
 
     \b
     Example:
@@ -203,7 +203,9 @@ async def intervals(
 @click.option(
     "--downstream", is_flag=True, help="With --outdated: also repair all dependent schedules."
 )
-@click.option("--skip-replaced", is_flag=True, help="Skip times that a manual run has replaced.")
+@click.option(
+    "--skip-replaced", is_flag=True, help="Skip times that a manual run has replaced (the default)."
+)
 @_AGAIN
 @_STAGE
 @removed_options
@@ -227,11 +229,10 @@ async def backfill(
 
     Starts one run for each scheduled time in the period, oldest first.
 
-    This includes scheduled times that have already run, unless --failed, --missing or --outdated is
-    given. Days and times without an offset are in the schedule's zone. More than a hundred runs
-    need confirmation. `coord schedule runs` shows the progress. Failed pipelines continue, and keep
-    their finished work. In a terminal, the command asks before repeating a successful day. Recorded
-    steps of durable functions are repeated only with --again.
+    Scheduled times that have succeeded are skipped, unless --again, --outdated or --stage is given.
+    Days and times without an offset are in the schedule's zone. More than a hundred runs need
+    confirmation. `coord schedule runs` shows the progress. Failed pipelines continue, and keep
+    their finished work. Recorded steps of durable functions are repeated only with --again.
 
     \b
     Example:
@@ -355,7 +356,7 @@ async def _start(
     due_times = await store.plan_backfill(name, **selection, warn=shown_warnings.append)
     if options["failed"] or options["missing"]:
         _print_left_out(await store.intervals(name, options["first"], options["last"]), due_times)
-    announce(shown_warnings, yes=yes or options["dry_run"])
+    announce(shown_warnings)
     if options["dry_run"]:
         _print_due_times(form, name, due_times, is_dry=True)
         return

@@ -60,9 +60,7 @@ spec:
         {{- else }}
         - data
         {{- end }}
-        {{- if $restore.hold }}
-        - --hold
-        {{- end }}
+        - {{ ternary "--hold" "--no-hold" $restore.hold }}
         {{- if and .Values.users.enabled (or $isFile $isContinuous) }}
         - --new-root-password-file=/etc/coord/password/root
         {{- end }}

@@ -340,7 +340,7 @@ def test_a_snapshot_of_etcd_is_recognized(coord_command: Any, tmp_path: Path) ->
 
 
 @pytest.mark.parametrize(
-    ("options", "when"), [((), "immediately"), (("--hold",), "after `coord backup release`")]
+    ("options", "when"), [(("--no-hold",), "immediately"), ((), "after `coord backup release`")]
 )
 def test_a_restore_says_what_runs_again_and_what_is_valid_again(
     coord_command: Any, tmp_path: Path, options: tuple[str, ...], when: str

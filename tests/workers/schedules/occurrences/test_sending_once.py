@@ -6,7 +6,6 @@ import pytest
 
 from coord.errors import Refused
 from coord.workers import App, Context, Cron, Job, Kit, Pipeline, Schedule, Stage, listed
-from coord.workers.errors import Repetition
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.schedules.pauses.gaps import gaps_of
 from coord.workers.schedules.schedule import Overlap
@@ -239,8 +238,8 @@ def test_a_time_of_the_new_rule_counts_for_the_occurrence_of_its_day(kit):
     with pytest.raises(Refused, match="was run for 2031-03-04T09:00"):
         kit.schedules.run("s", due="2031-03-04T10:00")
     warnings = []
-    kit.schedules.plan_backfill("s", "2031-03-04", warn=warnings.append)
-    assert isinstance(warnings[0], Repetition)
+    assert kit.schedules.plan_backfill("s", "2031-03-04", warn=warnings.append) == ()
+    assert "have succeeded, and are skipped" in warnings[0]
     kit.schedules.run("s", due="2031-03-03T10:00")
     kit.run()
     with pytest.raises(NotReplayable):
@@ -252,18 +251,16 @@ def test_a_time_of_the_new_rule_counts_for_the_occurrence_of_its_day(kit):
     ]
 
 
-@pytest.mark.parametrize(("expires_after", "filled"), [(0, 1), (3600, 0)])
-def test_a_backfill_after_a_manual_run_fills_the_hole_unless_the_job_expires(
-    kit, expires_after, filled
-):
+@pytest.mark.parametrize("expires_after", [0, 3600])
+def test_a_backfill_after_a_manual_run_does_not_repeat_it(kit, expires_after):
     app.schedule("s", "0 9 * * *", push.call(), expires_after=expires_after)
     kit.fail_next("push", OSError("503"))
     kit.advance(hours=2)
     kit.schedules.run("s", warn=len)
     warnings = []
     dues = kit.schedules.start_backfill("s", "2031-03-03", failed=True, warn=warnings.append)
-    assert len(dues) == filled
-    assert ("--skip-replaced" if filled else "skips it") in warnings[0]
+    assert not dues
+    assert "skips it" in warnings[0]
 
 
 def test_a_backfill_of_all_times_skips_a_replaced_occurrence(kit):
@@ -271,7 +268,7 @@ def test_a_backfill_of_all_times_skips_a_replaced_occurrence(kit):
     kit.fail_next("push", OSError("503"))
     kit.advance(hours=2)
     kit.schedules.run("s", warn=len)
-    assert kit.schedules.plan_backfill("s", "2031-03-03", skip_replaced=True) == ()
+    assert kit.schedules.plan_backfill("s", "2031-03-03") == ()
 
 
 def test_a_backfill_does_not_guess_about_a_run_that_the_history_has_dropped(kit, caplog):

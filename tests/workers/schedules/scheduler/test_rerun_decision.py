@@ -19,14 +19,12 @@ DETAILS = {
     "marked": {"is_marked": True},
     "failing": {"needs_repair": True},
     "queued": {"is_queued": True},
-    "repaired": {"was_repaired": True},
     "steps": {"steps": "own"},
     "other-steps": {"steps": "other run"},
     "maybe-steps": {"steps": "unknown"},
     "manual": {"elsewhere": "run manually"},
     "moved": {"elsewhere": "moved"},
     "edited": {"elsewhere": "rule edited"},
-    "expires": {"expires": True},
     "load": {"needs_every_interval": True},
 }
 VERDICTS = {decision.name.lower(): decision for decision in RerunDecision} | {
@@ -43,13 +41,12 @@ owed                         busy       start  busy       busy      -         - 
 running                      busy       busy   busy       busy      -         -         -
 running,failing              repair     busy   repair     repair    repair    -         -
 running,outdated             repair     busy   repair     repair    -         repair    repair
-done                         repeat     start  succeeded  repeat    -         -         -
-done,repaired                succeeded  start  succeeded  repeat    -         -         -
+done                         succeeded  start  succeeded  succeeded -         -         -
 done,outdated                start      start  succeeded  start     -         start     start
 done,outdated,marked         start      start  succeeded  start     -         start     -
 done,outdated,queued         busy       start  busy       busy      -         busy      busy
 done,outdated,steps          steps      start  steps      steps     -         steps     steps
-unknown                      repeat     start  succeeded  repeat    -         -         -
+unknown                      succeeded  start  succeeded  succeeded -         -         -
 unknown,maybe-steps          steps      start  steps      steps     -         -         -
 failed                       start      start  start      start     start     -         -
 failed,steps                 steps      start  steps      steps     steps     -         -
@@ -58,9 +55,8 @@ failed,pipeline,steps        continue   start  continue   continue  continue  - 
 failed,pipeline,other-steps  steps      start  steps      steps     steps     -         -
 failed,outdated              continue   start  continue   continue  continue  -         continue
 cancelled,outdated           continue   start  continue   continue  continue  -         -
-failed,manual                twice      start  twice      repeat    repeat    -         -
-failed,manual,load           twice      start  twice      repeat    repeat    -         -
-failed,manual,expires        twice      start  twice      replaced  replaced  -         -
+failed,manual                twice      start  twice      replaced  replaced  -         -
+failed,manual,load           twice      start  twice      twice     twice     -         -
 failed,moved                 twice      start  twice      replaced  replaced  -         -
 failed,moved,load            twice      start  twice      twice     twice     -         -
 missing,edited               twice      start  twice      twice     twice     -         -
@@ -83,12 +79,7 @@ def test_each_request_gets_the_verdict_in_the_table(row):
         (Rerun(kind="send"), Facts("failed", has_newer_run=True), RerunDecision.REPLACED),
         (Rerun(may_overlap=True), Facts("running"), RerunDecision.UNDER_WAY),
         (Rerun({"region": "eu"}), Facts("running", needs_repair=True), RerunDecision.UNDER_WAY),
-        (Rerun({"region": "eu"}), Facts("done", was_repaired=True), RerunDecision.REPEAT),
-        (
-            Rerun(kind="backfill", skip_replaced=True),
-            Facts("failed", elsewhere="run manually"),
-            RerunDecision.REPLACED,
-        ),
+        (Rerun({"region": "eu"}), Facts("done"), RerunDecision.SUCCEEDED),
     ],
 )
 def test_options_change_the_verdict(rerun, facts, verdict):

@@ -1,13 +1,9 @@
 """`coord schedule run`, `runs` and `backfill`."""
 
-from typing import Any
 from unittest.mock import Mock
 
-import click
 import pytest
 
-from coord.cli.jobs.parts import confirmation
-from coord.workers.errors import Repetition
 from coord.workers.schedules.manual_runs import backfill_plan, single_run
 from coord.workers.schedules.scheduler.repairs import Repairs
 from tests.coord.cli.jobs.schedules.test_schedule import Schedules
@@ -65,26 +61,6 @@ def test_a_backfill_of_holes_names_what_it_leaves_out(schedule: Schedules) -> No
     said = schedule(*WEEK, "--missing", "--dry-run")
     assert said.stdout.startswith("n: 6 runs would start")
     assert said.stderr == "left out as waiting: 2025-12-21 00:30 CET\n"
-
-
-@pytest.mark.parametrize("command", [("run", "n", "--due", "2025-12-20"), WEEK])
-@pytest.mark.parametrize("answer", [None, True, False])
-def test_only_a_terminal_asks_before_a_good_day_is_repeated(
-    schedule: Schedules, monkeypatch: pytest.MonkeyPatch, command: tuple[str, ...], answer: Any
-) -> None:
-    async def warnings(*_: object) -> list[str]:
-        return [Repetition("this repeats all jobs")]
-
-    monkeypatch.setattr(Repairs, "warnings", warnings)
-    terminal = Mock(**{"stdin.isatty.return_value": answer is not None})
-    monkeypatch.setattr(confirmation, "sys", terminal)
-    monkeypatch.setattr(
-        click, "confirm", asked := Mock(side_effect=None if answer else click.Abort)
-    )
-    said = schedule(*command)
-    assert said.stderr.count("warning: this repeats all jobs") == 1
-    found = schedule.json("runs", "n")
-    assert (asked.called, any(found.values())) == (answer is not None, answer is not False)
 
 
 @pytest.mark.parametrize("command", [("run", "n", "--due", "2025-12-20"), WEEK])
