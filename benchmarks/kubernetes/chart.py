@@ -317,7 +317,7 @@ class Drills:
         self.kubelet.failing |= {"coord-0", "coord-2"}
         for pod in self.members()[::2]:
             pod.send(signal.SIGKILL)
-        self.helm("upgrade", restore={"from": "survivor", "member": 1})
+        self.helm("upgrade", restore={"from": "survivor", "member": 1, "hold": False})
         self.await_job("restore")
         assert "delete the claim data-coord-0" in self.refusal(restore={})
         run("kubectl delete pvc data-coord-0 data-coord-2")
@@ -336,7 +336,7 @@ class Drills:
             self.await_job("backup")
             run("helm uninstall coord")
             run("kubectl delete pvc -l app.kubernetes.io/instance=coord")
-            self.helm("install", restore={"from": "last.snap", "download": DOWNLOAD})
+            self.helm("install", restore={"from": "last.snap", "download": DOWNLOAD, "hold": False})
             self.await_job("restore")
             self.helm("upgrade", restore={})
             self.settle()

@@ -45,7 +45,7 @@ class KitStore(DrivenStore):
     """A job store whose waiting methods run the kit's jobs."""
 
     world: World
-    enqueue = _make_eager_method("enqueue")
+    _enqueue = _make_eager_method("_enqueue")
     enqueue_many = _make_eager_method("enqueue_many")
     signal = _make_eager_method("signal")
     signal_or_start = _make_eager_method("signal_or_start")

@@ -169,11 +169,11 @@ class Reader:
     def restores(self, server: RealMachine, until: str, **how) -> str:
         line = f"coord member restore {BACKUP} --until 2030-05-01T09:30:00Z"
         said = self.types(server, line, ("2030-05-01T09:30:00Z", until), **how)
-        release(server)
+        release_hold(server)
         return said
 
 
-def release(server: RealMachine) -> None:
+def release_hold(server: RealMachine) -> None:
     server.run(f"{AS_ROOT}\ncoord backup release")
 
 
@@ -456,7 +456,7 @@ def test_three_servers_survive_a_loss_a_leak_and_a_restore(reader):
     new = reader.machine(1)
     new.run("cp -r /lab/coord-continuous /mnt")
     types(new, "coord server set-up --host 10.0.0.1 -A shop --from /mnt/coord-continuous")
-    release(new)
+    release_hold(new)
     reader.connects(laptop, new)
     assert tea(laptop) == "3"
     of_one_server = ("coord doctor", "only-password", "coord-worker@app")
