@@ -25,8 +25,11 @@ from coord.workers.schedules.schedule import Schedule, When, rule_of, schedule_f
 from coord.workers.schedules.setting_types import ScheduleSettings
 
 if TYPE_CHECKING:
+    from coord.workers.declarations.releases import Release
     from coord.workers.declarations.store import ManifestStore
     from coord.workers.gates.gate import Gate
+    from coord.workers.jobs.interfaces import JobClient
+    from coord.workers.jobs.keys import Places
     from coord.workers.limits.rule import Limit
     from coord.workers.reconcile.kind import Definition
     from coord.workers.reconcile.plan import Change
@@ -262,6 +265,13 @@ class Declarations(Schedules):
             source, {" ".join(key): declaration for key, declaration in self._declared.items()}
         )
 
+    def _release_in(self, client: "JobClient", places: "Places") -> "Release":
+        """Return this application as a release in a job space."""
+        from coord.workers.declarations.owners import Owner
+        from coord.workers.declarations.releases import Release
+
+        return Release(client, places, *self._release, Owner.here(self.names, self._declared_in))
+
     async def _definitions(self, manifests: "ManifestStore") -> list["Definition[Any]"]:
         """Convert the application's declarations to definitions that can be stored."""
         from coord.workers.reconcile.kind import Definition
@@ -286,11 +296,11 @@ class Declarations(Schedules):
 
     async def _store_declarations(self) -> list["Change"]:
         """Store the declarations immediately, even if workers run another release."""
-        from coord.workers.declarations.releases import Release
-
         manifests = await self._manifests()
         client = (await self.store()).client
         definitions = await self._definitions(manifests)
-        release = Release(client, self.places, *self._release)
+        release = self._release_in(client, self.places)
+        if not await release.has_work():
+            return []
         async with release.applying():
             return await manifests.apply(release.source, definitions)

@@ -5,6 +5,8 @@ import contextvars
 from functools import partial
 from typing import TYPE_CHECKING
 
+from attrs import evolve
+
 from coord.client.concurrency.greenlets import compute_aside
 from coord.errors import CoordError, ErrorCode, MaybeDone, Unavailable
 from coord.workers.app.app import App
@@ -67,16 +69,17 @@ async def store_release(app: App, store: "JobStore", digest: str, worker: str) -
 
     `digest` is the one that `worker` has announced. A `CoordError` is reported, not raised.
     """
-    from coord.workers.declarations.releases import Release
     from coord.workers.declarations.store import ManifestStore
     from coord.workers.functions.catalog import Catalog
     from coord.workers.reconcile.reconciler import conflict_text
 
     manifests = ManifestStore(store, Catalog(app))
-    release = Release(store.client, store.places, app._release[0], digest)
+    release = evolve(app._release_in(store.client, store.places), digest=digest)
     try:
         async with release.locked():
-            if await release.obstacle(worker, app.names):
+            if not await release.has_work():  # another application may have been first
+                return DeclarationReport(StoreResult.STORED)
+            if await release.obstacle(worker):
                 return DeclarationReport(StoreResult.HELD_UP)
             changes = await manifests.apply(release.source, await app._definitions(manifests))
             await release.note_stored()

@@ -5,7 +5,7 @@ newer than another if it was announced later for the first time. One that declar
 announced, and so is the oldest.
 
 Keys, after SPACE/release/SOURCE/: seen/DIGEST, whose creation orders the releases; starting/DIGEST,
-which stands for a worker that has yet to register; and lock/.
+which stands for a worker that has yet to register; lock/; and owner/, see `owners`.
 
 A worker that finds a newer release logs this, and waits until that release has had no worker for
 three times `--ttl`. If the newer release was applied but has had no worker yet, the time counts
@@ -16,14 +16,17 @@ their declarations again by the same rules.
 import hashlib
 import json
 import re
-from collections.abc import AsyncIterator, Collection, Mapping
+from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 
+import msgspec
 from attrs import frozen
 
 from coord.client import ops
+from coord.errors import ErrorCode, Misuse
 from coord.recipes.lock import Lock
 from coord.recipes.mirror import read_all
+from coord.workers.declarations.owners import Owner, decode_owner
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.role_fallback import if_permitted
@@ -52,6 +55,7 @@ class Release:
     places: Places
     source: str
     digest: str
+    application: Owner
 
     @property
     def tags(self) -> tuple[str, ...]:
@@ -59,7 +63,21 @@ class Release:
         return (_TAG + self.digest,) if self.digest else ()
 
     async def has_work(self) -> bool:
-        """Return whether this release has declarations, or an earlier one may have stored some."""
+        """Return whether this release has declarations, or an earlier one may have stored some.
+
+        Raises:
+            Misuse: it has declarations, but its source belongs to another application.
+        """
+        if other := await self._read_other_owner():
+            if not self.digest:
+                return False
+            detail = (
+                f"the schedules, gates and limits of {self.source!r} belong to {other}, and this "
+                "application has none of its jobs. Give this application its own App(name=...). "
+                "If it replaces the other one, run `coord apply -A MODULE --source "
+                f"{self.source}` once"
+            )
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
         with if_permitted():
             if not self.digest:
                 return bool(
@@ -91,8 +109,9 @@ class Release:
                 return kvs[0].mod_revision
         return 0
 
-    async def obstacle(self, worker: str, functions: Collection[str]) -> str:
+    async def obstacle(self, worker: str) -> str:
         """Return why `worker` must not store this release's declarations now, or ""."""
+        functions = self.application.functions
         with if_permitted():
             ranks = await self._read_create_revisions("seen")
             live_digests = set(await self._read_create_revisions("starting"))
@@ -127,6 +146,7 @@ class Release:
         """Lock for a deployment, then mark this release as live until its first worker starts."""
         async with self.locked():
             yield
+            await self._record_owner()
             with if_permitted():
                 deletes = [
                     ops.delete(self._build_key("starting", digest))
@@ -140,7 +160,8 @@ class Release:
                     await self.client.txn(success=[*map(ops.put, keys)])
 
     async def note_stored(self) -> None:
-        """Forget all releases if nothing is declared any more, so that workers skip the source."""
+        """Record the owner. Without declarations, forget all releases, so that workers skip it."""
+        await self._record_owner()
         with if_permitted():
             if not self.digest:
                 # The condition protects the rank of a release that is being announced concurrently.
@@ -148,6 +169,22 @@ class Release:
                 await self.client.txn(
                     [no_release_starting], [ops.delete(self._build_key("seen"), prefix=True)]
                 )
+
+    async def _record_owner(self) -> None:
+        """Make this application the source's owner, or free the source if it declares nothing."""
+        key = self._build_key("owner")
+        with if_permitted():
+            value = msgspec.json.encode(self.application)
+            await self.client.txn(success=[ops.put(key, value) if self.digest else ops.delete(key)])
+
+    async def _read_other_owner(self) -> Owner | None:
+        """Return the source's owner if that is another application."""
+        with if_permitted():
+            for kv in (await self.client.get(self._build_key("owner"))).kvs:
+                owner = decode_owner(kv.value)
+                if owner and not owner.is_same_application(self.application):
+                    return owner
+        return None
 
     async def _read_create_revisions(self, kind: str) -> dict[str, int]:
         """Return the revision that has created each key of a kind, by digest."""

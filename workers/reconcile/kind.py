@@ -66,6 +66,10 @@ class Kind(ABC, Generic[T]):
         """Return the groups of fields that a merge must take entirely from one version."""
         return ()
 
+    def is_same_entry(self, stored: T, declared: T) -> bool:
+        """Tell whether another source's declaration of this name means the stored entry."""
+        return True
+
     def check_comparable(self, stored: T, declared: T) -> None:
         """Raise Misuse if this process cannot tell how two versions differ."""
 

@@ -215,6 +215,8 @@ class Reconciler:
         if definition.value is None and (record is None or record.source != source):
             kept = Change(kind.name, name, "keep", (), Drift(source))  # another source has it now
             return Plan(kept, stored, record, ()), PendingTxn((), ())
+        if record and stored is not None:
+            _check_takeover(definition, source, record)
         base = None
         if has_record:
             base = record or await _infer_record(definition, stored)
@@ -299,6 +301,21 @@ def conflict_text(change: Change) -> str:
     if first.stored:
         return "it was deleted from its source, but is kept because it was edited manually"
     return "it was removed manually, and stays removed"
+
+
+def _check_takeover(definition: Definition[T], source: str, record: LastDeclared) -> None:
+    """Let an entry move to another source, but refuse a different entry with the same name."""
+    kind = definition.kind
+    if record.source in ("", source) or record.has_left or definition.overwrite:
+        return
+    earlier = kind.decode(record.value)
+    if earlier is None or definition.value is None or kind.is_same_entry(earlier, definition.value):
+        return
+    detail = (
+        f"the {kind.name} {definition.name!r} belongs to the source {record.source!r}, and runs "
+        "another job. Give this one another name, or replace it with --overwrite (overwrite=True)"
+    )
+    raise Misuse(detail, ErrorCode.INVALID_OPTION)
 
 
 async def _infer_record(definition: Definition[T], stored: T | None) -> LastDeclared | None:

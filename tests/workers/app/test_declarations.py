@@ -1,13 +1,16 @@
 """Periodic jobs, gates and limits are declared without a connection; a release stores them."""
 
 from datetime import timedelta
+from pathlib import Path
 
+import attrs
 import msgspec
 import pytest
 
 from coord.errors import Misuse
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers import App, AsyncKit, Encryption, Gate, Kit, Limit, Signal, State
+from coord.workers.declarations.owners import Owner
 from coord.workers.declarations.releases import STARTING_MS, Release
 from coord.workers.jobs.fleet.functions import KnownFunctions, Parameters, encode_functions
 from coord.workers.jobs.keys import Places
@@ -81,12 +84,15 @@ def test_only_modules_that_every_worker_imports_may_declare():
         exec(line, {"__name__": "shopping", "app": App(include=["shop"]), "Limit": Limit})
 
 
+SHOP = Owner(functions=("sweep",), host="h", file="/app/shop.py")
+
+
 class Deploy:
     def __init__(self):
         self.cluster = LocalCluster()
         self.client = self.cluster.client()
         self.old, self.new, self.empty = (
-            Release(self.client, PLACES, "app.shop", each) for each in ("a", "b", "")
+            Release(self.client, PLACES, "app.shop", each, SHOP) for each in ("a", "b", "")
         )
 
     async def register(self, name, release, function="sweep"):
@@ -100,7 +106,7 @@ class Deploy:
 
     async def may_store(self, worker="me"):
         every = (self.empty, self.old, self.new)
-        return [not await each.obstacle(worker, ["sweep"]) for each in every]
+        return [not await each.obstacle(worker) for each in every]
 
 
 @in_loop
@@ -131,10 +137,34 @@ async def test_an_applied_release_stays_until_its_first_worker_or_the_next_apply
         assert (await deploy.may_store())[1] is may_old_store
 
 
+@pytest.mark.parametrize(
+    ("functions", "host", "is_same"),
+    [(("bill", "sweep"), "other", True), (("bill",), "h", True), (("bill",), "other", False)],
+)
+@in_loop
+async def test_a_source_stays_with_its_application_while_that_has_no_worker(
+    functions, host, is_same
+):
+    deploy = Deploy()
+    await deploy.old.announce()
+    await deploy.old.note_stored()
+    stored = (await deploy.client.get(PLACES.space + b"release/app.shop/owner/")).kvs[0].value
+    assert stored + b"\n" == (Path(__file__).parents[2] / "golden/source-owner-1.json").read_bytes()
+    later = Owner(functions=functions, host=host, file=SHOP.file)
+    assert await attrs.evolve(deploy.empty, application=later).has_work() is is_same
+    declaring = attrs.evolve(deploy.new, application=later)
+    if not is_same:
+        with pytest.raises(Misuse, match=r"jobs: sweep.*App\(name=.*--source app.shop"):
+            await declaring.has_work()
+        async with declaring.applying():
+            pass
+    assert await declaring.has_work()
+
+
 @in_loop
 async def test_another_application_of_the_same_name_is_no_release():
     deploy = Deploy()
     await deploy.old.announce()
     await deploy.register("w", deploy.old, "bill")
     await deploy.new.announce()
-    assert "App(name=...)" in await deploy.new.obstacle("me", ["sweep"])
+    assert "App(name=...)" in await deploy.new.obstacle("me")

@@ -73,6 +73,12 @@ class ScheduleKind(Kind[Schedule]):
         assert stored is not None
         return Definition(self, stored.name, stored, unstated=self.switches - {*stated}, **settings)
 
+    def is_same_entry(self, stored: Schedule, declared: Schedule) -> bool:
+        """Tell whether two schedules have a job function in common."""
+        stored_names = {job.name for _, job in stored.kinds_of_jobs}
+        names = {job.name for _, job in declared.kinds_of_jobs}
+        return stored_names == names or not stored_names.isdisjoint(names)
+
     def key(self, name: str) -> bytes:
         """Return the key of a schedule's definition."""
         return self.context.places.spec(name)

@@ -40,8 +40,8 @@ def _source_options(command: Callable[..., Any]) -> Callable[..., Any]:
             "--source",
             "name",
             metavar="NAME",
-            help="Name of the source. Default: `source` in the file, or the file name "
-            "without its extension, or the module name.",
+            help="Name of the source. Default: `source` in the file. Without either, the name "
+            "of the file or module is used, and nothing can be removed.",
         ),
         click.option("-f", "--file", "named", hidden=True),
         click.argument("file", required=False),

@@ -53,7 +53,12 @@ async def read_sources(
     declared = dict(loaded.declared.sources)
     if file:  # on a thread, because it may use the blocking methods of its application
         declared = await asyncio.get_running_loop().run_in_executor(None, _declared_by, file)
-    application_sources = [] if file else await of_application(store, loaded.app, options)
+    takes_over = not file and name == loaded.app._release[0]
+    if takes_over:
+        name = None
+    application_sources = (
+        [] if file else await of_application(store, loaded.app, options, takes_over=takes_over)
+    )
     if application_sources and not declared and name is None:
         return application_sources
     if not declared and name is None:
@@ -61,23 +66,34 @@ async def read_sources(
             f"{path} declares no schedules, gates or limits; if this is intended, pass --source"
         )
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
+    guessed_name = None
     if "" in declared or not declared:
-        name = name or file or path.partition(":")[0]
+        if name is None:
+            name = guessed_name = file or path.partition(":")[0]
         declared[name] = declared.pop("", []) + declared.get(name, [])
     elif name is not None and list(declared) != [name]:
         raise click.UsageError(
             f"--source does not match the sources that {path} declares: {', '.join(declared)}"
         )
-    return application_sources + [
-        await _diff_source(store, source_name, declared[source_name], {}, **options)
+    sources = {
+        source_name: await _diff_source(store, source_name, declared[source_name], {}, **options)
         for source_name in declared
-    ]
+    }
+    if guessed_name is not None:
+        _refuse_removals(sources[guessed_name], f"pass --source {guessed_name}")
+    return [*application_sources, *sources.values()]
 
 
-async def of_application(store: ManifestStore, app: App, options: dict[str, Any]) -> list[Source]:
-    """Return the source for decorators such as `periodic`; none if they were never used."""
-    release = Release(store.client, store.reconciler.places, *app._release)
-    if not await release.has_work():
+async def of_application(
+    store: ManifestStore, app: App, options: dict[str, Any], *, takes_over: bool = False
+) -> list[Source]:
+    """Return the source for decorators such as `periodic`; none if they were never used.
+
+    Raises:
+        Misuse: the source belongs to another application, and `takes_over` is not set.
+    """
+    release = app._release_in(store.client, store.reconciler.places)
+    if not (takes_over or await release.has_work()):
         return []
     source = await _diff_source(store, release.source, await app._definitions(store), {}, **options)
     return [evolve(source, release=release)]
@@ -97,7 +113,8 @@ async def _from_file(
     store.schedules.catalog.add_source(file.text)
     try:
         manifest = parse_manifest(file.data, store, pipeline)
-        name = name or manifest.source or Path(path).stem
+        stated_name = name or manifest.source
+        name = stated_name or Path(path).stem
         if name == "-":
             raise click.UsageError(
                 "when reading standard input, pass --source or set `source` in the input"
@@ -106,13 +123,33 @@ async def _from_file(
             (definition.kind.name, definition.name): entry_path
             for entry_path, definition in manifest.definitions.items()
         }
-        return await _diff_source(
+        source = await _diff_source(
             store, name, [*manifest.definitions.values()], entry_paths, **options
         )
     except InvalidEntry as error:
         message = str(error)
         line = file.line_of(message.removeprefix(error.subject), error.path)
         raise Misuse(f"{file.name}, line {line}: {message}", ErrorCode.INVALID_OPTION) from None
+    if not stated_name:
+        _refuse_removals(source, f"add `source: {name}` to {file.name}")
+    return source
+
+
+def _refuse_removals(source: Source, remedy: str) -> None:
+    """Keep a source that is only named after its file from removing entries of another file."""
+    absent = [
+        f"{definition.kind.name} {definition.name}"
+        for definition in source.definitions
+        if definition.value is None
+    ]
+    if absent:
+        more = f" and {len(absent) - 1} more" if absent[1:] else ""
+        detail = (
+            f"this would remove {absent[0]}{more} of the source {source.name!r}, which another "
+            f"file with the same name may have declared. If you have deleted that yourself, "
+            f"{remedy}. Otherwise, give this source a name of its own"
+        )
+        raise Misuse(detail, ErrorCode.INVALID_OPTION)
 
 
 async def _diff_source(

@@ -20,6 +20,7 @@ from coord.client.retrying import until_answered
 from coord.errors import CoordError, ErrorCode, Unavailable
 from coord.protocol.requests import SortOrder, SortTarget
 from coord.workers.child_protocol import DeclarationReport, Loaded, StoreDeclarations, StoreResult
+from coord.workers.declarations.owners import Owner
 from coord.workers.declarations.releases import Release
 from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL
 from coord.workers.jobs.fleet.format_level import FormatLevel
@@ -165,8 +166,10 @@ class DeclarationKeeper:
     async def _follow(self, loaded: Loaded) -> None:
         self._application = loaded
         now_s = asyncio.get_running_loop().time
-        release = Release(self._client, self._places, loaded.source, loaded.digest)
+        application = Owner.here(loaded.functions, loaded.declared_in)
+        release = Release(self._client, self._places, loaded.source, loaded.digest, application)
         if release != self._release:
+            has_work = await release.has_work()  # first, because it refuses another application
             await self.leave()
             self._worker.release_tags = release.tags
             self._held_up_s = None
@@ -178,7 +181,7 @@ class DeclarationKeeper:
                 if error.code is not ErrorCode.NO_SPACE:  # a full cluster needs workers most
                     raise
             self._announced = await release.announced()
-            if await release.has_work():
+            if has_work:
                 await self._store(release)
             self._release = release
         elif self._held_up_s is not None:
@@ -237,7 +240,7 @@ class DeclarationKeeper:
             self._failed = await self._declared()
 
     async def _obstacle(self, release: Release) -> str:
-        return await release.obstacle(self._worker.entry().name, self._application.functions)
+        return await release.obstacle(self._worker.entry().name)
 
     def _note_outage(self, error: CoordError) -> None:
         if self._held_up_s is not None:  # afterwards, workers need time to register again
