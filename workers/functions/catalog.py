@@ -56,6 +56,10 @@ class Application(Protocol):
 
     codecs: Codecs | None
 
+    @property
+    def names(self) -> tuple[str, ...]:
+        """The names of its job functions."""
+
     def _find(self, name: str) -> Runnable | None:
         """Return a function as workers run it; None if there is none of this name."""
 
@@ -121,6 +125,12 @@ class Catalog:
     def options(self, name: str) -> JobOptions | None:
         """Return the declared options of a function; None if it is unknown."""
         return next((declaration.options for declaration in self._versions(name)), None)
+
+    def all_options(self) -> list[JobOptions]:
+        """Return the declared options of every known function."""
+        names = {name for release in self.published for name in release.functions}
+        names.update(self.app.names if self.app else ())
+        return [options for name in sorted(names) if (options := self.options(name))]
 
     def signature(self, name: str) -> Signature | None:
         """Return the newest signature of a function; None if it is unknown."""

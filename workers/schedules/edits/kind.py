@@ -20,8 +20,14 @@ from coord.workers.pipelines.spec import JobTemplate, map_calls
 from coord.workers.reconcile.kind import Definition, Kind
 from coord.workers.reconcile.merge import Attachment, Fields
 from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule
-from coord.workers.schedules.edits.edits import EditAuthor, EditContext, report_warnings
+from coord.workers.schedules.edits.edits import (
+    EditAuthor,
+    EditContext,
+    job_space_of,
+    report_warnings,
+)
 from coord.workers.schedules.edits.history import pauses_in_force, read_history
+from coord.workers.schedules.edits.input_checks import check_own_input
 from coord.workers.schedules.job_settings import JOB_OPTIONS, readable_args, without_declared_retry
 from coord.workers.schedules.pauses.stops import with_pause
 from coord.workers.schedules.schedule import (
@@ -204,6 +210,7 @@ class ScheduleKind(Kind[Schedule]):
         """Validate a declared change and log its warnings; return its unsent transaction."""
         if new is not None:
             await self.context.check_storable(old, new, declared=self.stored_together)
+            await check_own_input(job_space_of(self.context), old, new, self.catalog)
         if old is not None and new is not None:
             report_warnings(name, (await self.context.reschedule(old, new)).warnings, None)
         author = EditAuthor("set" if new else "remove", by, why, is_declared=True, next_period=None)

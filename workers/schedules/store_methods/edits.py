@@ -20,6 +20,7 @@ from coord.workers.schedules.argument_types import (
 from coord.workers.schedules.bulk_actions.action_plans import Planned
 from coord.workers.schedules.checks import as_meant, check_schedule, not_permitted
 from coord.workers.schedules.edits.edits import EditAuthor, job_space_of, report_warnings, there
+from coord.workers.schedules.edits.input_checks import check_own_input
 from coord.workers.schedules.job_settings import with_declared_options, without_declared_retry
 from coord.workers.schedules.manual_runs.run_arguments import Day
 from coord.workers.schedules.occurrences.rescheduling import OccurrenceChange
@@ -97,6 +98,8 @@ class ScheduleEdits(ScheduleReads):
         declared = (await self._catalog()).options(job.name) if job.retry_for_ms else None
         schedule = without_declared_retry(schedule, declared)
         await self._context.check_storable(old, schedule)
+        if schedule.pipeline is not None:
+            await check_own_input(job_space_of(self._context), old, schedule, await self._catalog())
         if old is not None:
             effect = await self._context.reschedule(old, schedule)
             report_warnings(schedule.name, effect.warnings, None)
