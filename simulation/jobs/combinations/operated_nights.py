@@ -42,6 +42,7 @@ from simulation.cluster.campaign import Outcome
 from simulation.cluster.violation import Violation
 from simulation.jobs.combinations.mortal_kit import run_story
 from simulation.jobs.doctor_rules import Expectation
+from simulation.jobs.earlier_schedules import as_stored_earlier
 
 _DAYS = (1, 2, 3)
 _SHOPS = ("north", "south")
@@ -186,7 +187,8 @@ class _Story:
             *([other("archive", "total")] if "append" in changes else []),
         )
         bill = Pipeline("bill", stages, fail_fast=self._fail_fast)
-        self.app.schedule("bill", "0 1 * * *", bill, overlap="queue_all", last_day=_LAST)
+        with as_stored_earlier():
+            self.app.schedule("bill", "0 1 * * *", bill, overlap="queue_all", last_day=_LAST)
 
     def _maybe_release(self) -> None:
         if self._rng.random() < 0.4:

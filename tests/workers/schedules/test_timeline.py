@@ -88,7 +88,7 @@ def test_a_whole_backfill_uses_the_historical_times_and_can_be_repaired(kit, loa
     kit.advance(hours=36)
     kit.schedules.edit("s", cron="0 3 * * *")
     loader.broken = {5}
-    kit.schedules.start_backfill("s", "2026-01-05")
+    kit.schedules.start_backfill("s", "2026-01-05", again=True)
     kit.run()
     loader.broken.clear()
     kit.schedules.start_backfill("s", "2026-01-05", failed=True)

@@ -88,7 +88,7 @@ def test_each_night_counts_its_own_jobs_without_their_results(kit, gate, monkeyp
         assert len(of("load")) == night
         kit.advance(hours=20)
     assert kit.client.get("coord/group/@count/done/", prefix=True).count <= 4
-    app.schedules.run("load", due="2026-01-02")
+    app.schedules.run("load", due="2026-01-02", again=True)
     kit.run()
     assert of("load")[-1] == "02 03"
 
@@ -236,7 +236,7 @@ def test_runs_that_have_used_a_repaired_day_are_listed_and_redone(kit, stage) ->
     schedule("balance", "0 3 * * *", gate=AllOf((RunDone("etl", stage), RunDone("balance"))))
     kit.advance(days=3)
     assert app.schedules.intervals("balance", outdated=True) == ()
-    app.schedules.run("etl", due="2026-01-02")
+    app.schedules.run("etl", due="2026-01-02", again=True)
     kit.advance(minutes=1)
     assert [each.due.day for each in app.schedules.intervals("balance", outdated=True)] == [2, 3]
     app.schedules.start_backfill("balance", "2026-01-01", outdated=True)

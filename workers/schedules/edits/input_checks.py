@@ -8,6 +8,7 @@ from coord.workers.functions.catalog import Catalog
 from coord.workers.gates.conditions import Leaf, PipelineDone, QueueSize
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import is_pipeline_id
+from coord.workers.jobs.lifecycle.partition_records import PartitionKeys
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.schedules.schedule import Schedule
 
@@ -55,6 +56,6 @@ async def _lacks_partitions(job_space: JobSpace, queue: str, catalog: Catalog) -
     if not declared or any(options.partition for options in declared):
         return False
     with if_permitted():
-        records = job_space.places.partitions + f"{queue}/".encode()
+        records = PartitionKeys.of(job_space.places, queue).prefix
         return not (await job_space.client.get(records, prefix=True, limit=1)).kvs
     return False

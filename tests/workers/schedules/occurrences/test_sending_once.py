@@ -246,9 +246,7 @@ def test_a_time_of_the_new_rule_counts_for_the_occurrence_of_its_day(kit):
         app.jobs.replay(kit.schedules.runs("s")[0].id)
     with pytest.raises(Refused, match="was run"):
         kit.schedules.start_backfill("s", "2031-03-03", failed=True)
-    assert [due.hour for due in kit.schedules.plan_backfill("s", "2031-03-03", "2031-03-03")] == [
-        10
-    ]
+    assert kit.schedules.plan_backfill("s", "2031-03-03", "2031-03-03") == ()
 
 
 @pytest.mark.parametrize("expires_after", [0, 3600])

@@ -1,7 +1,7 @@
 """No way of running an interval again repeats a recorded step, unless it is asked to."""
 
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from datetime import UTC, datetime
 from itertools import permutations
 from typing import Any
@@ -281,7 +281,8 @@ def test_a_good_day_is_charged_again_only_on_request(
     kit.advance(hours=2)
     if is_old:
         forget_notes(kit)
-    with pytest.raises(Refused, match=r"2026-01-01.* would repeat .* has succeeded.*--again"):
+    refusal = pytest.raises(Refused, match=r"2026-01-01.* would repeat .* has succeeded.*--again")
+    with refusal if rerun is run_due else nullcontext():  # a backfill skips the day
         rerun()
     kit.run()
     assert effects.count("charge 1") == 1
@@ -290,17 +291,18 @@ def test_a_good_day_is_charged_again_only_on_request(
     assert effects.count("charge 1") == 2
 
 
-@reruns
 @pytest.mark.parametrize("is_forgotten", [False, True])
-def test_a_day_without_steps_runs_again_although_the_schedule_has_become_durable(
-    kit: Kit, rerun: Repair, is_forgotten: bool
+def test_a_day_without_steps_is_known_as_such_although_the_schedule_has_become_durable(
+    kit: Kit, is_forgotten: bool
 ) -> None:
     stages = (Stage("load", listed(load.call())),)
     app.schedule("s", "0 1 * * *", Pipeline("p", stages, keep_ms=2 * 3_600_000))
     kit.advance(hours=4 if is_forgotten else 2)
     assert len(app.pipelines.list(ended=True)) == (not is_forgotten)
     load_then_bill()
-    rerun()
+    with pytest.raises(Refused, match=r"^nothing to repair"):
+        run_due()
+    run_due(again=True)
     kit.run()
     assert effects == ["load 1", "load 1", "charge 1"]
 
@@ -328,20 +330,14 @@ def test_a_run_that_an_older_version_has_forgotten_may_have_had_steps(kit: Kit) 
 
 
 @pytest.mark.parametrize("is_durable", [False, True])
-def test_a_day_beyond_the_history_is_refused_only_for_durable_work(
-    kit: Kit, is_durable: bool
-) -> None:
+def test_a_day_beyond_the_history_is_refused(kit: Kit, is_durable: bool) -> None:
     app.schedule("s", "0 1 * * *", bill.call() if is_durable else load.call(), keep_runs=10)
     kit.advance(days=11, hours=2)
-    if is_durable:
-        with pytest.raises(
-            Refused, match=r"history no longer shows.*, and 1 more, up to 2026-01-12"
-        ):
-            plain_backfill()
-    else:
+    why = "history no longer shows" if is_durable else "may have succeeded"
+    with pytest.raises(Refused, match=rf"{why}.*--again.*Also refused: 2026-01-02"):
         plain_backfill()
     kit.run()
-    assert len(effects) == (12 if is_durable else 24)
+    assert len(effects) == 12
 
 
 @pytest.mark.parametrize("is_slow", [False, True])
@@ -353,15 +349,13 @@ def test_the_steps_of_a_spawned_function_count(kit: Kit, is_slow: bool) -> None:
         run_due()
 
 
-def test_a_refused_backfill_names_the_good_days_and_the_way_around_them(kit: Kit) -> None:
+def test_a_plain_backfill_repairs_only_the_bad_day(kit: Kit) -> None:
     load_then_bill()
     broken.add(2)
     kit.advance(days=2, hours=2)
     broken.clear()
     effects.clear()
-    with pytest.raises(Refused, match=r"01-01.*--failed --missing.*refused: 2026-01-03\S+ \S+$"):
-        app.schedules.plan_backfill("s", "2025-12-31")
-    plain_backfill(failed=True, missing=True)
+    plain_backfill()
     kit.run()
     assert effects == ["load 2", "charge 2"]
 
@@ -370,8 +364,7 @@ def test_a_backfill_by_another_rule_does_not_charge_the_same_time_again(kit: Kit
     declare()
     kit.advance(hours=12)
     app.schedules.edit("s", cron="0 3 * * *")
-    with pytest.raises(Refused, match=r"2026-01-01T01.*would repeat steps"):
-        plain_backfill()
+    assert app.schedules.start_backfill("s", "2026-01-01") == ()
     assert len(app.schedules.start_backfill("s", "2025-12-28", "2025-12-30")) == 3
 
 

@@ -276,3 +276,20 @@ def test_common_mistakes_are_reported_with_their_line(coord, name, text, cause):
     told = coord("apply", name, code=2)
     assert cause in told
     assert "line 3" in told
+
+
+def test_a_file_never_removes_or_replaces_the_schedules_of_another(tmp_path):
+    coord = Commands()
+
+    def apply(team, entry, *options, code=0):
+        (tmp_path / team).mkdir(exist_ok=True)
+        file = tmp_path / team / "schedules.yaml"
+        file.write_text(f"schedules:\n  {entry}, cron: '0 3 * * *'}}\n")
+        return coord("apply", str(file), "--yes", *options, code=code)
+
+    apply("billing", "invoices: {job: bill")
+    assert "add `source: schedules`" in apply("mail", "digest: {job: send", code=2)
+    assert "runs another job" in apply("mail", "invoices: {job: send", "--source=mail", code=2)
+    apply("mail", "digest: {job: send", "--source=mail")
+    assert len(coord.stored("coord/schedule/spec/")) == 2
+    assert "1 removed" in apply("billing", "bills: {job: bill", "--source=schedules")

@@ -1,0 +1,52 @@
+"""A new schedule cannot wait for input that may belong to another run."""
+
+import pytest
+
+from coord import Misuse
+from coord.workers import App, Kit, PipelineBuilder, PipelineDone, all_done
+from simulation.jobs.earlier_schedules import as_stored_earlier
+
+app = App()
+
+
+@app.job(queue="plain")
+def upload(day: str) -> None: ...
+
+
+@app.job(queue="parted", partition="{day}", latest_wins=True)
+def upload_day(day: str) -> None: ...
+
+
+@app.job
+def report() -> None: ...
+
+
+def declare(gate, cron="0 1 * * *"):
+    night = PipelineBuilder("nightly")
+    night.stage(report, gate=gate)()
+    app.schedule("nightly", cron, night.build())
+
+
+@pytest.mark.parametrize(
+    ("gate", "spelling"),
+    [(all_done("plain", 2), 'partition="{day}'), (PipelineDone("etl"), "RunDone.*within=")],
+)
+def test_such_a_gate_is_refused_unless_it_is_stored_already(gate, spelling):
+    with Kit(app):
+        with pytest.raises(Misuse, match=spelling):
+            declare(gate)
+        assert not app.schedules.list()
+        with as_stored_earlier():
+            declare(gate)
+        declare(gate, "0 2 * * *")
+        assert app.schedules.find("nightly").schedule.rule.expression == "0 2 * * *"
+
+
+@pytest.mark.parametrize(
+    "gate",
+    [all_done("parted", 2), PipelineDone("etl", within="6h"), PipelineDone("etl", well=False)],
+)
+def test_a_gate_that_knows_its_input_is_accepted(gate):
+    with Kit(app):
+        declare(gate)
+        assert len(app.schedules.list()) == 1
