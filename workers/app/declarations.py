@@ -167,12 +167,8 @@ class Declarations(Schedules):
         return {}
 
     def _suggest_limit(self, limit: str) -> str:
-        """With `strict`, return the declared rule that a name or template seems to misspell."""
-        return (
-            limit_names.suggest_rule(limit_names.rule_name(limit), self._limits)
-            if self.strict
-            else ""
-        )
+        """Return the declared rule that a name or template seems to misspell."""
+        return limit_names.suggest_rule(limit_names.rule_name(limit), self._limits)
 
     @property
     def _limits(self) -> list[str]:
@@ -180,13 +176,13 @@ class Declarations(Schedules):
         return [name for kind, name in self._declared if kind == "limit"]
 
     def _undeclared_limits(self, *, only_similar: bool = False) -> tuple[tuple[str, str], ...]:
-        """With `strict`, return a name and warning for each limit in use that has no rule.
+        """Return a name and warning for each limit in use that has no rule.
 
         A template need not have a rule, so it is reported only if it resembles a declared rule.
         `only_similar` treats plain names the same way.
         """
         problems = []
-        for job in self._jobs if self.strict else ():
+        for job in self._jobs:
             options = self._declared_options(job)
             for limit in options.limits if options else ():
                 name = limit_names.rule_name(limit)
@@ -200,9 +196,7 @@ class Declarations(Schedules):
         return tuple(problems)
 
     def _find_unmatched_names(self) -> Iterator[str]:
-        """With `strict`, yield a warning for each declaration that seems to apply to nothing."""
-        if not self.strict:
-            return
+        """Yield a warning for each declaration that seems to apply to nothing."""
         jobs = {name: job.default_options for name, job in self._jobs.items()}
         queues = {options.queue for options in jobs.values()}
         event_sources = set(jobs)

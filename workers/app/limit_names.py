@@ -1,8 +1,8 @@
-"""Finds misspelt names of limits in a strict application, where they would admit every job.
+"""Finds misspelt names of limits, which would admit every job.
 
 They are reported and not refused, because a rule can also be set outside the code.
 
-In a strict application, a worker checks limit names at startup. It warns if a function uses a limit
+A worker checks limit names at startup. It warns if a function uses a limit
 that has no declared or stored rule. A template does not need a rule, so the worker warns about a
 template only if it is similar to a declared pattern.
 

@@ -191,7 +191,7 @@ class Producer(AppBase):
         """Signal the durable job that holds the call's unique key, or start it if none does.
 
         Returns the handle of the job that got the signal. Pass `idempotency_key` if the sender may
-        retry. A strict application warns if the function never waits for a signal with this name.
+        retry. It warns if the function never waits for a signal with this name.
 
         Raises:
             Misuse: also raised if the function is not durable, or if a durable function calls this
@@ -201,7 +201,7 @@ class Producer(AppBase):
         return await self._signal_or_start(call, name, value, by, idempotency_key)
 
     def _check_signalled(self, call: Call[Any], name: str) -> None:
-        """Raise Misuse if a call cannot be signalled; with `strict`, warn of an unknown name."""
+        """Raise Misuse if a call cannot be signalled, and warn of an unknown name."""
         refuse_in_body("signal_or_start")
         if not isinstance(cast("object", call), Call):
             detail = f"signal_or_start({call!r:.100}): expected a call, such as digest.call('ann')"
@@ -209,7 +209,7 @@ class Producer(AppBase):
         if (runnable := self._runnables.get(call.name)) and not runnable.version:
             detail = f"job {call.name} cannot receive signals: its first parameter is not a Flow"
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
-        if self.strict and (warning := self._find_signal_name_warning(call.name, name)):
+        if warning := self._find_signal_name_warning(call.name, name):
             warnings.warn(warning, stacklevel=3)
 
     async def _signal_or_start(
@@ -242,7 +242,7 @@ class Producer(AppBase):
         """Signal the durable job that holds the call's unique key, or start it if none does.
 
         Returns the handle of the job that got the signal. Pass `idempotency_key` if the sender may
-        retry. A strict application warns if the function never waits for a signal with this name.
+        retry. It warns if the function never waits for a signal with this name.
 
         Raises:
             Misuse: also raised if the function is not durable, or if a durable function calls this
@@ -511,9 +511,8 @@ class Producer(AppBase):
         )
 
     def _add_signal_check(self, handle: AsyncJobHandle[R]) -> AsyncJobHandle[R]:
-        """With `strict`, let a handle check the names of its signals."""
-        if self.strict:
-            handle._find_signal_warning = self._find_signal_warning
+        """Let a handle check the names of its signals."""
+        handle._find_signal_warning = self._find_signal_warning
         return handle
 
     async def _find_signal_warning(self, job_id: JobId | str, name: str) -> str:

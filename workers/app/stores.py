@@ -125,7 +125,7 @@ class Stores(AppBase):
         store_type: type = type(store)
         proxy = wrap(self._connections.portal, store, _define_guarded_proxy(store_type))
         vars(proxy)["_cluster_of"] = None if self._is_borrowed else self
-        vars(proxy)["_strict_app"] = self if self.strict else None
+        vars(proxy)["_app"] = self
         return proxy
 
 
@@ -175,10 +175,9 @@ def _define_guarded_proxy(store: type) -> "type[BlockingProxy]":
         @functools.wraps(method)
         def send(self: "BlockingProxy", /, *args: Any, **kwargs: Any) -> Any:
             refuse_in_body(f"{kind}.{name}()")
-            if (app := vars(self)["_strict_app"]) is not None:
-                bound = inspect.signature(getattr(store, name)).bind(self, *args, **kwargs)
-                if warning := _find_signal_warning(app, bound.arguments):
-                    warnings.warn(warning, stacklevel=2)
+            bound = inspect.signature(getattr(store, name)).bind(self, *args, **kwargs)
+            if warning := _find_signal_warning(vars(self)["_app"], bound.arguments):
+                warnings.warn(warning, stacklevel=2)
             return method(self, *args, **kwargs)
 
         return send

@@ -58,7 +58,7 @@ class AsyncJobHandle(Generic[R]):
     """An enqueued job, for asyncio. Await its `result`, `status`, `progress` or `cancel`."""
 
     _find_signal_warning: Callable[[JobId, str], Coroutine[Any, Any, str]] | None = None
-    """Set by a strict application; returns why the name of a signal looks wrong, or ""."""
+    """Set by the application; returns why the name of a signal looks wrong, or ""."""
 
     def __init__(
         self,
@@ -174,7 +174,7 @@ class AsyncJobHandle(Generic[R]):
         """Send a signal to a durable function, for its next `flow.wait` with this name.
 
         Args:
-            name: the signal's name. A strict application warns if the function never waits for it.
+            name: the signal's name. A warning is issued if the function never waits for it.
             value: what `flow.wait` returns.
             by: the sender, for the history; by default, the user of the cluster or the process.
             idempotency_key: for seven days, another signal with the same name and key is ignored.
@@ -477,7 +477,7 @@ class JobHandle(Generic[R]):
         """Send a signal to a durable function, for its next `flow.wait` with this name.
 
         Args:
-            name: the signal's name. A strict application warns if the function never waits for it.
+            name: the signal's name. A warning is issued if the function never waits for it.
             value: what `flow.wait` returns.
             by: the sender, for the history; by default, the user of the cluster or the process.
             idempotency_key: for seven days, another signal with the same name and key is ignored.

@@ -7,8 +7,8 @@ from coord.workers import App, Kit, Limit
 pytestmark = pytest.mark.quick
 
 
-def shop(limit: str, *, strict: bool = True) -> App:
-    app = App(strict=strict)
+def shop(limit: str) -> App:
+    app = App()
 
     @app.job(limits=[limit])
     def send(tenant: str = "") -> None: ...
@@ -30,7 +30,6 @@ def test_a_misspelling_is_named_with_its_line(limit: str, meant: str) -> None:
     with pytest.warns(UserWarning, match=f"did you mean '{meant}") as warned:
         shop("provider").job_type("send").options(limits=[limit])
     assert warned[0].filename == __file__
-    assert shop(limit, strict=False)._undeclared_limits() == ()
 
 
 @pytest.mark.parametrize("limit", ["provider", "tenant.{tenant}", "tenant.ann", "lane.{tenant}"])

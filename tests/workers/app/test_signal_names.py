@@ -17,7 +17,7 @@ def any_name(flow: Flow, number: int) -> int:
 
 
 def test_each_handle_warns() -> None:
-    app = App(strict=True)
+    app = App()
     job = app.job(unique=Unique(key="{number}"))(order)
     with Kit(app):
         first = job.enqueue(1)
@@ -32,7 +32,7 @@ def test_each_handle_warns() -> None:
 
 
 def test_the_application_and_its_store_warn() -> None:
-    app = App(strict=True)
+    app = App()
     job = app.job(unique=Unique(key="{number}"))(order)
     with Kit(app):
         first, (new,) = job.enqueue(1), app._new_jobs([job.call(1)])
@@ -53,7 +53,7 @@ def test_the_application_and_its_store_warn() -> None:
 
 @in_loop
 async def test_an_async_handle_warns_too() -> None:
-    app = App(strict=True)
+    app = App()
     job = app.job(unique=Unique(key="{number}"))(order)
     async with AsyncKit(app):
         handle = await job.enqueue_async(1)
@@ -64,10 +64,9 @@ async def test_an_async_handle_warns_too() -> None:
     assert [each.filename for each in (*warned, *again)] == [__file__] * 2
 
 
-@pytest.mark.parametrize("strict", [True, False])
-def test_computed_names_and_other_applications_are_not_checked(strict: bool) -> None:
-    app = App(strict=strict)
-    job = app.job(any_name if strict else order)
+def test_computed_names_are_not_checked() -> None:
+    app = App()
+    job = app.job(any_name)
     with Kit(app):
         handle = job.enqueue(1)
         for name in ("part.1", "returned", "paid"):

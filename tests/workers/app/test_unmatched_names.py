@@ -20,7 +20,7 @@ def on_failure(event: LifecycleEvent) -> None: ...
 
 
 def shop(**settings):
-    app = App(strict=True, **settings)
+    app = App(**settings)
 
     @app.job(queue="mail", limits=["c.{order[customer]}"])
     def send(order: Order) -> None: ...

@@ -1,4 +1,4 @@
-"""Warns of a strict application's limits without a rule, and declarations without an effect."""
+"""Warns of an application's limits without a rule, and declarations without an effect."""
 
 import structlog
 

@@ -39,7 +39,7 @@ def test_such_a_gate_is_refused_unless_it_is_stored_already(gate, spelling):
         with as_stored_earlier():
             declare(gate)
         declare(gate, "0 2 * * *")
-        assert app.schedules.find("nightly").schedule.rule.expression == "0 2 * * *"
+        assert app.schedules.find("nightly").schedule.rule.line == "0 2 * * *"
 
 
 @pytest.mark.parametrize(
