@@ -51,9 +51,11 @@ class JobSpaces:
 
 
 def spaces_of(snapshot: Iterable[bytes]) -> JobSpaces:
-    """Return the job spaces of a plain snapshot, and the default one."""
-    spaces = JobSpaces({SPACE_DEFAULT})
+    """Return the job spaces of a plain snapshot, and the default one if it has any key."""
+    spaces = JobSpaces()
     for kv in _current_keys(snapshot):
+        if kv.key.startswith(SPACE_DEFAULT):
+            spaces.found.add(SPACE_DEFAULT)
         spaces.look_at(kv)
     return spaces
 

@@ -89,7 +89,7 @@ def test_a_copy_is_refused_while_a_worker_runs_even_if_its_keys_were_deleted(
 def test_a_restore_finds_the_spaces_of_celery() -> None:
     plain, shop = Keys(space_prefix("")), Keys(space_prefix("a/shop"))
     snapshot = saved(plain.declared("mail"), shop.delayed + b"1", b"celery-notes/queue/a")
-    assert spaces_of(snapshot).found == {b"coord/", plain.prefix, shop.prefix}
+    assert spaces_of(snapshot).found == {plain.prefix, shop.prefix}
 
 
 def test_a_real_worker_waits_and_then_runs_each_task(

@@ -66,15 +66,15 @@ def find_project_root(file: str) -> Path:
     return next(outside_packages, folder)
 
 
-def claim_space(space: bytes, file: str) -> str:
+def claim_space(space: bytes, file: str, *, may_share: bool = False) -> str:
     """Claim the embedded store's default space for the project that contains `file`.
 
     Returns:
-        A warning if another project owns the space in a store that COORD_HOME has chosen, as an
-        earlier release of the same project may; otherwise "".
+        A warning if another project owns the space, and sharing is allowed; otherwise "". It is
+        allowed with `may_share` or COORD_HOME, because each release may have a folder of its own.
 
     Raises:
-        Misuse: another project owns the space and COORD_HOME is not set, or the folder of the
+        Misuse: another project owns the space and sharing is not allowed, or the folder of the
             embedded store cannot be used.
     """
     if space != SPACE_DEFAULT:
@@ -95,6 +95,6 @@ def claim_space(space: bytes, file: str) -> str:
         " COORD_HOME. If the other project no longer uses that space, delete the file"
         f" {home / OWNER_FILE}"
     )
-    if not os.environ.get("COORD_HOME"):
+    if not (may_share or os.environ.get("COORD_HOME")):
         raise Misuse(conflict, ErrorCode.INVALID_OPTION)
     return conflict

@@ -67,7 +67,7 @@ def test_a_second_project_is_refused_in_a_store_that_it_has_not_chosen(tmp_path,
     first, second = project(tmp_path / "first"), project(tmp_path / "second")
     run(first, "shop.py")
     unchosen = {"COORD_HOME": "", "XDG_DATA_HOME": str(tmp_path)}
-    for arguments in (("shop.py",), WORKER, SUBMIT):
+    for arguments in (("shop.py",), WORKER):
         assert f"{second} {WARNING} {first}," in run(second, *arguments, fails=True, **unchosen)
     assert run(first, "shop.py", **unchosen) == ""
 

@@ -58,7 +58,7 @@ def test_joined_runs_run_once_and_keep_their_own_parameters(shop, caplog):
     shop.nightly(params={"mode": "usual"})
     shop.nights(1, 2)
     shop.kit.advance(hours=16)  # the third run waits for its input, and the backfill for that run
-    schedules.start_backfill("nightly", march(3), march(3), params={"mode": "full"})
+    schedules.start_backfill("nightly", march(3), march(3), params={"mode": "full"}, again=True)
     schedules.pause_backfill("nightly")
     correct(shop, 2, north=10)
     correct(shop, 1, north=10)

@@ -16,7 +16,7 @@ from coord.workers import (
 from coord.workers.jobs.keys import Places
 from tests.workers.pipelines.sales import Sales, march
 
-pytestmark = pytest.mark.quick
+pytestmark = [pytest.mark.quick, pytest.mark.usefixtures("earlier_schedules")]
 
 PAGE = Path(__file__).parents[3] / "docs/jobs/partitions.md"
 

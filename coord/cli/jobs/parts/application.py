@@ -117,7 +117,8 @@ def job_space_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 def _warn_if_shared(app: App) -> None:
     """Claim the embedded store's default job space, and warn if another project has it."""
-    if warning := claim_space(app.places.space, app._declared_in):
+    # Its owner may need commands to look at the jobs that it has there.
+    if warning := claim_space(app.places.space, app._declared_in, may_share=True):
         click.echo(f"coord: {warning}", err=True)
 
 

@@ -90,7 +90,7 @@ def test_only_entries_dropped_from_their_source_are_removed_after_confirmation(c
     coord("apply", "shop.yaml")
     Path("other.toml").write_text('[[schedules]]\nname = "sweep"\nevery = "15m"\njob = "sweep"')
     assert "taken over from the source shop" in coord("apply", "other.toml")
-    Path("shop.yaml").write_text("schedules: {}")
+    Path("shop.yaml").write_text("source: shop\nschedules: {}")
     assert "0 removed" in coord("apply", "shop.yaml", "--no-prune")
     assert "remove schedule morning, gate campaign, limit" in coord("apply", "shop.yaml", code=2)
     coord("apply", "shop.yaml", "--yes")
@@ -207,7 +207,12 @@ def test_the_application_is_a_source(coord, last_line, function):
     assert "2 to add" in coord("diff", *function, "-A", "applied", code=1)
     coord("apply", *function, "-A", "applied")
     Path("applied.py").write_text(code.replace("app.schedule(", "# "))
-    assert "- schedule morning" in coord("apply", *function, "-A", "applied", "--yes")
+    command = ["apply", *function, "-A", "applied", "--yes"]
+    if "applying" not in last_line:  # the source has only the name of its module
+        source = function[0] if function else "applied"
+        assert f"pass --source {source}." in coord(*command, code=2)
+        command += ["--source", source]
+    assert "- schedule morning" in coord(*command)
 
 
 @pytest.mark.parametrize("app", [("-A", "applied"), ()])

@@ -59,7 +59,7 @@ def test_a_file_adds_and_removes_quotas(coord_command: JobCommands, tmp_path: Pa
     file.write_text("quotas:\n  queue.mail: {max_jobs: 5}\n  space: {max-bytes: 1MiB}\n")
     assert coord_command("apply", str(file)).exit_code == 0
     assert "1048576" in coord_command("export").stdout
-    file.write_text("quotas:\n  queue.mail: {max_jobs: 7}\n")
+    file.write_text("source: shop\nquotas:\n  queue.mail: {max_jobs: 7}\n")
     assert coord_command("apply", str(file), "--yes").exit_code == 0
     assert coord_command("quota", "list").stdout == "queue.mail: 0 of 7 jobs\n"
 

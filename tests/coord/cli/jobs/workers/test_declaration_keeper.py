@@ -50,7 +50,7 @@ def test_declarations_are_stored_again_after_restoring_an_older_backup(
     monkeypatch.setattr(DeclarationKeeper, "_run_program", store)
     worker: Any = SimpleNamespace(lease=0, entry=lambda: SimpleNamespace(name="w"))
     pool: Any = SimpleNamespace(
-        application=SimpleNamespace(functions={}, source="shop", digest="new")
+        application=SimpleNamespace(functions={}, declared_in="", source="shop", digest="new")
     )
     asyncio.run(live())
 
@@ -82,7 +82,7 @@ def test_a_worker_that_may_not_store_warns_until_an_operator_has(monkeypatch):
     monkeypatch.setattr(DeclarationKeeper, "_run_program", store)
     worker: Any = SimpleNamespace(lease=0, entry=lambda: SimpleNamespace(name="w"))
     pool: Any = SimpleNamespace(
-        application=SimpleNamespace(functions={}, source="shop", digest="new"),
+        application=SimpleNamespace(functions={}, declared_in="", source="shop", digest="new"),
         app_path="shop",
     )
     asyncio.run(live())
@@ -93,7 +93,7 @@ async def test_declarations_are_stored_once_the_format_level_has_risen(monkeypat
     monkeypatch.setattr(declaration_keeper, "LOOK_S", 0)
     monkeypatch.setattr(DeclarationKeeper, "_run_program", mock.AsyncMock(side_effect=[1, 0]))
     worker: Any = SimpleNamespace(lease=0, entry=lambda: SimpleNamespace(name="w"))
-    application = SimpleNamespace(functions={}, source="shop", digest="new")
+    application = SimpleNamespace(functions={}, declared_in="", source="shop", digest="new")
     pool: Any = SimpleNamespace(application=application, app_path="shop")
     client = LocalCluster().client()
     await client.put(Places().workers + b"old", "")
