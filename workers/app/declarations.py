@@ -264,7 +264,7 @@ class Declarations(Schedules):
         from coord.workers.declarations.owners import Owner
         from coord.workers.declarations.releases import Release
 
-        return Release(client, places, *self._release, Owner.here(self.names, self._declared_in))
+        return Release(client, places, *self._release, Owner.here(self._jobs, self._declared_in))
 
     async def _definitions(self, manifests: "ManifestStore") -> list["Definition[Any]"]:
         """Convert the application's declarations to definitions that can be stored."""

@@ -45,6 +45,7 @@ def test_continuous_backup_is_verified_and_restored(tmp_path, request):
     ):
         path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
         env = os.environ | {"PATH": path, "COORD_ENDPOINTS": fleet.endpoints()}
+        client.put("coord/note", "a key of the job space")
         client.put("key", "kept")
         follower = subprocess.Popen(command("Deployment"), env=env)
         request.addfinalizer(lambda: stop(follower))
