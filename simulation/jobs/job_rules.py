@@ -16,6 +16,7 @@ from typing import NoReturn
 from attrs import define, field
 
 from coord.protocol.model import Cause, Event, EventKind, KeyValue
+from coord.workers.jobs.fields.headers import SCHEDULE_RULE
 from coord.workers.jobs.fields.limit_names import rule_names
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_job, decode_outcome
 from coord.workers.jobs.keys import Places, unique_of
@@ -269,8 +270,15 @@ class JobRules:
 
     def _check_unique(self, job_id: JobId, entry: Entry, keys: set[str], *, has_none: bool) -> None:
         expected = set() if has_none else {entry.job.unique}
+        if entry.state is State.RUNNING and SCHEDULE_RULE in entry.job.headers:
+            # It may also hold the key that its function declares, but only under a lease.
+            keys = keys - {
+                job_key.of
+                for key, job_key in self._job_keys[job_id].items()
+                if job_key.kind is Kind.UNIQUE and self._keys[key].lease
+            }
         is_passed_on = is_debounced(entry.job) and not keys
-        # A replayed job does not get its key back, because another job may have it by then.
+        # A replayed job of a schedule, a stage or a parent does not get its key back.
         if keys != expected and not (entry.replays or entry.is_keyless or is_passed_on):
             self._fail(job_id, f"is {entry.state.value}; unique: {keys}")
 

@@ -119,8 +119,10 @@ class Application:
             self.app.batch(_Item, size=function.batch, wait=function.wait_ms / 1000, **options)(
                 batch
             )
+        elif function.is_durable:  # its failures are planted, and must run its undos
+            self.app.job(undo_for=[Exception], **options)(durable)
         else:
-            self.app.job(**options)(durable if function.is_durable else plain)
+            self.app.job(**options)(plain)
 
     # --- calls ----------------------------------------------------------------------------------
 

@@ -92,7 +92,9 @@ def _check_calls(record: Record) -> None:
 
 def _shares_key(record: Record, request: Request, trace: JobTrace) -> bool:
     key = request.unique_key
-    return bool(key) and record.requests[trace.first.label].unique_key == key
+    other = record.requests[trace.first.label]
+    holds_declared_key = other.way is EnqueueMethod.SCHEDULE and not other.function.is_debounced
+    return bool(key) and (other.declared_key if holds_declared_key else other.unique_key) == key
 
 
 def _check_debounced(record: Record, request: Request, trace: JobTrace) -> None:
@@ -350,9 +352,28 @@ def _check_outcome(record: Record, trace: JobTrace, stay: Stay, outcome: JobOutc
             is_late = job.expires_unix_ms > 0 and stay.at_ms >= run_ms(job.expires_unix_ms)
             is_right = is_late and (not has_started or MAY_HAVE_BEGUN in outcome.cause)
         case _:
-            is_right = _is_replaced(record, trace, stay) or _is_cancelled(record, trace, stay)
+            is_right = any(
+                is_cause(record, trace, stay)
+                for is_cause in (_is_replaced, _is_superseded, _is_cancelled)
+            )
     if not is_right:
         raise Violation(f"{trace.id} has no reason to end at {stay.revision} as {outcome}")
+
+
+def _is_superseded(record: Record, trace: JobTrace, stay: Stay) -> bool:
+    """Tell whether a debounced job has failed after another job had taken its key."""
+    request = record.requests[trace.first.label]
+    return (
+        request.function.is_debounced
+        and any(
+            start.job == trace.id and start.fate is StartOutcome.FAILED for start in record.starts
+        )
+        and any(
+            trace.accepted.revision < other.accepted.revision < stay.revision
+            and _shares_key(record, request, other)
+            for other in record.history.accepted
+        )
+    )
 
 
 def _is_cancelled(record: Record, trace: JobTrace, stay: Stay) -> bool:

@@ -67,7 +67,7 @@ class Request:
 
     @property
     def unique_key(self) -> str:
-        """The key that its jobs take; pipelines and schedules ignore the declared one."""
+        """The key that its jobs take; a schedule's job holds the declared one only as it runs."""
         return (
             "" if self.way in (EnqueueMethod.STAGE, EnqueueMethod.SCHEDULE) else self.declared_key
         )
