@@ -23,9 +23,7 @@ What is recorded:
   note_codes         the stored codes of notes and decisions, and their texts in old releases
   error_text         messages and tracebacks of exceptions, as they are recorded
   plain_values       values as plain msgpack
-  values, classes    values with their classes and codecs
-  former_classes     the earlier names of coord's own classes in journals
-  http_values        the httpx and Requests objects in a step's exception
+  values             values with their classes and codecs
   ordered_sets       sets that every process iterates in the same order
   identity, digests  hashes of arguments
 

@@ -5,8 +5,8 @@ from uuid import UUID
 
 import msgspec
 
-from coord.workers.flows.classes import SCALARS
 from coord.workers.flows.source import short_hash
+from coord.workers.functions.classes import SCALARS
 from coord.workers.functions.plain import to_plain
 from coord.workers.functions.pydantic_types import is_of_pydantic, plain_form
 

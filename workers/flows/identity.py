@@ -26,7 +26,7 @@ from typing import Any
 
 import msgspec
 
-from coord.workers.flows.classes import FACTORY, SCALARS, field_defaults, fields_of
+from coord.workers.functions.classes import FACTORY, SCALARS, field_defaults, fields_of
 from coord.workers.functions.plain import to_plain
 
 Parts = dict[str, bytes]

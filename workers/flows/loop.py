@@ -20,7 +20,6 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import Any, Generic, NoReturn, TypeVar
 
-from coord.workers.flows.classes import SCALARS
 from coord.workers.flows.digests import digest_of
 from coord.workers.flows.errors import Unkeepable, misuse
 from coord.workers.flows.identity import Hasher
@@ -31,6 +30,7 @@ from coord.workers.flows.replay.calls import TaskCalls
 from coord.workers.flows.replay.effects import Effects
 from coord.workers.flows.replay.loops import OWN_CLASSES, Loops, OpenLoop
 from coord.workers.flows.source import calling_frame, line_text
+from coord.workers.functions.classes import SCALARS
 
 T = TypeVar("T")
 

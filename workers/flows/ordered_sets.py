@@ -6,8 +6,8 @@ from typing import Any
 
 import msgspec
 
-from coord.workers.flows.classes import SCALARS, field_names
 from coord.workers.flows.digests import digest_of
+from coord.workers.functions.classes import SCALARS, field_names
 
 
 class SortedSet(set[Any]):

@@ -4,8 +4,8 @@ from typing import Any
 
 import msgspec
 
-from coord.workers.flows.classes import SCALARS
 from coord.workers.flows.error_text import message_of
+from coord.workers.functions.classes import SCALARS
 from coord.workers.functions.plain import from_plain, to_plain
 from coord.workers.jobs.job import RESULT_BYTES_MAX
 

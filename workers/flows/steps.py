@@ -11,11 +11,12 @@ import attrs
 
 from coord.workers.flows.errors import misuse
 from coord.workers.flows.identity import READ
-from coord.workers.flows.source import callers, calling_frame, qualified_name
+from coord.workers.flows.source import callers, calling_frame
 from coord.workers.flows.step_options import StepOptions, with_declared_options
 from coord.workers.functions.context import DurableContext
 from coord.workers.functions.function import JobType
 from coord.workers.functions.hints import Hints, signature_of
+from coord.workers.functions.qualified_names import qualified_name
 
 NAME_CHARS_MAX = 200
 _key_readers: set[str] = set()  # the functions of steps that have read `flow.key` in this process

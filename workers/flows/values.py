@@ -16,8 +16,13 @@ from coord.errors import CoordError
 from coord.workers.codecs.chain import OUTPUT, Codecs
 from coord.workers.codecs.codec import StorageUnavailable, Undecodable
 from coord.workers.codecs.sealing import seal, unseal
-from coord.workers.flows import http_values
-from coord.workers.flows.classes import (
+from coord.workers.flows.error_text import message_of
+from coord.workers.flows.errors import StepFailed
+from coord.workers.flows.ordered_sets import with_stable_sets
+from coord.workers.flows.plain_values import BadValue, check_size, decode_value, pack_value
+from coord.workers.flows.records import Record
+from coord.workers.functions import http_values
+from coord.workers.functions.classes import (
     SCALARS,
     UNIONS,
     classes_in,
@@ -29,15 +34,10 @@ from coord.workers.flows.classes import (
     split,
     with_subclasses,
 )
-from coord.workers.flows.error_text import message_of
-from coord.workers.flows.errors import StepFailed
-from coord.workers.flows.ordered_sets import with_stable_sets
-from coord.workers.flows.plain_values import BadValue, check_size, decode_value, pack_value
-from coord.workers.flows.records import Record
-from coord.workers.flows.source import qualified_name
 from coord.workers.functions.context import Retry
 from coord.workers.functions.hints import checkable
 from coord.workers.functions.plain import to_plain
+from coord.workers.functions.qualified_names import qualified_name
 
 ARGUMENTS_MAX = 10
 ARGUMENT_BYTES_MAX = 200

@@ -15,6 +15,10 @@ Arguments and results:
   allowed_classes   the classes that an annotation allows
   note_writer       records the classes and unset fields of a value in a type note
   note_reader       restores a value with its type note
+  classes           stores and restores the state of an object, without running its code
+  qualified_names   names a class or a function, and finds it again
+  former_classes    the earlier names of coord's own classes in journals
+  http_values       the httpx and Requests objects in a step's exception
   rounding          numbers in requests and files that a float cannot hold
 
 Calls and pipelines:

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from coord.workers.flows.classes import find_class
-from coord.workers.flows.former_classes import present_name
-from coord.workers.flows.source import qualified_name
+from coord.workers.functions.classes import find_class
+from coord.workers.functions.former_classes import present_name
+from coord.workers.functions.qualified_names import qualified_name
 
 pytestmark = pytest.mark.quick
 

@@ -37,7 +37,6 @@ from msgspec.structs import replace
 
 from coord.errors import CoordError
 from coord.workers.errors import DuplicateJob, NotKept, UnknownJob
-from coord.workers.flows.classes import SCALARS
 from coord.workers.flows.digests import digest_of
 from coord.workers.flows.errors import Suspended, misuse, wait_timeout
 from coord.workers.flows.messages import (
@@ -60,6 +59,7 @@ from coord.workers.flows.replay.run import Run
 from coord.workers.flows.source import calling_line
 from coord.workers.flows.values import type_by_fields
 from coord.workers.functions.arguments import Signature
+from coord.workers.functions.classes import SCALARS
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.calls.order import order_limit
 from coord.workers.jobs.fields.encoded import is_marked

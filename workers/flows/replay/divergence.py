@@ -34,7 +34,8 @@ from coord.workers.flows.replay.matching import (
     is_same,
     is_same_function,
 )
-from coord.workers.flows.source import find_loaded, short_hash
+from coord.workers.flows.source import short_hash
+from coord.workers.functions.qualified_names import find_loaded
 from coord.workers.jobs.job import JOURNAL_FORMAT
 
 ARGUMENTS = "has different arguments from the recorded"

@@ -11,7 +11,6 @@ import msgspec
 from attrs import define
 from msgspec.structs import replace
 
-from coord.workers.flows.classes import field_names
 from coord.workers.flows.digests import digest_of
 from coord.workers.flows.errors import Unkeepable, misuse
 from coord.workers.flows.messages import Change, Edit
@@ -24,6 +23,7 @@ from coord.workers.flows.replay.compensation import Compensation
 from coord.workers.flows.replay.divergence import Divergence
 from coord.workers.flows.replay.effects import BEGIN, FLUSH, Effects, Wait
 from coord.workers.flows.replay.run import Checked, Run
+from coord.workers.functions.classes import field_names
 from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.lifecycle.durable import RECORDS
 

@@ -30,7 +30,6 @@ from msgspec.structs import replace
 from coord.workers.child_protocol import Tail
 from coord.workers.codecs.codec import StorageUnavailable
 from coord.workers.flows import note_codes
-from coord.workers.flows.classes import SCALARS
 from coord.workers.flows.error_text import trace_of
 from coord.workers.flows.errors import StepFailed, Suspended, misuse
 from coord.workers.flows.identity import READ
@@ -67,6 +66,7 @@ from coord.workers.flows.replay.run import Run
 from coord.workers.flows.source import callers, calling_frame, is_library
 from coord.workers.flows.steps import Step
 from coord.workers.flows.values import can_be_kept
+from coord.workers.functions.classes import SCALARS
 from coord.workers.functions.context import NoRetry, Retry, Snooze
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import Attempt, Job, wait_ms

@@ -22,10 +22,10 @@ from zoneinfo import ZoneInfo
 import attrs
 import msgspec
 
-from coord.workers.flows import http_values
-from coord.workers.flows.former_classes import present_name
-from coord.workers.flows.source import find_loaded, qualified_name
+from coord.workers.functions import http_values
+from coord.workers.functions.former_classes import present_name
 from coord.workers.functions.plain import from_plain, to_plain
+from coord.workers.functions.qualified_names import find_loaded, qualified_name
 
 _moved_classes: dict[str, type] = {}
 FACTORY: Any = object()  # stands for the default of a field that a function makes
