@@ -198,6 +198,7 @@ RUNS = (
         "100 coord # # # # # # 100 celery #", needs=(*CELERY, "import redis", "redis-server"),
     ),
     Run("jobs.job_results --jobs 10 --base-port PORT", "results /s 10 # # #"),
+    Run("jobs.large_calls --objects 3 --rounds 1", "dataclasses: # ms"),
     Run("jobs.limits --base-port PORT cost --jobs 10", "(# jobs/s, # us .*){3}"),
     Run(
         "jobs.limits --base-port PORT tenants --jobs 10 --seconds 1",

@@ -5,7 +5,7 @@ import math
 import msgspec
 
 from coord.workers.child.exception_text import kind_of, message_of
-from coord.workers.functions.plain import to_plain
+from coord.workers.functions.plain import to_checked_plain
 from coord.workers.jobs.fields.type_notes import warn_of_lost_types
 from coord.workers.jobs.job import NOT_INLINE, RESULT_BYTES_MAX, Job, is_json
 from coord.workers.pipelines.result_pages import Page, paginate
@@ -65,7 +65,7 @@ def encode_result(result: object) -> tuple[bytes, bytes]:
         if type(result) in _PLAIN:
             encoded = (_json.encode(result), b"")
         else:
-            plain = to_plain(result)
+            plain = to_checked_plain(result)
             if is_json(plain):
                 encoded = (_json.encode(plain), b"")
             else:

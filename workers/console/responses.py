@@ -25,6 +25,11 @@ from coord.workers.errors import (
 )
 from coord.workers.functions.catalog import Catalog, read_catalog
 from coord.workers.functions.rounding import rounding_warning
+from coord.workers.jobs.fields.depth import (
+    DOCUMENT_DEPTH_MAX,
+    TOO_DEEP,
+    is_too_deep,
+)
 from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
 
 BODY_BYTES_MAX = 2_000_000
@@ -102,8 +107,10 @@ async def decode_body(request: Request, decode: Callable[[bytes], T]) -> T:
     """Read and decode the body, and keep its bytes in `request.state`; see `read_body`."""
     request.state.body = body = await read_bytes(request)
     try:
+        if _is_too_deep(body):
+            raise Misuse(f"the body is invalid: {TOO_DEEP}", ErrorCode.INVALID_OPTION)
         return decode(body)
-    except (msgspec.MsgspecError, RecursionError, UnicodeError) as error:
+    except (msgspec.MsgspecError, UnicodeError) as error:
         cause = str(error)
     lone_surrogate = next((escape for escape in _ESCAPE.finditer(body) if escape[1]), None)
     if lone_surrogate:
@@ -113,6 +120,15 @@ async def decode_body(request: Request, decode: Callable[[bytes], T]) -> T:
             " an emoji"
         )
     raise Misuse(f"the body is invalid: {cause}", ErrorCode.INVALID_OPTION)
+
+
+def _is_too_deep(body: bytes) -> bool:
+    if body.count(b"[") + body.count(b"{") <= DOCUMENT_DEPTH_MAX:
+        return False
+    try:
+        return is_too_deep(msgspec.json.decode(body), DOCUMENT_DEPTH_MAX)
+    except RecursionError:
+        return True
 
 
 def body_text(request: Request) -> str:

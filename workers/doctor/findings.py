@@ -255,11 +255,17 @@ def _check_unrunnable(facts: Facts, overview: Overview) -> Iterator[Finding]:
     """Yield an error for each unrunnable schedule or handler, and a note for waiting jobs.
 
     A deployment may still bring the jobs' function, so they become a problem only as a backlog.
+    But if every worker has the function and refuses the values, that is an error immediately.
     """
     stalled = _find_stalled_subjects(facts)
     for unrunnable in overview.unrun:
         if not unrunnable.jobs:
             yield error(unrunnable.about, unrunnable.text).named("unrunnable")
+        elif unrunnable.has_bad_arguments:
+            if unrunnable.about not in stalled:
+                yield error(
+                    unrunnable.about, unrunnable.text, scope=f"{unrunnable.name}/waiting"
+                ).named("unrunnable", unrunnable.jobs)
         elif unrunnable.about not in stalled:
             yield note(unrunnable.about, unrunnable.text)
 

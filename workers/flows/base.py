@@ -449,6 +449,9 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         """Run a request about another job as a step named `key`, so that replays skip it."""
         return self._step(Step(request, (), {}, StepOptions(key=key, no_retry_for=(UnknownJob,))))
 
+    def _restores_result(self, job: JobId) -> bool:
+        return self._replay.children.restores_result(job)
+
     def _result_type(self, job: JobId, name: str, plain: object, returns: Any) -> Any:
         """Return the type in which the body gets a result of the job function `name`."""
         return self._replay.children.result_type(job, name, plain, returns)

@@ -7,7 +7,7 @@ import msgspec
 
 from coord.workers.flows.source import short_hash
 from coord.workers.functions.classes import SCALARS
-from coord.workers.functions.plain import to_plain
+from coord.workers.functions.plain import to_digest_form
 from coord.workers.functions.pydantic_types import is_of_pydantic, plain_form
 
 _pack = msgspec.msgpack.Encoder().encode
@@ -39,7 +39,11 @@ def _encode_canonically(value: object) -> bytes:
 def _encode_custom_type(instance: object) -> object:
     """Return an object's plain form, or its class name if it has none."""
     try:
-        return _to_sorted_plain(instance) if is_of_pydantic(type(instance)) else to_plain(instance)
+        return (
+            _to_sorted_plain(instance)
+            if is_of_pydantic(type(instance))
+            else to_digest_form(instance)
+        )
     except TypeError:
         return type(instance).__name__
 
@@ -53,8 +57,8 @@ def _to_sorted_plain(value: object) -> object:
     if isinstance(value, list | tuple):
         return list(map(_to_sorted_plain, value))
     if isinstance(value, dict):
-        return {to_plain(key): _to_sorted_plain(element) for key, element in value.items()}
-    return to_plain(value)
+        return {to_digest_form(key): _to_sorted_plain(element) for key, element in value.items()}
+    return to_digest_form(value)
 
 
 def state_of(instance: object) -> bytes:

@@ -27,7 +27,7 @@ from typing import Any
 import msgspec
 
 from coord.workers.functions.classes import FACTORY, SCALARS, field_defaults, fields_of
-from coord.workers.functions.plain import to_plain
+from coord.workers.functions.plain import to_digest_form
 
 Parts = dict[str, bytes]
 """The hashes of arguments by name. The variables that an inner function reads begin with READ."""
@@ -86,7 +86,7 @@ class Hasher:
         if isinstance(value, set | frozenset):
             return _digest(b"s", sorted(map(self._encode, value)))
         try:
-            return self._encode(to_plain(value))
+            return self._encode(to_digest_form(value))
         except TypeError:
             self.loose.append(value)
             return _pack(cls.__name__)

@@ -120,6 +120,10 @@ class Journal:
         """Make the next write reset the job's attempt count."""
         self.has_progressed = self._is_progress_unsent = True
 
+    def take_back_progress(self) -> None:
+        """Note that this run has ended where the last one did, so that replays become rarer."""
+        self.has_progressed = False
+
     def amend(self, name: str, record: Record, *beside: Change) -> None:
         """Replace a record with the next write; it keeps its place in the order."""
         self._set_record(name, record)

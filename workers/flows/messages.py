@@ -95,6 +95,12 @@ class Collect(msgspec.Struct, frozen=True, array_like=True, tag=5):
     jobs: tuple[tuple[str, str], ...]
 
 
+class CheckLevel(msgspec.Struct, frozen=True, array_like=True, tag=21):
+    """Ask whether every live worker knows a format level."""
+
+    level: int
+
+
 class CancelChildren(msgspec.Struct, frozen=True, array_like=True, tag=6):
     """Cancel unfinished children except the `spared` ones; return those still stopping.
 
@@ -161,7 +167,7 @@ class Leave(msgspec.Struct, frozen=True, array_like=True, tag=8):
 
 
 Request = (
-    Write | Append | Load | Peek | Enqueue | Collect | CancelChildren | Limit
+    Write | Append | Load | Peek | Enqueue | Collect | CheckLevel | CancelChildren | Limit
     | StepStarted | Leave
 )  # fmt: skip
 
@@ -184,6 +190,7 @@ class Answer(msgspec.Struct, frozen=True, array_like=True):
         taken_by: for Enqueue, the job that has the unique key of a child.
         cancel: the reason, once the cancellation of the job was requested.
         refusal: why the request was not carried out; the run must end.
+        is_reached: for CheckLevel, the answer.
     """
 
     number: int
@@ -192,6 +199,7 @@ class Answer(msgspec.Struct, frozen=True, array_like=True):
     taken_by: str = ""
     cancel: str | None = None
     refusal: str = ""
+    is_reached: bool = False
 
 
 # Sent in place of a job's outcome.

@@ -35,6 +35,7 @@ from coord.workers.flows.messages import (
     Append,
     CancelChildren,
     Change,
+    CheckLevel,
     Collect,
     Edit,
     Enqueue,
@@ -549,6 +550,8 @@ class Recorder:
                 work = partial(self._peek, keys, request)
             case Collect():
                 work = partial(self._collect, keys, request)
+            case CheckLevel():
+                work = partial(self._check_level, request)
             case _:
                 assert isinstance(request, CancelChildren)
                 work = partial(self._cancel_children, keys, request)
@@ -572,6 +575,9 @@ class Recorder:
             cancel_request = decode_user_action(kv.value)
             flow_claim.cancel = cancel_request.what if cancel_request else ""
         return Answer(0, found=_strip_key_prefix(prefix, page.kvs), more=page.more)
+
+    async def _check_level(self, check: CheckLevel) -> Answer:
+        return Answer(0, is_reached=await self._store.job_space.levels.is_reached(check.level))
 
     async def _peek(self, keys: FlowKeys, peek: Peek) -> Answer:
         """Read the next signal with a name, without consuming it."""

@@ -97,8 +97,8 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
         occurrence: its number among identical calls of its task; 0 if version 0.3.0 wrote it.
         position: its place among all calls of its task; a fraction if a release has inserted it.
         hint: further evidence of its identity: the state of a step's objects that have no plain
-            form, the length of a timeout, or what a loop must know when it resumes. For a
-            suspension, the possible resolutions.
+            form, a hash of a child's plain arguments, the length of a timeout, or what a loop must
+            know when it resumes. For a suspension, the possible resolutions.
         types: the shape of its value if that needs one, or the exception of a failed step.
         keyed_function: the qualified name of the function of a step that has a key.
         constants: only version 0.4.0 has written it.

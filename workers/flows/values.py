@@ -36,7 +36,7 @@ from coord.workers.functions.classes import (
 )
 from coord.workers.functions.context import Retry
 from coord.workers.functions.hints import checkable
-from coord.workers.functions.plain import to_plain
+from coord.workers.functions.plain import is_converted_type, to_plain
 from coord.workers.functions.qualified_names import qualified_name
 
 ARGUMENTS_MAX = 10
@@ -236,7 +236,7 @@ def can_be_kept(kind: Any) -> bool:
     is_simple_class = type(kind) is type and kind.__bases__ == (object,)
     if not is_simple_class or kind in SCALARS or kind.__module__ == "builtins":
         return True
-    if http_values.library_of(kind):
+    if http_values.library_of(kind) or is_converted_type(kind):
         return True
     hooks = ("__index__", "__float__", "__get_pydantic_core_schema__", "item")
     if type.__subclasses__(kind) or any(hasattr(kind, hook) for hook in hooks):

@@ -13,6 +13,8 @@ Arguments and results:
   plain, json_form  convert values to plain form and back, and to JSON
   pydantic_types    converts and validates the types of Pydantic
   allowed_classes   the classes that an annotation allows
+  class_traits      whether creating an object of a class runs code
+  object_state      the attributes of an object that its plain form loses
   note_writer       records the classes and unset fields of a value in a type note
   note_reader       restores a value with its type note
   classes           stores and restores the state of an object, without running its code

@@ -4,7 +4,8 @@ import dataclasses
 import functools
 import types
 import typing
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence, Set
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from typing import Any
 
@@ -49,6 +50,12 @@ class Member:
         if self.container is tuple and ... not in arguments:
             return [*arguments, *[Any] * count][:count]
         return [arguments[0] if arguments else Any] * count
+
+    def part_hints(self) -> list[Any]:
+        """Return the annotations that occur within a container."""
+        if _is_typed_dict(self.cls):
+            return list(_resolve_hints(self.hint, self.cls).values())
+        return [argument for argument in typing.get_args(self.hint) if argument is not ...]
 
 
 @frozen(eq=False)
@@ -154,10 +161,7 @@ def _is_plain(hint: Any, seen: set[int]) -> bool:
             continue
         if member.container not in (list, dict):
             return False
-        parts: Collection[Any] = typing.get_args(member.hint)
-        if _is_typed_dict(member.cls):
-            parts = _resolve_hints(member.hint, member.cls).values()
-        if not all(_is_plain(part, seen | {id(hint)}) for part in parts):
+        if not all(_is_plain(part, seen | {id(hint)}) for part in member.part_hints()):
             return False
     return True
 
@@ -169,9 +173,32 @@ def container_of(cls: type) -> type | None:
         return None
     if builtin := next((base for base in CONTAINERS.values() if base in cls.__mro__), None):
         return typing.cast("type", builtin)
+    if issubclass(cls, deque):
+        return list
     if cls.__module__ != "collections.abc":
         return None
     return dict if issubclass(cls, Mapping) else set if issubclass(cls, Set) else list
+
+
+def find_member(cls: type, allowed: Allowed) -> Member | None:
+    """Return the member that is nearest to a class, or else one that is stored like it."""
+    members = allowed.members
+    for ancestor in cls.__mro__:
+        for member in members:
+            if member.cls is ancestor:
+                return member
+    container = container_of(cls)
+    for member in members:
+        if container and member.container and (container is dict) == (member.container is dict):
+            return member
+        if generic_origin(member.cls) is cls:
+            return member
+    return None
+
+
+def generic_origin(cls: type) -> object:
+    """Return `Page` for the Pydantic model `Page[Item]`; None for any other class."""
+    return getattr(cls, "__pydantic_generic_metadata__", {}).get("origin")
 
 
 def items_of(container: Any, kind: type) -> list[Any]:

@@ -5,23 +5,38 @@ import logging
 import typing
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
+from datetime import date, datetime
+from types import MappingProxyType
 from typing import Any
 
 import msgspec
 
 from coord.errors import ErrorCode, Misuse
 from coord.workers.errors import BadArguments
-from coord.workers.functions.allowed_classes import allowed_by
+from coord.workers.functions.allowed_classes import allowed_by, class_name
 from coord.workers.functions.call import SetArguments
+from coord.workers.functions.class_traits import digest_of_annotation, has_validators
 from coord.workers.functions.context import Context, body_here
 from coord.workers.functions.hints import FlowClass, Hints, signature_of
 from coord.workers.functions.note_reader import UNREAD, read_with_note
 from coord.workers.functions.note_writer import UNKNOWN, NoteWriter
-from coord.workers.functions.plain import decode_custom_type, from_plain, sort_sets, to_plain
+from coord.workers.functions.plain import (
+    decode_custom_type,
+    from_plain,
+    sort_sets,
+    to_checked_plain,
+    to_plain,
+)
 from coord.workers.functions.pydantic_types import validator_of
 from coord.workers.functions.rounding import leaves
+from coord.workers.jobs.fields.depth import (
+    TOO_DEEP,
+)
 from coord.workers.jobs.fields.type_notes import (
+    SentObject,
+    TypeNode,
     encode_note,
+    has_sent_objects,
     notes_of,
     warn_of_lost_types,
     with_argument_notes,
@@ -30,6 +45,7 @@ from coord.workers.jobs.fields.type_notes import (
 log = logging.getLogger("coord.workers")
 _SCALAR_TYPES = frozenset({bool, int, float, str, bytes})
 _Kind = inspect.Parameter
+_NONE_NOTED: Mapping[str, object] = MappingProxyType({})
 
 
 class Signature:
@@ -117,15 +133,17 @@ class Signature:
             if kind not in _SCALAR_TYPES or hints.get(self._get_parameter_name(name)) is not kind:
                 plain[name] = self._to_plain_argument(name, value)
                 converted_names.append(name)
-        # Validate by converting back, and write type notes, which record the classes that the plain
-        # form loses.
+        # Validate by converting back, and write type notes, which record what the plain form loses.
         notes = {}
         for name in converted_names:
-            restored = self._restore_argument(name, plain[name])
             # The plain form of most dicts and lists is restored to an equal value.
-            if name in self._plain_names and _is_equal(restored, given[name]):
+            if name in self._plain_names and _is_equal(
+                self._restore_argument(name, plain[name]), given[name]
+            ):
                 continue
-            if note := self.write_note(name, given[name], plain[name]):
+            note = self.write_note(name, given[name], plain[name])
+            self._check_argument(name, plain[name], note)
+            if note:
                 notes[name] = note
         if not self._with_number_sets:
             return with_argument_notes(plain, notes) if notes else plain
@@ -154,6 +172,12 @@ class Signature:
             self._plain_names.add(name)
         if hint is Any:  # `_warn_of_change` or `Hints` has warned
             return ""
+        if type(value) in (date, datetime) and has_validators(hint):
+            # Such as a FutureDatetime, which is no longer valid when its job is due.
+            if not _is_equal(self._restore_argument(name, plain), value):
+                return ""
+            sent = SentObject(digest_of_annotation(hint))
+            return encode_note(TypeNode(class_name(type(value)), sent=sent, is_implied=True), plain)
         return self._describe(f"argument {name!r}", value, hint, lambda: plain)
 
     def result_note(self, result: object, *, is_passed_on: bool) -> str:
@@ -188,27 +212,25 @@ class Signature:
             )
         return note
 
-    def read_notes(
-        self, kept: Mapping[str, object], read: Mapping[str, object]
-    ) -> dict[str | int, object]:
-        """Return the arguments that their type notes restore, by name or else by position.
-
-        Args:
-            kept: the stored arguments, which carry the notes.
-            read: the arguments from `unpack`, which may be changed in place; {} to make new ones.
-        """
-        restored: dict[str | int, object] = {}
+    def read_notes(self, kept: Mapping[str, object]) -> dict[str, object]:
+        """Return those stored arguments that their type notes restore."""
+        restored = {}
         for name, note in notes_of(kept).items():
-            if name not in kept:
-                continue
-            hint = self._hints.declared(self._get_parameter_name(name))
-            subject = f"job {self._name}: argument {name!r}"
-            value = read_with_note(note, kept[name], hint, subject, read.get(name, UNREAD))
-            if value is not UNREAD:
-                parameter = self._parameters.get(name)
-                is_positional = parameter is not None and parameter.kind is _Kind.POSITIONAL_ONLY
-                restored[self._names.index(name) if is_positional else name] = value
+            if name in kept and self._can_accept(name):
+                hint = self._hints.declared(self._get_parameter_name(name))
+                subject = f"job {self._name}: argument {name!r}"
+                if (value := read_with_note(note, kept[name], hint, subject)) is not UNREAD:
+                    restored[name] = value
         return restored
+
+    def by_position(self, named: Mapping[str, object]) -> dict[str | int, object]:
+        """Return arguments by name; the positional-only ones by their position."""
+        positions = {
+            name: position
+            for position, (name, parameter) in enumerate(self._parameters.items())
+            if parameter.kind is _Kind.POSITIONAL_ONLY
+        }
+        return {positions.get(name, name): value for name, value in named.items()}
 
     def check(self, plain: Mapping[str, object], unseen: Collection[str] = ()) -> None:
         """Check arguments in plain form, and the names of some whose values are not known yet.
@@ -224,8 +246,9 @@ class Signature:
                 )
         if missing := sorted(self._required - {*plain, *unseen, self._kwargs_name}):
             raise self._build_mismatch_error(f"missing a required argument: {missing[0]!r}")
+        notes = notes_of(plain)
         for name, value in plain.items():
-            self._restore_argument(name, value)
+            self._check_argument(name, value, notes.get(name, ""))
 
     def read(self, texts: Mapping[str, str]) -> dict[str, object]:
         """Return arguments from text: "3" becomes a number if the function expects one.
@@ -263,8 +286,12 @@ class Signature:
                     numbers.add(float(leaf))
         return numbers
 
-    def unpack(self, kept: Mapping[str, object]) -> tuple[list[object], dict[str, object]]:
+    def unpack(
+        self, kept: Mapping[str, object], noted: Mapping[str, object] = _NONE_NOTED
+    ) -> tuple[list[object], dict[str, object]]:
         """Return the positional and named arguments for a call of the function.
+
+        `noted` has the arguments from `read_notes`. The others are restored by their annotations.
 
         Raises:
             BadArguments: the stored arguments do not match, perhaps because the function changed.
@@ -278,27 +305,41 @@ class Signature:
             for name, value in kept.items():
                 kind = type(value)
                 if kind not in _SCALAR_TYPES or hints.get(name) is not kind:
-                    restored[name] = self._convert_argument(name, value, self._hints.find(name))
+                    restored[name] = (
+                        noted[name]
+                        if name in noted
+                        else self._convert_argument(name, value, self._hints.find(name))
+                    )
             return [], restored
+        return self._unpack_by_kind(kept, noted)
+
+    def _unpack_by_kind(
+        self, kept: Mapping[str, object], noted: Mapping[str, object]
+    ) -> tuple[list[object], dict[str, object]]:
+        """Like `unpack`, for any signature and any names."""
         for name, parameter in self._parameters.items():
             is_required = (
                 parameter.default is _Kind.empty and parameter.kind is not _Kind.VAR_KEYWORD
             )
             if is_required and name not in kept:
                 raise self._build_mismatch_error(f"missing a required argument: {name!r}")
+
+        def restore(name: str) -> object:
+            return noted[name] if name in noted else self._restore_argument(name, kept[name])
+
         positional: list[object] = []
         named: dict[str, object] = {}
-        for name, value in kept.items():
+        for name in kept:
             if not self._can_accept(name):
                 raise BadArguments(f"{self._name}: got an unexpected argument {name!r}")
             matching_parameter = self._parameters.get(name)
             if matching_parameter is None or matching_parameter.kind is not _Kind.POSITIONAL_ONLY:
-                named[name] = self._restore_argument(name, value)
+                named[name] = restore(name)
         for name, parameter in self._parameters.items():
             if parameter.kind is _Kind.POSITIONAL_ONLY:
                 if name not in kept:
                     break
-                positional.append(self._restore_argument(name, kept[name]))
+                positional.append(restore(name))
         return positional, named
 
     def unpack_valid(self, stored_args: Mapping[str, object]) -> dict[str, object]:
@@ -364,6 +405,8 @@ class Signature:
             return value if hint is Any else from_plain(value, hint, strict=False)
         except msgspec.ValidationError as error:
             raise BadArguments(f"{self._name}: argument {name!r}: {error}") from None
+        except RecursionError:
+            raise BadArguments(f"{self._name}: argument {name!r}: {TOO_DEEP}") from None
         except msgspec.DecodeError:
             if hint is Any:
                 return text
@@ -376,7 +419,7 @@ class Signature:
         if type(value) in _SCALAR_TYPES:
             return value
         try:
-            plain = to_plain(value)
+            plain = to_checked_plain(value)
             if sort_sets(value, plain, sorts_numbers=sorts_numbers):
                 self._with_number_sets.add(name)
         except (TypeError, ValueError, OverflowError, RecursionError) as error:
@@ -394,6 +437,12 @@ class Signature:
                 " lists; add a type annotation to receive the original type",
                 *(self._name, name, type(value).__name__),
             )
+
+    def _check_argument(self, name: str, plain: object, note: str) -> None:
+        """Raise BadArguments unless a worker with this signature would accept an argument."""
+        hint = self._hints.declared(self._get_parameter_name(name))
+        if not has_sent_objects(note) or read_with_note(note, plain, hint, "") is UNREAD:
+            self._restore_argument(name, plain)
 
     def _restore_argument(self, name: str, value: object) -> object:
         """Convert a plain argument to its annotated type, or raise BadArguments."""
@@ -431,7 +480,7 @@ class Signature:
 def replace_arguments(
     positional: Sequence[object], named: Mapping[str, object], noted: Mapping[str | int, object]
 ) -> tuple[list[object], dict[str, object]]:
-    """Return the arguments of a call, with those from `Signature.read_notes` in their places."""
+    """Return the arguments of a call, with those from `Signature.by_position` in their places."""
     return (
         [noted.get(index, value) for index, value in enumerate(positional)],
         {name: noted.get(name, value) for name, value in named.items()},

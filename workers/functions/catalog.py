@@ -42,7 +42,12 @@ from coord.workers.functions.schema_check import find_schema_error, ignored_fiel
 from coord.workers.functions.schemas import Schema, schema_of
 from coord.workers.jobs.calls.options import JobOptions
 from coord.workers.jobs.fields.bad_arguments import BadArguments
+from coord.workers.jobs.fields.depth import (
+    TOO_DEEP,
+    is_too_deep,
+)
 from coord.workers.jobs.fields.encoded import ENCRYPTED, SEAL, split_encoded
+from coord.workers.jobs.fields.type_notes import has_sent_objects, notes_of, without_notes
 from coord.workers.jobs.fleet.functions import KnownFunctions, decode_functions, last_functions_key
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.role_fallback import if_permitted
@@ -88,6 +93,8 @@ class _Declaration:
         self.signature.check(args, unseen)
         schemas = msgspec.json.decode(self.published_schema or "{}").get("properties", {})
         for arg, value in args.items():
+            if has_sent_objects(notes_of(args).get(arg, "")):  # a schema describes only input
+                continue
             if problem := find_schema_error(schemas.get(arg, {}), value):
                 raise BadArguments(f"{name}: argument {arg!r}: {problem}")
 
@@ -168,7 +175,9 @@ class Catalog:
 
     def read(self, name: str, texts: Mapping[str, str]) -> dict[str, object]:
         """Parse string arguments into plain form, by annotation or else as JSON or text."""
-        for text in texts.values():
+        for arg, text in texts.items():
+            if is_too_deep(guess(text)):
+                raise BadArguments(f"{name}: argument {arg!r}: {TOO_DEEP}")
             self.add_source(text)
         for declaration in self._versions(name):
             try:
@@ -218,6 +227,11 @@ class Catalog:
             BadArguments: no known version of the function takes these arguments.
             Misuse: an option is invalid.
         """
+        for arg, value in args.items():
+            if is_too_deep(value):
+                raise BadArguments(f"{name}: argument {arg!r}: {TOO_DEEP}")
+        if isinstance(headers := changes.get("headers"), dict):  # input cannot bring a type note
+            changes = {**changes, "headers": without_notes(headers)}
         declaration = self._find_accepting_declaration(
             name, args, [arg for arg in unseen if arg != SEAL]
         )

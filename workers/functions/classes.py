@@ -7,10 +7,11 @@ only looked up within packages that are loaded, and only data classes are made f
 import dataclasses
 import functools
 import importlib
+import inspect
 import sys
 import types
 import typing
-from collections import Counter, OrderedDict, defaultdict
+from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from datetime import datetime
@@ -25,13 +26,14 @@ import msgspec
 from coord.workers.functions import http_values
 from coord.workers.functions.former_classes import present_name
 from coord.workers.functions.plain import from_plain, to_plain
+from coord.workers.functions.pydantic_types import missing_sentinel
 from coord.workers.functions.qualified_names import find_loaded, qualified_name
 
 _moved_classes: dict[str, type] = {}
 FACTORY: Any = object()  # stands for the default of a field that a function makes
 SCALARS = frozenset((type(None), bool, int, float, str, bytes))
 UNIONS = (typing.Union, types.UnionType)
-_COLLECTIONS: dict[str, Any] = {cls.__name__: cls for cls in (list, tuple, set, frozenset)}
+_COLLECTIONS: dict[str, Any] = {cls.__name__: cls for cls in (list, tuple, set, frozenset, deque)}
 _MAPPINGS: dict[str, Any] = {cls.__name__: cls for cls in (dict, Counter, OrderedDict)} | {
     f"defaultdict({factory.__name__})": functools.partial(defaultdict, factory)
     for factory in (bool, int, float, str, list, set, dict, Counter, Decimal)
@@ -94,24 +96,26 @@ def classes_in(annotation: Any) -> Iterator[type]:
         yield from classes_in(argument)
 
 
-def find_class(name: str, base: type = object, likely: tuple[type, ...] = ()) -> Any:
+def find_class(
+    name: str, base: type = object, likely: tuple[type, ...] = (), *, may_import: bool = True
+) -> Any:
     """Return the subclass of `base` with a qualified name, or None.
 
     `likely` has the classes that the caller expects, such as those of an annotation. If the class
     has moved to another module, return the class of the same name among `likely`, or else the only
-    loaded class of that name.
+    loaded class of that name. With `may_import`, a loaded package may load one of its modules.
     """
     matching_class: object = next((cls for cls in likely if qualified_name(cls) == name), None)
     module = name.partition(":")[0]
     is_in_loaded_package = module.partition(".")[0] in sys.modules and "__" not in module
-    if is_in_loaded_package and not matching_class and module not in sys.modules:
+    if may_import and is_in_loaded_package and not matching_class and module not in sys.modules:
         with suppress(ImportError):  # libraries load their parts on first use
             importlib.import_module(module)
     matching_class = matching_class or find_loaded(name)
     if isinstance(matching_class, type):
         return matching_class if issubclass(matching_class, base) else None
     if (new_name := present_name(name)) != name:
-        return find_class(new_name, base, likely)
+        return find_class(new_name, base, likely, may_import=may_import)
     is_local = "<locals>" in name
     path = name.partition(":")[2]
     if matching_class := next(
@@ -251,7 +255,10 @@ def _split_object(value: Any) -> tuple[Any, Any]:
     cls = type(value)
     is_model = hasattr(value, "model_construct")
     attributes = fields_of(value)
-    if not is_model:  # with what its constructor has computed
+    if is_model:
+        if (missing := missing_sentinel()) is not None:  # it is restored as a default
+            attributes = {name: each for name, each in attributes.items() if each is not missing}
+    else:  # with what its constructor has computed
         attributes |= {
             name: attribute
             for name, attribute in getattr(value, "__dict__", {}).items()
@@ -282,7 +289,7 @@ def _get_mapping_name(value: dict[Any, Any]) -> str:
     return name if name in _MAPPINGS else "dict"
 
 
-def join(plain: Any, shape: Any, likely: tuple[type, ...] = ()) -> Any:
+def join(plain: Any, shape: Any, likely: tuple[type, ...] = (), *, may_import: bool = True) -> Any:
     """Restore a value from the plain form and shape that `split` returned.
 
     Raises:
@@ -291,6 +298,8 @@ def join(plain: Any, shape: Any, likely: tuple[type, ...] = ()) -> Any:
     if shape is None:
         return plain
     name, detail, *model_details = shape
+    join_part = functools.partial(join, likely=likely, may_import=may_import)
+    find = functools.partial(find_class, likely=likely, may_import=may_import)
     if name == "zone":
         return from_plain(plain, datetime).astimezone(ZoneInfo(detail))
     if name == "hex":
@@ -300,24 +309,22 @@ def join(plain: Any, shape: Any, likely: tuple[type, ...] = ()) -> Any:
     if name in _MAPPINGS:
         pairs = zip(plain.items(), detail, strict=True)
         items = {
-            join(key, key_shape, likely): join(element, element_shape, likely)
+            join_part(key, key_shape): join_part(element, element_shape)
             for (key, element), (key_shape, element_shape) in pairs
         }
         return _MAPPINGS[name](items)
     if name in _COLLECTIONS:
         return _COLLECTIONS[name](
-            join(element, element_shape, likely)
+            join_part(element, element_shape)
             for element, element_shape in zip(plain, detail, strict=True)
         )
-    if (cls := find_class(name, likely=likely)) is None:
+    if (cls := find(name)) is None:
         raise LookupError(f"the class {name} does not exist, or is not imported")
     if detail is None:
         return from_plain(plain, cls)
-    fields = {key: join(field, detail.get(key), likely) for key, field in plain.items()}
+    fields = {key: join_part(field, detail.get(key)) for key, field in plain.items()}
     if hasattr(cls, "model_construct"):
-        parameters = tuple(
-            find_class(class_name, likely=likely) for class_name in model_details[1:]
-        )
+        parameters = tuple(find(class_name) for class_name in model_details[1:])
         # Since Python 3.14, the name of any union is that of a class.
         are_classes = all(parameters) and typing.Union not in parameters
         if parameters and are_classes and cls.__pydantic_generic_metadata__["parameters"]:
@@ -336,11 +343,37 @@ def join(plain: Any, shape: Any, likely: tuple[type, ...] = ()) -> Any:
                 ),
                 cls,
             )
-        return _restore_model(cls, fields, set(model_details[0] if model_details else fields))
-    return _restore_instance(cls, fields)
+        return restore_model(cls, fields, set(model_details[0] if model_details else fields))
+    return restore_instance(cls, fields)
 
 
-def _restore_model(cls: Any, fields: dict[str, object], set_fields: set[str]) -> object:
+def restore_all(cls: Any, objects: Iterable[dict[str, object]], set_fields: set[str]) -> list[Any]:
+    """Like `restore_model` or `restore_instance`, for many objects with exactly their fields."""
+    is_model = hasattr(cls, "model_construct")
+    is_simple = cls.__dictoffset__ and not issubclass(cls, msgspec.Struct | tuple)
+    if is_model and (cls.__private_attributes__ or cls.model_config.get("extra") == "allow"):
+        return [restore_model(cls, fields, set_fields) for fields in objects]
+    if not is_model and (
+        not is_simple
+        or any(
+            inspect.isdatadescriptor(getattr(cls, name, None)) for name in field_names(cls) or ()
+        )
+    ):
+        return [restore_instance(cls, fields) for fields in objects]
+    set_attribute = object.__setattr__
+    instances = []
+    for fields in objects:
+        instance = object.__new__(cls)
+        set_attribute(instance, "__dict__", fields)
+        if is_model:
+            set_attribute(instance, "__pydantic_fields_set__", set_fields.copy())
+            set_attribute(instance, "__pydantic_extra__", None)
+            set_attribute(instance, "__pydantic_private__", None)
+        instances.append(instance)
+    return instances
+
+
+def restore_model(cls: Any, fields: dict[str, object], set_fields: set[str]) -> object:
     """Create a Pydantic model from stored fields, without running its validators."""
     private = {name: fields.pop(name) for name in cls.__private_attributes__ if name in fields}
     if cls.model_config.get("table"):  # SQLModel, whose constructor validates nothing
@@ -369,7 +402,7 @@ def _restore_model(cls: Any, fields: dict[str, object], set_fields: set[str]) ->
     return model
 
 
-def _restore_instance(cls: Any, fields: dict[str, object]) -> object:
+def restore_instance(cls: Any, fields: dict[str, object]) -> object:
     """Create a data class instance from stored fields, avoiding its constructor if possible."""
     if (names := field_names(cls)) is None:
         raise TypeError(f"{qualified_name(cls)} is not a data class")

@@ -712,6 +712,10 @@ class DurableContext(Context):
         """Yield the recorded outcomes of jobs; the async form of `endings_recorded`."""
         raise self._build_sync_mismatch_error()
 
+    def _restores_result(self, job: JobId) -> bool:
+        """Tell whether the body gets the objects in a job's result without validation."""
+        return True
+
     def _result_type(self, job: JobId, name: str, plain: object, returns: Any) -> Any:
         """Return the type in which the body gets a result of the function `name`."""
         return returns

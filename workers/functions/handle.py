@@ -32,10 +32,10 @@ from coord.workers.functions.context import body_here, refuse_in_body, report_wa
 from coord.workers.functions.migration_hints import OF_HANDLE, missing_attribute
 from coord.workers.functions.note_reader import UNREAD, read_with_note
 from coord.workers.functions.note_writer import UNKNOWN, NoteWriter
-from coord.workers.functions.plain import from_plain, to_plain
+from coord.workers.functions.plain import from_plain, to_checked_plain
 from coord.workers.functions.timeouts import explain_timeout
 from coord.workers.jobs.fields.names import DEFAULT_STREAM
-from coord.workers.jobs.fields.type_notes import NotedValue, encode_note
+from coord.workers.jobs.fields.type_notes import NotedValue, encode_note, without_sent_objects
 from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.states import State
 
@@ -359,7 +359,7 @@ def _get_single_outcome(batches: list[list["IndexedOutcome"]]) -> JobOutcome:
 def plain_signal(name: str, value: object, codecs: Codecs | None) -> object:
     """Return a signal's value in plain form, with any type note; raise Misuse if it has none."""
     try:
-        plain = to_plain(value)
+        plain = to_checked_plain(value)
         note = encode_note(NoteWriter().describe(value, UNKNOWN), plain)
         return (
             NotedValue(plain, pad_note(note) if codecs and codecs.encrypts else note)
@@ -648,13 +648,16 @@ def decode_noted_result(job_id: JobId, outcome: JobOutcome, codecs: Codecs | Non
 def restore_result_type(job_id: JobId, name: str, noted: NotedValue, returns: Any) -> Any:
     """Convert a plain result to the type `returns`; leave it plain if it does not match."""
     plain, note = noted
+    body = body_here.get()
+    if note and body is not None and not body._restores_result(job_id):
+        note = without_sent_objects(note)
     if note:
         value = read_with_note(note, plain, returns, f"job {name}: the result")
         if value is not UNREAD:
             return value
     if returns is not Any:
         returns = allowed_by(returns).checked
-    if (body := body_here.get()) is not None:
+    if body is not None:
         returns = body._result_type(job_id, name, plain, returns)
     if returns is Any:
         return plain

@@ -17,6 +17,7 @@ from typing import Any
 import msgspec
 
 from coord.workers.functions.context import DurableContext
+from coord.workers.functions.plain import builtin_container_of
 from coord.workers.functions.pydantic_types import validator_of
 
 if sys.version_info >= (3, 14):
@@ -168,9 +169,9 @@ def checkable(hint: Any) -> Any:
     if validator_of(hint):
         return hint
     try:
-        msgspec.convert(None, hint)
+        msgspec.convert(None, builtin_container_of(hint) or hint)
     except msgspec.ValidationError:
         return hint
-    except TypeError:
+    except (TypeError, NameError):  # NameError: a field's type is imported only for type checkers
         return Any
     return hint

@@ -10,6 +10,9 @@ import attrs
 import msgspec
 
 from coord.workers.functions.handle import JobResult
+from coord.workers.jobs.fields.depth import (
+    DOCUMENT_DEPTH_MAX,
+)
 from coord.workers.jobs.fields.private_fields import public_fields
 from coord.workers.jobs.job import JobOutcome
 from coord.workers.jobs.queries.status import JobStatus
@@ -19,7 +22,15 @@ def as_json(value: Any) -> Any:
     """Convert a value from a store or handle to dicts, lists, strings and numbers.
 
     Empty fields are included, and bytes are in base64. Values of other types stay as they are.
+    Parts that are nested far beyond the limit for values are replaced by "…".
     """
+    return _convert(value, DOCUMENT_DEPTH_MAX)
+
+
+def _convert(value: Any, levels_left: int) -> Any:
+    if not levels_left:  # a job from before that limit must not break a list of jobs
+        return "…"
+    levels_left -= 1
     match value:
         case JobStatus() | JobOutcome() | JobResult():
             return dict(value)
@@ -29,16 +40,22 @@ def as_json(value: Any) -> Any:
             # In a job's result, a name such as `_id` is the application's data.
             is_record = type(value).__module__.startswith("coord.")
             fields = public_fields(value) if is_record else msgspec.structs.asdict(value)
-            return tagged | as_json(fields)
+            return tagged | _convert(fields, levels_left + 1)
         case Enum():
             return value.value
         case Mapping():
-            return {str(as_json(key)): as_json(element) for key, element in value.items()}
+            return {
+                str(as_json(key)): _convert(element, levels_left) for key, element in value.items()
+            }
         case list() | tuple() | set() | frozenset():
-            return [as_json(element) for element in value]
+            return [_convert(element, levels_left) for element in value]
         case date():
             return value.isoformat()
         case bytes():
             return base64.b64encode(value).decode()
         case _:
-            return as_json(attrs.asdict(value, recurse=False)) if attrs.has(type(value)) else value
+            return (
+                _convert(attrs.asdict(value, recurse=False), levels_left + 1)
+                if attrs.has(type(value))
+                else value
+            )

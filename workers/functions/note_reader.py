@@ -1,13 +1,18 @@
 """Restores a value with the classes and the unset fields that its type note records.
 
 A note only chooses among the members of the receiver's annotation and their loaded subclasses.
-Nothing is imported, and the chosen class is validated.
+Nothing is imported. An object that was sent is restored without running its code, if its class has
+the same fields here. Any other value is validated.
 """
 
 import sys
-from collections.abc import Callable, Iterator
+from collections import Counter, OrderedDict, deque
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from datetime import date, datetime
 from enum import Enum
+from itertools import repeat
+from operator import itemgetter
 from typing import Any
 
 import attrs
@@ -25,16 +30,21 @@ from coord.workers.functions.allowed_classes import (
     is_model,
     items_of,
 )
+from coord.workers.functions.class_traits import digest_of_annotation, has_validators, traits_of
+from coord.workers.functions.classes import restore_all, restore_instance, restore_model
+from coord.workers.functions.object_state import restore_attribute
 from coord.workers.functions.plain import from_plain
 from coord.workers.functions.pydantic_types import validator_of
 from coord.workers.jobs.fields.type_notes import (
+    SentObject,
     TypeNode,
-    checksum_of,
     decode_note,
+    describes,
     warn_of_lost_types,
 )
 
 UNREAD: Any = object()
+_TIMES = {class_name(cls): cls for cls in (date, datetime)}
 _ReadPart = Callable[[Any, Any, TypeNode | None], Any]
 
 
@@ -42,7 +52,7 @@ class _NotAllowed(Exception):
     """A part of a value cannot have the class that it was sent with; the message says why."""
 
 
-def read_with_note(note: str, plain: object, hint: Any, subject: str, read: Any = UNREAD) -> Any:
+def read_with_note(note: str, plain: object, hint: Any, subject: str) -> Any:
     """Return a value as it was sent; UNREAD if the annotation alone has to restore it.
 
     Logs a warning if some part of the value cannot get its class.
@@ -51,33 +61,37 @@ def read_with_note(note: str, plain: object, hint: Any, subject: str, read: Any 
         note: the value's type note.
         plain: the value in plain form.
         hint: the receiver's annotation.
-        subject: names the value in warnings.
-        read: the value as the annotation alone restores it, if known. It may be changed in place.
+        subject: names the value in warnings; "" for no warnings.
     """
     allowed = allowed_by(hint)
     if not allowed.members:
         return UNREAD
     decoded = decode_note(note)
     if decoded is None:
-        warn_of_lost_types(subject, "the record of its types cannot be read")
+        _warn(subject, "the record of its types cannot be read")
         return UNREAD
-    checksum, root = decoded
-    if checksum != checksum_of(plain):
-        warn_of_lost_types(subject, "it was edited after it was sent")
+    root = decoded[1]
+    if not describes(decoded, plain):
+        _warn(subject, "it was edited after it was sent")
         return UNREAD
     try:
         # Usually the annotation alone gives the right classes, and only the unset fields of models
         # are left to mark. Otherwise build the value from the note.
-        if allowed.checked is not Any:
-            read = _try_plain_reading(plain, hint) if read is UNREAD else read
+        if allowed.checked is not Any and not root.value_hash:
+            read = _try_plain_reading(plain, hint)
             if _mark_unset(read, root):
                 return read
-        return _Builder(subject).build(plain, hint, root)
+        return _Builder(subject, restores=bool(root.value_hash)).build(plain, hint, root)
     except _NotAllowed as error:
-        warn_of_lost_types(subject, str(error))
+        _warn(subject, str(error))
     except Exception as error:  # noqa: BLE001 - constructors are user code
-        warn_of_lost_types(subject, f"restoring it raised {type(error).__name__}")
+        _warn(subject, f"restoring it raised {type(error).__name__}")
     return UNREAD
+
+
+def _warn(subject: str, reason: str) -> None:
+    if subject:
+        warn_of_lost_types(subject, reason)
 
 
 def _try_plain_reading(plain: object, hint: Any) -> Any:
@@ -100,6 +114,19 @@ def _mark_unset(value: Any, node: TypeNode) -> bool:
         )
     if node.parts:
         items = items_of(value, cls)
+        first = node.parts[0]
+        if (
+            first
+            and not first.parts
+            and node.parts.count(first) == len(node.parts) == len(items)
+            and len({*map(type, items)}) == 1
+        ):
+            # A shortcut for rows that are all alike.
+            if not _mark_unset(items[0], first):
+                return False
+            for item in items if first.unset and is_model(type(items[0])) else ():
+                item.__pydantic_fields_set__.difference_update(first.unset)
+            return True
         return len(items) == len(node.parts) and all(
             part is None or _mark_unset(item, part)
             for item, part in zip(items, node.parts, strict=True)
@@ -114,12 +141,21 @@ class _Builder:
     *member* is one alternative of an annotation, such as `int` in `int | str`.
     """
 
-    def __init__(self, subject: str) -> None:
+    def __init__(self, subject: str, *, restores: bool) -> None:
+        """Prepare to build a value; without `restores`, sent objects are validated too."""
+        self._restores = restores
         self._subject = subject
         self._choices: dict[tuple[Allowed, str], list[tuple[Member, type]]] = {}
 
     def build(self, plain: Any, hint: Any, node: TypeNode) -> Any:
         """Return a validated value; raise _NotAllowed if it cannot have the class of its node."""
+        if (
+            self._restores
+            and node.sent
+            and node.name in _TIMES
+            and node.sent.digest == digest_of_annotation(hint)
+        ):
+            return from_plain(plain, _TIMES[node.name])
         if allowed_by(hint).has_metadata and (validator := validator_of(hint)):
             return validator.validated(self._choose(plain, hint, node, self._read_for_pydantic))
         return self._choose(plain, hint, node, self._read)
@@ -131,7 +167,7 @@ class _Builder:
             try:
                 return self.build(plain, hint, node)
             except _NotAllowed as error:
-                warn_of_lost_types(self._subject, str(error))
+                _warn(self._subject, str(error))
         return plain if allowed.checked is Any else from_plain(plain, hint)
 
     def _read_for_pydantic(self, plain: Any, hint: Any, node: TypeNode | None) -> Any:
@@ -140,8 +176,22 @@ class _Builder:
             try:
                 return self._choose(plain, hint, node, self._read_for_pydantic)
             except _NotAllowed as error:
-                warn_of_lost_types(self._subject, str(error))
+                _warn(self._subject, str(error))
         return plain
+
+    def _read_field(self, plain: Any, hint: Any, node: TypeNode | None) -> Any:
+        """Return a part of a sent object, without the validators of its annotation."""
+        members = allowed_by(hint).members
+        if not has_validators(hint):
+            return self._read(plain, hint, node)
+        if node is not None and members:
+            return self._choose(plain, hint, node, self._read_field)
+        if plain is None or len(members) != 1:
+            return plain
+        if container := members[0].container:
+            node = TypeNode(container.__name__)
+            return self._build_container(plain, members[0], node, self._read_field)
+        return from_plain(plain, members[0].hint)
 
     def _choose(self, plain: Any, hint: Any, node: TypeNode, read_part: _ReadPart) -> Any:
         """Build the first member of an annotation that has the node's class and fits the value."""
@@ -163,7 +213,7 @@ class _Builder:
             # As after a rename. The object gets this class anyway, and can keep its unset fields.
             with suppress(msgspec.ValidationError):
                 built = self._build_object(plain, only.cls, only, node)
-                warn_of_lost_types(self._subject, problem)
+                _warn(self._subject, problem)
                 return built
         raise _NotAllowed(problem)
 
@@ -176,18 +226,132 @@ class _Builder:
         sent_as = CONTAINERS[node.name]
         items = items_of(plain, sent_as) if node.parts else _list_unordered_items(plain)
         nodes = node.parts if isinstance(node.parts, list) else [None] * len(items)
-        if container in (set, frozenset):
+        if container in (set, frozenset) and read_part == self._read_for_pydantic:
             read_part = self._read  # the plain form of an object cannot be hashed
-        parts = [
-            read_part(*part) for part in zip(items, member.item_hints(items), nodes, strict=True)
+        hints = member.item_hints(items)
+        parts = self._restore_rows(items, hints, nodes) or [
+            read_part(*part) for part in zip(items, hints, nodes, strict=True)
         ]
-        if container is not dict:
+        if member.cls in (deque, Counter, OrderedDict):
+            container = member.cls
+        if member.container is not dict:
             return container(parts)
         entries = dict(zip(items[::2], zip(parts[::2], parts[1::2], strict=True), strict=True))
-        return dict(entries[key] for key in plain)  # in the order in which they were sent
+        return container(dict(entries[key] for key in plain))  # in the order of sending
+
+    def _restore_rows(
+        self, rows: list[Any], hints: list[Any], nodes: Sequence[TypeNode | None]
+    ) -> list[Any]:
+        """Restore simple sent objects of one class by column, as a shortcut; [] for other items."""
+        first = nodes[0] if nodes and self._restores else None
+        if (
+            first is None
+            or first.parts
+            or nodes.count(first) != len(rows)
+            or hints.count(hints[0]) != len(rows)
+        ):
+            return []
+        allowed = allowed_by(hints[0])
+        cls: Any = allowed.members[0].cls if len(allowed.members) == 1 else object
+        if (
+            allowed.has_metadata
+            or first.name != class_name(cls)
+            or not is_data_class(cls)
+            or first.sent != SentObject(traits_of(cls).digest)
+        ):
+            return []
+        fields = fields_of(allowed.members[0].hint)
+        keys = {field.key for field in fields}
+        if not fields or {*map(type, rows)} != {dict} or not all(map(keys.__eq__, map(set, rows))):
+            return []
+        columns = []
+        for field in fields:
+            column = list(map(itemgetter(field.key), rows))
+            if {*map(type, column)} != {field.hint}:
+                column = [self._read_attribute(part, cls, field.hint, None) for part in column]
+            columns.append(column)
+        names = [field.name for field in fields]
+        attributes = map(dict, map(zip, repeat(names), zip(*columns, strict=True)))
+        return restore_all(cls, attributes, set(names) - set(first.unset))
+
+    def _read_attribute(self, plain: Any, cls: type, hint: Any, node: TypeNode | None) -> Any:
+        """Return a field of a sent object. Plain data that Pydantic has checked stays as it is."""
+        if traits_of(cls).is_validated and (plain is None or allowed_by(hint).is_plain):
+            return plain
+        return self._read_field(plain, hint, node)
 
     def _build_object(self, plain: Any, cls: Any, member: Member, node: TypeNode) -> Any:
         hint = member.hint if cls is member.cls else cls
+        if self._restores and node.sent is not None:
+            if node.sent.digest == traits_of(cls).digest:
+                return self._restore_object(plain, cls, hint, node, node.sent)
+            _warn(self._subject, f"the fields of {cls.__name__} have changed since it was sent")
+        return self._validate_object(plain, cls, hint, node)
+
+    def _restore_object(
+        self, plain: Any, cls: Any, hint: Any, node: TypeNode, sent: SentObject
+    ) -> Any:
+        """Return an object with the attributes that it was sent with."""
+        try:
+            state = {
+                name: restore_attribute(stored, _hint_of(hint, name))
+                for name, stored in sent.state.items()
+            }
+        except Exception:  # noqa: BLE001 - see `restore_attribute`
+            _warn(self._subject, f"a class within {cls.__name__} has changed, or is not imported")
+            return self._validate_object(plain, cls, hint, node)
+        attributes = self._read_fields(plain, cls, hint, node, state)
+        instance = None
+        if sent.needs_constructor:  # only the class's own code can supply the rest
+            try:
+                instance = self._validate_object(plain, cls, hint, node)
+            except msgspec.ValidationError:
+                if not is_model(cls):  # a model gets the defaults of its private attributes
+                    raise
+        if is_model(cls):
+            none_fields = (
+                field.name
+                for field in fields_of(cls)
+                if field.key is not None and field.key not in plain
+            )
+            given = attributes.keys() - {*node.unset, *sent.unset, *none_fields}
+            private = getattr(instance, "__pydantic_private__", None) or {}
+            return restore_model(cls, private | attributes, given)
+        if instance is None or isinstance(instance, msgspec.Struct | tuple):
+            return restore_instance(cls, attributes)
+        for name, attribute in attributes.items():
+            object.__setattr__(instance, name, attribute)
+        return instance
+
+    def _read_fields(
+        self, plain: Any, cls: Any, hint: Any, node: TypeNode, state: dict[str, Any]
+    ) -> dict[str, Any]:
+        """Return the `state` of a sent object, with the other fields from its plain form."""
+        fields = fields_of(hint)
+        nodes = node.parts if isinstance(node.parts, dict) else {}
+        attributes = dict(state)
+        stored: dict[Any, Any]
+        if fields and fields[0].key is None:  # a root model
+            stored = {None: plain}
+        else:
+            stored = dict(plain) if isinstance(plain, dict) else dict(enumerate(plain))
+        for field in fields:
+            part = stored.pop(field.key, UNREAD)
+            if field.name in attributes:
+                continue
+            if part is UNREAD:
+                if field.make_default is not None:
+                    attributes[field.name] = field.make_default()
+                elif field.name not in node.unset and not issubclass(cls, msgspec.Struct):
+                    attributes[field.name] = None
+            elif type(part) is field.hint:
+                attributes[field.name] = part
+            else:
+                node_of_part = nodes.get(field.name)
+                attributes[field.name] = self._read_attribute(part, cls, field.hint, node_of_part)
+        return stored | attributes if is_model(cls) else attributes  # with a model's extra fields
+
+    def _validate_object(self, plain: Any, cls: Any, hint: Any, node: TypeNode) -> Any:
         nodes = node.parts if isinstance(node.parts, dict) else {}
         if is_model(cls):
             return self._build_model(plain, cls, nodes, node.unset)
@@ -214,6 +378,10 @@ class _Builder:
         model = from_plain(plain, cls)
         model.__pydantic_fields_set__.difference_update(unset)
         return model
+
+
+def _hint_of(hint: Any, name: str) -> Any:
+    return next((field.hint for field in fields_of(hint) if field.name == name), Any)
 
 
 def _find_only_class(allowed: Allowed, node: TypeNode) -> Member | None:

@@ -1,10 +1,13 @@
 """Writes the type note of a value, and finds the classes that its annotation does not allow."""
 
+from collections.abc import Sequence
 from enum import Enum
 from numbers import Number
 from os import PathLike
 from pathlib import PurePath
 from typing import Any
+
+from msgspec.structs import replace
 
 from coord.workers.functions.allowed_classes import (
     SCALARS,
@@ -14,12 +17,25 @@ from coord.workers.functions.allowed_classes import (
     class_name,
     container_of,
     fields_of,
+    find_member,
+    generic_origin,
     is_data_class,
     is_model,
     items_of,
 )
-from coord.workers.functions.pydantic_types import is_of_pydantic
-from coord.workers.jobs.fields.type_notes import TypeNode
+from coord.workers.functions.class_traits import traits_of
+from coord.workers.functions.object_state import (
+    are_implied,
+    have_only_implied_fields,
+    is_plain_value,
+    is_restored,
+    list_unset_fields,
+    other_attributes,
+    store_attribute,
+)
+from coord.workers.functions.plain import is_dumped_by_pydantic
+from coord.workers.functions.pydantic_types import is_of_pydantic, missing_sentinel
+from coord.workers.jobs.fields.type_notes import SentObject, TypeNode
 
 UNKNOWN: Any = object()
 """Stands for an annotation that only the receiver knows, such as that of a signal."""
@@ -28,7 +44,8 @@ UNKNOWN: Any = object()
 class NoteWriter:
     """Builds one value's type note: a tree of the classes that its plain form loses.
 
-    Parts that the annotation alone restores get no node.
+    Parts that the annotation alone restores get no node. An object that validation could refuse or
+    change gets a `SentObject`, and so do the objects around it.
 
     Attributes:
         lost: the first class that arrives as another class; None if there is none.
@@ -36,6 +53,8 @@ class NoteWriter:
 
     def __init__(self) -> None:
         self.lost: type | None = None
+        self._sent_objects = 0
+        self._unvalidated_states = 0
 
     def describe(self, value: Any, hint: Any) -> TypeNode | None:
         """Return the node for a value that has a plain form; None if it needs none."""
@@ -49,14 +68,15 @@ class NoteWriter:
             return TypeNode(class_name(cls)) if is_member else None
         if allowed.is_plain and is_plain_value(value, with_tuples=True):
             return None
-        member = _find_member(cls, allowed)
+        member = find_member(cls, allowed)
         if member is None or (cls is not member.cls and _is_converted_to(cls, member)):
             self._note_loss(value, allowed)
             return None
+        sent_before = self._sent_objects
         if container := container_of(cls):
             node = self._describe_container(value, container, member)
         elif is_data_class(cls):
-            is_member = member.cls is cls or _generic_origin(member.cls) is cls
+            is_member = member.cls is cls or generic_origin(member.cls) is cls
             cls = member.cls if is_member else cls
             node = self._describe_object(value, cls, member.hint if is_member else cls)
         elif isinstance(value, PurePath) and any(other.cls is str for other in allowed.members):
@@ -67,6 +87,8 @@ class NoteWriter:
         # Omit the node if the receiver would choose the same class from the annotation.
         is_subclass = cls is not member.cls and not container
         is_implied = not (allowed.is_union or is_subclass or allowed.checked is Any)
+        if is_implied and self._sent_objects > sent_before:
+            return replace(node, is_implied=True)
         return None if is_implied and not node.parts and not node.unset else node
 
     def _describe_fully(self, value: Any) -> TypeNode | None:
@@ -82,26 +104,88 @@ class NoteWriter:
     def _describe_container(self, value: Any, container: type, member: Member | None) -> TypeNode:
         if member is None and is_plain_value(value, with_tuples=False):
             return TypeNode(container.__name__)
+        is_sequence = member is not None and container in (list, tuple)
+        if member and is_sequence and len(item_hints := member.part_hints()) == 1:
+            if are_implied(value, item_hints[0]):
+                return TypeNode(container.__name__)
+            if nodes := self._describe_rows(value, item_hints[0]):
+                return TypeNode(container.__name__, nodes)
         items = items_of(value, container)
         hints = member.item_hints(items) if member else [UNKNOWN] * len(items)
         parts = list(map(self.describe, items, hints))
         return TypeNode(container.__name__, parts if any(parts) else None)
 
+    def _describe_rows(self, rows: Sequence[Any], hint: Any) -> list[TypeNode | None]:
+        """Return the nodes of simple objects of one class, as a shortcut; [] for other items."""
+        allowed = allowed_by(hint)
+        if len(allowed.members) != 1 or allowed.checked is Any:
+            return []
+        member = allowed.members[0]
+        if not (is_data_class(member.cls) and have_only_implied_fields(rows, member)):
+            return []
+        traits = traits_of(member.cls)
+        sent = None if traits.is_passive else SentObject(traits.digest)
+        self._sent_objects += sent is not None
+        unset = list_unset_fields(rows) if is_model(member.cls) else [()] * len(rows)
+        nodes = {
+            names: TypeNode(class_name(member.cls), None, names, sent, is_implied=bool(sent))
+            for names in set(unset)
+            if names or sent
+        }
+        return list(map(nodes.get, unset))
+
     def _describe_object(self, value: Any, cls: type, hint: Any) -> TypeNode:
+        traits = traits_of(cls)
+        sent_before = self._sent_objects
         parts = {}
-        unset = []
-        given = value.__pydantic_fields_set__ if is_model(cls) else None
+        state = {}
         for field in fields_of(cls if hint is UNKNOWN else hint):
             part = getattr(value, field.name, None)
-            if part is None:  # the plain form of a model omits it if it is unset
+            is_invalid = part is traits.invalid_defaults.get(field.name, ...)
+            if not is_invalid and (
+                part is None or (type(part) is field.hint and field.hint in SCALARS)
+            ):
                 continue
-            if given is not None and field.name not in given:
-                unset.append(field.name)
-            if type(part) is not field.hint or field.hint not in SCALARS:
-                node = self.describe(part, UNKNOWN if hint is UNKNOWN else field.hint)
-                if node is not None:
-                    parts[field.name] = node
-        return TypeNode(class_name(cls), parts or None, tuple(unset))
+            if part is not None and part is missing_sentinel():
+                continue
+            lost_before = self.lost
+            states_before = self._unvalidated_states
+            if node := self.describe(part, UNKNOWN if hint is UNKNOWN else field.hint):
+                parts[field.name] = node
+            if traits.is_table or field.name in traits.hidden:
+                continue
+            # A type that only Pydantic could convert changes the plain form of the whole field.
+            is_dumped = (
+                self._unvalidated_states > states_before
+                and is_model(cls)
+                and is_dumped_by_pydantic(part)
+            )
+            needs_state = is_invalid or is_dumped or not is_restored(part, field.hint, traits)
+            if needs_state and (stored := store_attribute(part, field.hint)):
+                state[field.name] = stored
+                self.lost = lost_before
+        node = TypeNode(
+            class_name(cls), parts or None, list_unset_fields([value])[0] if is_model(cls) else ()
+        )
+        if traits.is_table:
+            return node
+        needs_constructor = False
+        for name, attribute in other_attributes(value, traits).items():
+            if stored := store_attribute(attribute, Any):
+                state[name] = stored
+            else:
+                needs_constructor = True
+        if traits.is_passive and not state and self._sent_objects == sent_before:
+            return node
+        self._sent_objects += 1
+        self._unvalidated_states += bool(state) and not is_model(cls)
+        unset_hidden = tuple(
+            name
+            for name in traits.hidden
+            if is_model(cls) and name not in value.__pydantic_fields_set__
+        )
+        sent = SentObject(traits.digest, state, needs_constructor, unset_hidden)
+        return TypeNode(node.name, node.parts, node.unset, sent)
 
     def _note_loss(self, value: object, allowed: Allowed) -> None:
         """Record a value's class, unless the value is plain or the annotation restores it."""
@@ -114,30 +198,9 @@ class NoteWriter:
         self.lost = self.lost or _find_custom_class(value)
 
 
-def _find_member(cls: type, allowed: Allowed) -> Member | None:
-    """Return the member that is nearest to a class, or else one that is stored like it."""
-    members = allowed.members
-    for ancestor in cls.__mro__:
-        for member in members:
-            if member.cls is ancestor:
-                return member
-    container = container_of(cls)
-    for member in members:
-        if container and member.container and (container is dict) == (member.container is dict):
-            return member
-        if _generic_origin(member.cls) is cls:
-            return member
-    return None
-
-
 def _is_converted_to(cls: type, member: Member) -> bool:
     """Tell whether a data class is passed as a built-in container, as a named tuple can be."""
     return member.container is not None and is_data_class(cls)
-
-
-def _generic_origin(cls: type) -> object:
-    """Return `Page` for the Pydantic model `Page[Item]`; None for any other class."""
-    return getattr(cls, "__pydantic_generic_metadata__", {}).get("origin")
 
 
 def _is_like_scalar(value: object) -> bool:
@@ -145,18 +208,6 @@ def _is_like_scalar(value: object) -> bool:
     is_number = isinstance(value, Number) and hasattr(value, "__index__")
     is_builtin = isinstance(value, str | int | float | bytearray | memoryview)
     return (is_builtin or is_number or hasattr(value, "tolist")) and not isinstance(value, Enum)
-
-
-def is_plain_value(value: Any, *, with_tuples: bool) -> bool:
-    """Tell whether a value consists only of scalars, lists and dicts."""
-    cls = type(value)
-    if cls is dict:
-        value = (*value, *value.values())
-    elif cls is not list and not (with_tuples and cls is tuple):
-        return cls in SCALARS
-    return SCALARS.issuperset(map(type, value)) or all(
-        is_plain_value(item, with_tuples=with_tuples) for item in value
-    )
 
 
 def _find_custom_class(value: Any) -> type | None:

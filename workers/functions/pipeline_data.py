@@ -17,6 +17,8 @@ from coord.workers.functions.stages import (
 )
 from coord.workers.jobs.calls.options import JobOptions
 from coord.workers.jobs.fields.encoded import split_encoded
+from coord.workers.jobs.fields.type_notes import as_input_headers, notes_in_headers
+from coord.workers.pipelines.checks import check_stage_count
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage, map_calls
 
 
@@ -41,6 +43,7 @@ def pipeline_from(data: object, catalog: Catalog) -> Pipeline:
     """
     data = without_remarks(data)
     if isinstance(data, dict) and isinstance(data.get("stages"), list):
+        check_stage_count(data["stages"])
         data["stages"] = [without_remarks(stage_data) for stage_data in data["stages"]]
     try:
         plain = resolved_data(data, Pipeline)
@@ -51,6 +54,8 @@ def pipeline_from(data: object, catalog: Catalog) -> Pipeline:
 
     def complete_call(call: JobTemplate, stage: Stage) -> JobTemplate:
         path, call_data = next(written_calls)
+        if notes_in_headers(call.headers):
+            call = call._with_headers(as_input_headers(call.headers))
         changes = {name: getattr(call, name) for name in call_data if name not in ("name", "args")}
         try:
             call = msgspec.structs.replace(call, args=catalog.from_json(call.name, call.args))

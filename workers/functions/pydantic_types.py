@@ -7,6 +7,7 @@ import re
 import sys
 import typing
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 
 import msgspec
@@ -22,6 +23,11 @@ _SCALARS = frozenset({type(None), bool, int, float, str})
 def is_of_pydantic(candidate: object) -> bool:
     """Return whether `candidate` is a Pydantic model or type, or an instance of one."""
     return hasattr(candidate, "__get_pydantic_core_schema__")
+
+
+def missing_sentinel() -> object:
+    """Return the default with which Pydantic marks a field as absent; None without Pydantic."""
+    return getattr(sys.modules.get("pydantic_core"), "MISSING", None)
 
 
 class Validator:
@@ -49,6 +55,16 @@ class Validator:
             raise msgspec.ValidationError(
                 "; ".join(map(_format_error, field_errors)) or str(error)
             ) from None
+        except (TypeError, AttributeError, LookupError) as error:
+            # A validator has met a value of a shape that it does not expect. Other errors, such as
+            # that of a database, are not the value's fault.
+            raise msgspec.ValidationError(
+                f"a validator raised {type(error).__name__}: {error}"
+            ) from None
+
+    def serialized(self, instance: object) -> object:
+        """Return what the type's serializer makes of an object, for JSON."""
+        return self._adapter.dump_python(instance, mode="json", warnings=False)
 
     @property
     def can_coerce(self) -> bool:
@@ -116,10 +132,15 @@ def _format_error(field_error: dict[str, Any]) -> str:
     return ": ".join(filter(None, (".".join(map(str, field_error["loc"])), field_error["msg"])))
 
 
-def plain_form(instance: Any, to_plain: Callable[[object], object]) -> object:
+def plain_form(
+    instance: Any,
+    to_plain: Callable[[object], object],
+    dump_custom: Callable[[object], object] = str,
+) -> object:
     """Return the plain form that Pydantic validates as an equal object.
 
     This differs from `model_dump`, whose serializers may omit or hide data that the job needs.
+    `dump_custom` converts an object that is no model, but has its own schema.
     """
     kind: Any = type(instance)
     if not hasattr(kind, "model_validate"):
@@ -127,14 +148,17 @@ def plain_form(instance: Any, to_plain: Callable[[object], object]) -> object:
             detail = "save its contents, and pass the path or the ID of the row"
             raise TypeError(f"{kind.__name__} is an open file; {detail}")
         is_secret = hasattr(instance, "get_secret_value")
-        return to_plain(instance.get_secret_value()) if is_secret else str(instance)
+        return to_plain(instance.get_secret_value()) if is_secret else dump_custom(instance)
     if kind.__pydantic_root_model__:
         return to_plain(instance.root)
-    plain_fields = {name: to_plain(value) for name, value in (instance.model_extra or {}).items()}
+    plain_fields = {
+        name: to_plain(value) for name, value in (instance.__pydantic_extra__ or {}).items()
+    }
+    missing = missing_sentinel()
     for name, input_name, is_decoded in list_sent_fields(kind, kind.__pydantic_validator__):
         value = getattr(instance, name)
         # A partial update must still tell "not given" from "set to None".
-        if value is None and name not in instance.model_fields_set:
+        if (value is None or value is missing) and name not in instance.__pydantic_fields_set__:
             continue
         try:
             if is_decoded:
@@ -162,6 +186,24 @@ def list_sent_fields(model: Any, validator: object) -> list[tuple[str, str, bool
         for name, field in model.model_fields.items()
         if not field.exclude
     ]
+
+
+def dump_custom_type(instance: object) -> object:
+    """Return an object with its own schema as text, or serialized if text does not restore it."""
+    text = str(instance)
+    validator = validator_of(type(instance))
+    try:
+        serialized = validator.serialized(instance) if validator else text
+    except ValueError:  # it has no serializer
+        return text
+    with suppress(ValueError, msgspec.ValidationError):
+        if (
+            validator
+            and serialized != text
+            and validator.serialized(validator.validated(text)) == serialized
+        ):
+            return text
+    return serialized
 
 
 def _dump_field(model: Any, name: str) -> object:

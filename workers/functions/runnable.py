@@ -26,7 +26,7 @@ from coord.workers.codecs.codec import StorageMisconfigured, StorageUnavailable,
 from coord.workers.codecs.failures import decode_failure_args
 from coord.workers.codecs.type_notes import RESULT_NOTE, UNREADABLE_NOTE, seal_note, unseal_note
 from coord.workers.errors import BadArguments
-from coord.workers.functions.arguments import Signature, replace_arguments
+from coord.workers.functions.arguments import Signature
 from coord.workers.functions.batch_function import BatchFunction, Steps
 from coord.workers.functions.call import Call
 from coord.workers.functions.context import (
@@ -46,18 +46,19 @@ from coord.workers.functions.function import explain_forbidden_queue
 from coord.workers.functions.handle import decode_noted_result, restore_result_type
 from coord.workers.functions.hooks import Hooks, as_blocking, select_enqueue_hooks
 from coord.workers.functions.name_conflicts import explain_name_conflict
-from coord.workers.functions.plain import to_plain
+from coord.workers.functions.plain import to_checked_plain
 from coord.workers.functions.published import with_declaration
 from coord.workers.functions.pydantic_types import validator_of
 from coord.workers.jobs.calls.options import JobOptions, options_like
 from coord.workers.jobs.fields.headers import MODULE
 from coord.workers.jobs.fields.type_notes import (
+    has_sent_objects,
     notes_of,
     with_argument_notes,
     without_notes,
 )
 from coord.workers.jobs.fleet.functions import Parameters
-from coord.workers.jobs.job import NOTED_JOURNAL_FORMAT, Job, JobId, own_args, type_notes_of
+from coord.workers.jobs.job import OBJECT_JOURNAL_FORMAT, Job, JobId, own_args, type_notes_of
 from coord.workers.jobs.lifecycle.item_records import decode_record, outcome_of
 
 if TYPE_CHECKING:
@@ -129,7 +130,7 @@ class Runnable:
             published,
             limits=self.limits,
             version=self.version,
-            journal_format=NOTED_JOURNAL_FORMAT,
+            journal_format=OBJECT_JOURNAL_FORMAT,
             codecs=codecs,
             requires_seal=self._requires_seal,
             unprotected=self.unprotected,
@@ -251,9 +252,14 @@ class Runnable:
         ):
             raise NoRetry(problem)
         flow = self._signature.flow
+        notes = {} if type(args) is dict else notes_of(args)
+        # The journal of a durable function decides whether notes apply. But a sent object may not
+        # survive validation, and only a release that reads notes can have sent one.
+        reads_notes = notes and (not flow or any(map(has_sent_objects, notes.values())))
         try:
             positional_args, named_args = self._signature.unpack(
-                own_args(dict(args)) if flow else args
+                own_args(dict(args)) if flow else args,
+                self._signature.read_notes(args) if reads_notes else {},
             )
         except BadArguments:
             if not (flow and running.job.is_durable) or self.parameters.fault(args):
@@ -271,12 +277,9 @@ class Runnable:
                 )
             if note.previous:
                 context.previous = self._restore_previous(running, note.previous)
-        if type(args) is not dict and notes_of(args):
-            if isinstance(context, DurableContext):  # its journal decides whether the notes apply
-                context._read_notes = partial(self._signature.read_notes, args, {})
-            else:
-                noted = self._signature.read_notes(args, named_args)
-                positional_args, named_args = replace_arguments(positional_args, named_args, noted)
+        if notes and isinstance(context, DurableContext):
+            signature = self._signature
+            context._read_notes = lambda: signature.by_position(signature.read_notes(args))
         if self.hooks and (job := running.unhooked) is not None:
             _run_late_enqueue_hooks(self.hooks, context, job, dict(args))
         if self._signature.takes_context:
@@ -289,9 +292,11 @@ class Runnable:
         stored: Mapping[str, object] = with_argument_notes(record.plain_args, record.arg_notes)
         if self.codecs:
             stored = self._make_codec(self.codecs, running).decoded(stored)
-        args = {name: self._signature.typed(name, value) for name, value in stored.items()}
-        noted = self._signature.read_notes(stored, {})
-        args |= {name: value for name, value in noted.items() if isinstance(name, str)}
+        noted = self._signature.read_notes(stored)
+        args = {
+            name: noted[name] if name in noted else self._signature.typed(name, value)
+            for name, value in stored.items()
+        }
         if not record.result:
             return PreviousItem(args, None)
         job_id = JobId.parse(running.id)
@@ -451,7 +456,7 @@ class _AttemptCodec:
             self._running.result_note = self._write_note(result)
             return result
         try:
-            stored = self._codecs.encode(self._job_name, RESULT, to_plain(result))
+            stored = self._codecs.encode(self._job_name, RESULT, to_checked_plain(result))
             note = self._write_note(result)
             self._running.result_note = seal_note(self._codecs, self._job_name, RESULT_NOTE, note)
             return stored

@@ -40,6 +40,7 @@ DAY_MS = 86_400_000
 FLOW = "@flow"  # starts the names of the arguments that mark a durable job; see `durable`
 JOURNAL_FORMAT = 3  # 1 is that of version 0.3.0, and 2 that of 0.4.0
 NOTED_JOURNAL_FORMAT = 4  # the function has read a value with a type note
+OBJECT_JOURNAL_FORMAT = 5  # it has restored the result of a job without validating it again
 FLOW_FORMAT = f"{FLOW}.format"  # with a number: keeps workers away that would misread the journal
 GROUP_TTL_MS = DAY_MS  # how long a job without a stored outcome remains counted in its group
 
@@ -506,23 +507,31 @@ def type_notes_of(job: Job) -> dict[str, str]:
     return job._type_notes
 
 
+_PARTS_MAX = 4 * VALUE_BYTES_MAX
 _ALWAYS_JSON = frozenset({str, int, bool, type(None)})
 
 
 def is_json(found: object) -> bool:
     """Tell whether JSON can represent a value; bytes, nan and infinities need msgpack."""
-    if type(found) in _ALWAYS_JSON:
-        return True
-    if isinstance(found, dict):
-        for key, value in found.items():
-            if not (isinstance(key, str) and (type(value) in _ALWAYS_JSON or is_json(value))):
-                return False
-        return True
-    if isinstance(found, float):
-        return math.isfinite(found)
-    if isinstance(found, list | tuple):
-        return all(map(is_json, found))
-    return not isinstance(found, bytes | bytearray | memoryview)
+    unvisited = [found]  # without recursion, because an old job may be nested very deeply
+    for part in unvisited:
+        if type(part) in _ALWAYS_JSON:
+            continue
+        if isinstance(part, dict):
+            for key, value in part.items():
+                if type(key) is not str and not isinstance(key, str):
+                    return False
+                if type(value) not in _ALWAYS_JSON:
+                    unvisited += (value,)
+        elif isinstance(part, list | tuple):
+            unvisited += part
+        elif isinstance(part, bytes | bytearray | memoryview) or (
+            isinstance(part, float) and not math.isfinite(part)
+        ):
+            return False
+        if len(unvisited) > _PARTS_MAX:  # it contains itself, which the encoder reports
+            break
+    return True
 
 
 def _to_public_dicts(attempts: Iterable[Attempt | JournalLine]) -> list[dict[str, Any]]:

@@ -92,7 +92,9 @@ async def _read_unrunnable_parked(
     ]
     counts = await read_each(store.client, count_reads)
     return [
-        UnrunnableGroup(f"queue {queue}", wanted.name, wanted.why, answer.count)
+        UnrunnableGroup(
+            f"queue {queue}", wanted.name, wanted.why, answer.count, bool(wanted.refused)
+        )
         for wanted, answer in zip(kinds, counts, strict=True)
         if answer.count
     ]

@@ -53,6 +53,12 @@ JOB_NAME_CHARS_MAX = 200
 ALLOWED = tuple(kind for kind in get_args(Leaf) if kind is not Arrived)
 
 
+def check_stage_count(stages: object) -> None:
+    """Raise Misuse for too many stages; call this before any work for each of them."""
+    if isinstance(stages, tuple | list) and len(stages) > STAGES_MAX:
+        raise _build_error(f"the pipeline has {len(stages)} stages; the maximum is {STAGES_MAX}")
+
+
 def check(pipeline: Pipeline) -> None:
     """Refuse a pipeline that cannot run.
 
@@ -62,6 +68,7 @@ def check(pipeline: Pipeline) -> None:
     # Reject same-named conditions from `coord.recipes` first. They are encoded with the same tags,
     # so the type check could accept them.
     stages: object = pipeline.stages
+    check_stage_count(stages)
     for raw_stage in stages if isinstance(stages, tuple | list) else ():
         refuse_namesakes(getattr(raw_stage, "gate", None), "coord.workers")
         if isinstance(raw_stage, Stage):
@@ -70,10 +77,6 @@ def check(pipeline: Pipeline) -> None:
     check_name("pipeline", pipeline.name)
     if not pipeline.stages:
         raise _build_error(f"pipeline {pipeline.name!r} has no stages")
-    if len(pipeline.stages) > STAGES_MAX:
-        raise _build_error(
-            f"the pipeline has {len(pipeline.stages)} stages; the maximum is {STAGES_MAX}"
-        )
     if not 1 <= pipeline.keep_ms <= LEASE_TTL_MS_MAX:
         raise _build_error(f"keep_ms {pipeline.keep_ms}; must be from 1 to {LEASE_TTL_MS_MAX}")
     check_whole("timeout, in ms", timeout_ms(pipeline.timeout), 0, TIME_MS_MAX)

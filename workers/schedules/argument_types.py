@@ -13,14 +13,16 @@ from msgspec.structs import replace
 from coord.workers.codecs.codec import Undecodable
 from coord.workers.codecs.type_notes import seal_note, unseal_note
 from coord.workers.functions.catalog import Catalog
-from coord.workers.functions.note_writer import UNKNOWN, NoteWriter, is_plain_value
+from coord.workers.functions.note_writer import UNKNOWN, NoteWriter
+from coord.workers.functions.object_state import is_plain_value
 from coord.workers.functions.plain import to_plain
 from coord.workers.jobs.fields.encoded import is_encoded, marks_of
 from coord.workers.jobs.fields.type_notes import (
     NOTE_HEADER,
     add_note_headers,
-    checksum_of,
+    as_input_note,
     decode_note,
+    describes,
     encode_note,
     notes_in_headers,
     without_notes,
@@ -32,6 +34,27 @@ _EDITED = (
     "was edited as JSON, so its annotation alone decides its class, and all its fields count as"
     " set; to avoid this, give the object in Python"
 )
+
+
+class _InputNote(str):
+    """A note that came as a setting, such as from a request or a sheet, and not from an object."""
+
+
+def with_marked_notes(headers: Mapping[str, str]) -> dict[str, str]:
+    """Return headers from input, with their notes marked for `merge_notes`."""
+    return {
+        name: _InputNote(text) if name.startswith(NOTE_HEADER) else text
+        for name, text in headers.items()
+    }
+
+
+def merge_notes(old: Job, headers: Mapping[str, str]) -> dict[str, str]:
+    """Return a job's notes with those in new headers. Input can keep an object, but not add one."""
+    notes = notes_in_headers(old.headers)
+    for name, note in notes_in_headers(headers).items():
+        if note != notes.get(name):
+            notes[name] = as_input_note(str(note)) if isinstance(note, _InputNote) else note
+    return notes
 
 
 def with_given_types(
@@ -88,7 +111,7 @@ def select_fitting_notes(
         decoded = decode_note(note)
         argument = _decode(new, name, catalog)
         if decoded and not is_encoded(argument):
-            is_fitting = decoded[0] == checksum_of(argument)
+            is_fitting = describes(decoded, argument)
         else:  # without the key, only the stored bytes show a change
             is_fitting = not old.name or same(old.args.get(name), new.args[name])
         if not is_fitting:

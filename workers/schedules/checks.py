@@ -20,8 +20,8 @@ could be read either way is stored with a warning that shows both meanings.
 
 import logging
 import re
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
 from datetime import datetime
 from functools import lru_cache
 from pathlib import Path
@@ -29,6 +29,7 @@ from pathlib import Path
 import msgspec
 
 from coord.errors import CoordError, ErrorCode, Misuse, Refused, error_from
+from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers.gates.conditions import RunDone, leaves
 from coord.workers.gates.partitions import partition_leaves
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX, YEAR_MS, check_job, check_types
@@ -267,7 +268,18 @@ def _check_job(schedule: Schedule) -> None:
             raise error_from(
                 ErrorCode.INVALID_OPTION, f"job.{field} of a schedule cannot be set; {why}"
             )
-    size_bytes = len(encode_job(job))
+    check_args_size(job.args)
+    _check_size(len(encode_job(job)))
+
+
+def check_args_size(args: Mapping[str, object]) -> None:
+    """Refuse very large arguments with a schedule's limit, before a job's higher one applies."""
+    with suppress(TypeError, OverflowError, RecursionError):  # storing them reports that
+        if (size_bytes := len(msgspec.json.encode(args))) > VALUE_BYTES_MAX // 2:
+            _check_size(size_bytes)
+
+
+def _check_size(size_bytes: int) -> None:
     if size_bytes > JOB_BYTES_MAX:
         detail = f"job.args of a schedule: {size_bytes} bytes; {JOB_BYTES_MAX} are allowed"
         raise error_from(ErrorCode.VALUE_TOO_LARGE, detail)

@@ -14,6 +14,7 @@ import attrs
 from msgspec.structs import replace
 
 from coord.workers.codecs.codec import Undecodable
+from coord.workers.codecs.type_notes import unseal_note
 from coord.workers.functions.call import new_job
 from coord.workers.functions.catalog import Catalog
 from coord.workers.functions.plain import to_plain
@@ -23,10 +24,15 @@ from coord.workers.jobs.calls.order import split_order, with_order, with_partiti
 from coord.workers.jobs.fields.bad_arguments import BadArguments
 from coord.workers.jobs.fields.encoded import SEAL, marks_of, split_encoded
 from coord.workers.jobs.fields.templates import limit_of, templates_not_using
-from coord.workers.jobs.fields.type_notes import add_note_headers, notes_in_headers, without_notes
-from coord.workers.jobs.job import Job
+from coord.workers.jobs.fields.type_notes import (
+    add_note_headers,
+    with_argument_notes,
+    without_notes,
+)
+from coord.workers.jobs.job import Job, type_notes_of
 from coord.workers.jobs.lifecycle import retry_time
-from coord.workers.schedules.argument_types import select_fitting_notes
+from coord.workers.schedules.argument_types import merge_notes, select_fitting_notes
+from coord.workers.schedules.checks import check_args_size
 from coord.workers.schedules.schedule import NO_JOB, Schedule
 
 _OPTIONS_STORED_IN_JOB = (*STORED, "group")
@@ -80,7 +86,7 @@ def with_job(schedule: Schedule, settings: Mapping[str, Any], catalog: Catalog) 
     }
     if "attempts_max" in settings and "backoff" not in settings and "backoff" in changes:
         changes["backoff"] = retry_time.without_patience(changes["backoff"])
-    notes = notes_in_headers(old_job.headers | changes.get("headers", {}))
+    notes = merge_notes(old_job, changes.get("headers", {}))
     if "headers" in changes:
         changes["headers"] = without_notes(changes["headers"])
     retry_for_ms = old_job.retry_for_ms
@@ -101,8 +107,12 @@ def with_job(schedule: Schedule, settings: Mapping[str, Any], catalog: Catalog) 
         options = JobOptions(**changes)
     else:
         _check_templates_can_follow(old_job, declared_options, settings, catalog)
-        call = catalog.call(name, args, changes, unreadable_names, has_options=name == old_job.name)
+        noted_args = _with_decoded_notes(old_job.name or name, args, notes, catalog)
+        call = catalog.call(
+            name, noted_args, changes, unreadable_names, has_options=name == old_job.name
+        )
         stored_args = _encode_args(old_job, name, given_args, catalog)
+        check_args_size(stored_args)
         job = replace(old_job, name=name, args=stored_args, checked=call.checked)
         options = call.options
     # Build a job as an enqueue would, and copy the fields that follow from its options.
@@ -142,11 +152,21 @@ def with_declared_options(schedule: Schedule, catalog: Catalog) -> Schedule:
         return schedule
     args, unreadable_names = readable_args(job.name, job.args, catalog)
     args = {name: to_plain(value) for name, value in args.items()}
-    catalog.call(job.name, args, {}, unreadable_names)
+    noted_args = _with_decoded_notes(job.name, args, type_notes_of(job), catalog)
+    catalog.call(job.name, noted_args, {}, unreadable_names)
     if job != Job(job.name, job.args) or unreadable_names:
         return schedule
     rebuilt = with_job(replace(schedule, job=NO_JOB), {"job": job.name, "args": args}, catalog)
     return replace(rebuilt, job=replace(rebuilt.job, args=job.args, checked=False))
+
+
+def _with_decoded_notes(
+    function: str, args: dict[str, object], stored_notes: Mapping[str, str], catalog: Catalog
+) -> dict[str, object]:
+    """Return arguments with their notes, so that a check does not validate objects again."""
+    codecs = catalog.codecs(function)
+    notes = {name: unseal_note(codecs, function, name, note) for name, note in stored_notes.items()}
+    return with_argument_notes(args, notes)
 
 
 def without_declared_retry(schedule: Schedule, declared: JobOptions | None) -> Schedule:

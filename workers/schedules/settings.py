@@ -18,11 +18,16 @@ from coord.errors import ErrorCode, Misuse
 from coord.workers.codecs.params import encode_run_params
 from coord.workers.functions.catalog import Catalog
 from coord.workers.functions.pipeline_data import pipeline_from
-from coord.workers.functions.plain import to_plain
+from coord.workers.functions.plain import to_checked_plain
 from coord.workers.jobs.calls.checks import DEFAULT_BACKOFF, PLAIN_BACKOFF
 from coord.workers.jobs.calls.options import JobOptions
+from coord.workers.jobs.fields.depth import (
+    DOCUMENT_DEPTH_MAX,
+    check_depth,
+)
 from coord.workers.jobs.lifecycle import retry_time
 from coord.workers.pipelines.spec import Pipeline
+from coord.workers.schedules.argument_types import with_marked_notes
 from coord.workers.schedules.job_settings import JOB_OPTIONS, job_options_of, with_job
 from coord.workers.schedules.schedule import (
     NO_JOB,
@@ -301,9 +306,13 @@ def _convert_setting(name: str, value: Any) -> Any:
     elif value is None and name in MAPPINGS:  # a heading without entries
         value = {}
     try:
-        return from_data(to_plain(value) if name in MAPPINGS else value, _TYPES[name])
-    except (msgspec.ValidationError, TypeError) as error:
+        if name in MAPPINGS and isinstance(value, dict):
+            value = {key: to_checked_plain(entry) for key, entry in value.items()}
+        check_depth(value, DOCUMENT_DEPTH_MAX)
+        converted = from_data(value, _TYPES[name])
+    except (msgspec.ValidationError, TypeError, ValueError) as error:
         raise _setting_error(name, error) from None
+    return with_marked_notes(converted) if name == "headers" else converted
 
 
 def _build_rule(old: Schedule | None, settings: Mapping[str, Any]) -> Rule:

@@ -38,6 +38,15 @@ def test_an_empty_cluster_has_an_overview(browser: Browser) -> None:
     assert [member["name"] for member in found["members"]] == ["n1"]
 
 
+def test_a_job_from_before_the_limit_on_depth_is_listed_and_shown(browser: Browser) -> None:
+    payload: object = 1
+    for _ in range(700):
+        payload = {"a": payload}
+    (job_id,) = enqueue(browser, Job("send", {"payload": payload}))
+    assert [job["id"] for job in browser.get("/api/v1/jobs")["jobs"]] == [job_id]
+    assert "…" in str(browser.get(f"/api/v1/jobs/{job_id}"))
+
+
 def test_jobs_are_searched_page_by_page(browser: Browser) -> None:
     ids = enqueue(browser, *(Job("send", {"to": f"ann{n}"}, tags=("vip",)) for n in range(5)))
     enqueue(browser, Job("other"), queue="other")

@@ -92,6 +92,7 @@ class Shop:
         self.running: tuple[CurrentJob, ...] = ()
         self.entry: dict[str, Any] = {}  # what else it says of itself
         self.members: tuple[Member, ...] = ()
+        self.parameters: dict[str, Parameters] = {}  # of its functions; by default any
 
         def provider() -> None:
             if self.is_down:
@@ -171,7 +172,9 @@ class Shop:
         client, at = self.store.client, self.store.places
         lease = (await client.grant(ttl=60)).lease
         if self.queues is not None:
-            known = KnownFunctions(functions=dict.fromkeys(self.app.names, Parameters(extra=True)))
+            known = KnownFunctions(
+                functions=dict.fromkeys(self.app.names, Parameters(extra=True)) | self.parameters
+            )
             entry = WorkerEntry(
                 "w", "box", 1, VERSION, (), 1, jobs=self.running, functions=known.hash,
                 queue_patterns=self.queues, **self.entry,
@@ -261,6 +264,19 @@ async def no_worker_knows_the_function(shop):
     yield ()  # a deployment may bring it
     await shop.kit.advance(minutes=6)
     yield ("queue unrunnable",)
+    await shop.store.cancel(job)
+    await shop.kit.run()
+    yield ()
+
+
+@state
+async def every_worker_refuses_the_arguments(shop):
+    shop.parameters["send"] = shop.app._find("send").parameters
+    refused = Job("send", {"number": "seven"}, created_unix_ms=shop.kit.now_unix_ms, checked=True)
+    job = await shop.store.enqueue("mail", refused)
+    await shop.kit.advance(seconds=1)
+    yield ("queue unrunnable",)
+    assert "argument 'number': Expected `int`, got `str`" in str(shop.found)
     await shop.store.cancel(job)
     await shop.kit.run()
     yield ()

@@ -70,9 +70,10 @@ def test_an_error_that_the_code_names_is_no_mistake(releases: Releases, body: st
 def test_naming_the_error_elsewhere_does_not_let_it_undo(releases: Releases) -> None:
     body = PAID + "try: {}[1]\nexcept KeyError: pass\nflow.step(ship)"
     releases.deploy(body, fails("{}['zip']"), max_attempts=1)
-    assert f"coord job retry {releases.handle.id}" in releases.suspension
-    releases.deploy(body, FIXED)
-    releases.app.jobs.replay(releases.handle.id)
+    assert releases.suspension
+    releases.deploy(body, FIXED, max_attempts=1)
+    assert releases.effects == ["charged"]  # a step with one attempt is repeated only by a person
+    releases.resolve("again")
     assert (releases.handle.result(), releases.effects) == (None, ["charged", "shipped"])
 
 
@@ -159,3 +160,50 @@ def test_an_outage_that_suspends_asks_for_no_release(releases: Releases) -> None
     releases.deploy("flow.step(ship)", fails("raise ConnectionError"), undo_for=[], max_attempts=2)
     releases.kit.advance(seconds=5)
     assert f"now, run `coord job wake {releases.handle.id}`" in releases.suspension
+
+
+CONVERT = "BAD_DATA = (KeyError, ValueError)\ndef convert(): return did({}['EUR'])"
+FIXED_CONVERT = "BAD_DATA = (KeyError, ValueError)\ndef convert(): return did('converted')"
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        "try: flow.step(convert)\nexcept BAD_DATA: print('cannot convert'); raise",
+        "try: flow.step(convert)\nexcept KeyError: raise",
+        "try: int('1')\nexcept BAD_DATA: pass\n"
+        "await asyncio.gather(flow.step(convert), flow.sleep(hours=1), flow.step(int))",
+    ],
+)
+def test_a_fix_resumes_a_job_whose_handler_has_only_passed_the_error_on(releases, body):
+    releases.deploy(body, CONVERT)
+    releases.kit.advance(days=2)
+    assert "Deploy a fix, and the job continues" in releases.suspension
+    assert releases.records["0/convert#1"].attempts < 20  # the replays have become rarer
+    releases.deploy(body, FIXED_CONVERT)
+    releases.kit.advance(hours=2)
+    assert (releases.state, releases.effects) == (State.DONE, ["converted"])
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        "try: flow.step(convert)\nexcept BAD_DATA: flow.step(did, 'refunded'); raise",
+        "try: flow.step(convert)\nexcept BAD_DATA as error: kept = error\n"
+        "flow.step(did, 'refunded'); raise kept",
+    ],
+)
+def test_a_fix_does_not_resume_a_job_whose_handler_has_acted(releases, body):
+    releases.deploy(body, CONVERT)
+    releases.kit.advance(hours=1)
+    releases.deploy(body, FIXED_CONVERT)
+    assert "coord job retry" in releases.suspension
+    assert releases.effects == ["refunded"]
+
+
+def test_an_unrelated_clause_does_not_let_a_task_swallow_a_bug(releases):
+    task = "\nasync def branch(flow):\n  try: await flow.step(convert)\n  except Exception: pass"
+    body = "try: int('1')\nexcept BAD_DATA: pass\nawait asyncio.gather(branch(flow))"
+    releases.deploy(body, CONVERT + task)
+    releases.kit.advance(minutes=10)
+    assert "KeyError" in releases.suspension

@@ -2,6 +2,7 @@
 
 import dataclasses
 import sqlite3
+from collections import deque
 from contextlib import closing
 from functools import partial
 
@@ -21,15 +22,19 @@ def visible(value):
     """Return the classes, contents and given fields within a value, in a comparable form."""
     cls = type(value)
     if isinstance(value, BaseModel):
-        return cls, visible(dict(value)), sorted(value.model_fields_set)
+        return cls, visible(dict(value)), sorted(value.model_fields_set), value.__pydantic_private__
     if dataclasses.is_dataclass(cls) or attrs.has(cls) or isinstance(value, msgspec.Struct):
         names = getattr(cls, "__dataclass_fields__", cls.__match_args__)
-        return cls, [visible(getattr(value, name)) for name in names]
+        return (
+            cls,
+            [visible(getattr(value, name, None)) for name in names],
+            visible(dict(sorted(getattr(value, "__dict__", {}).items()))),
+        )
     if isinstance(value, set | frozenset):
         return isinstance(value, set), sorted(map(visible, value), key=repr)
     if isinstance(value, dict):
         return cls, [(visible(key), visible(item)) for key, item in value.items()]
-    if isinstance(value, list | tuple):
+    if isinstance(value, list | tuple | deque):
         return cls, list(map(visible, value))
     return cls, value.get_secret_value() if isinstance(value, SecretStr) else str(value)
 

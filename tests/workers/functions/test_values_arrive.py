@@ -1,27 +1,48 @@
 """A value arrives as in a direct call, however it is sent."""
 
 import enum
+import itertools
 import random
+from collections import Counter, deque
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, make_dataclass
+from dataclasses import InitVar, dataclass, field, make_dataclass
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from functools import reduce
+from ipaddress import IPv4Address, IPv6Network
 from operator import or_
 from pathlib import Path
-from typing import Annotated, Generic, Literal, NamedTuple, NewType, NotRequired, TypedDict, TypeVar
+from typing import (
+    Annotated,
+    Any,
+    Generic,
+    Literal,
+    NamedTuple,
+    NewType,
+    NotRequired,
+    TypedDict,
+    TypeVar,
+)
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
 import attrs
 import msgspec
 import pydantic
 import pytest
 from pydantic import BaseModel, Field, RootModel, SecretStr
+from pydantic_core import MISSING, core_schema
 
 from coord.workers import Compression, Encryption
 from tests.workers.functions.sending import WAYS, send_in_all_ways, visible
 
 T = TypeVar("T")
+NUMBERS = itertools.count()
+Cents = Annotated[
+    int,
+    pydantic.BeforeValidator(lambda euros: round(float(euros) * 100)),
+    pydantic.PlainSerializer(lambda cents: f"{cents / 100:.2f}"),
+]
 DAY = date(2031, 5, 4)
 MOMENT = datetime(2031, 5, 4, 9, tzinfo=UTC)
 
@@ -190,9 +211,130 @@ class Pair(NamedTuple):
     day: date
 
 
+class Search(BaseModel):
+    limit: int = Field(0, gt=0)
+    mode: Literal["fast"] = "unknown"
+    tags: list[str] = ""
+
+
+class Offer(BaseModel):
+    discount: float = 0.1
+    cents: Cents = 0
+    prices: dict[str, list[Cents]] = {}
+
+    @pydantic.field_validator("discount")
+    @classmethod
+    def from_percent(cls, percent):
+        return percent / 100
+
+
+class Mail(BaseModel):
+    attachment: pydantic.Base64Bytes | None = None
+    cover: pydantic.Base64Bytes = b""
+    body: pydantic.Json[dict[str, int]] | None = None
+    words: Annotated[list[str], pydantic.BeforeValidator(lambda text: text.split(","))] = []
+
+
+class Session(BaseModel, extra="allow"):
+    token: str = Field(exclude=True)
+    retries: int = Field(3, exclude=True)
+    data: dict[str, Any] = {}
+    _number: int = pydantic.PrivateAttr(default_factory=lambda: next(NUMBERS))
+
+
+class Swapped(BaseModel):
+    first: int | None = Field(None, alias="second")
+    second: int | None = Field(None, alias="third")
+
+
+class Point:
+    def __init__(self, x):
+        self.x = x
+
+    def __str__(self):
+        return f"<{self.x}>"
+
+    @classmethod
+    def __get_pydantic_core_schema__(cls, source, handler):
+        return core_schema.no_info_plain_validator_function(
+            lambda value: value if isinstance(value, cls) else cls(value["x"]),
+            serialization=core_schema.plain_serializer_function_ser_schema(vars),
+        )
+
+
+@dataclass
+class Host:
+    address: IPv4Address
+    raw: bytes
+
+
+class Network(BaseModel):
+    secrets: deque[SecretStr]
+    by_address: dict[IPv4Address, SecretStr]
+    host: Host
+    point: Point
+    url: pydantic.HttpUrl
+    absent: int | MISSING = MISSING
+
+
+class Positives(RootModel[list[Cents]]):
+    pass
+
+
+@dataclass
+class Charge:
+    cents: int
+    currency: InitVar[str]
+    note: str = None
+    key: int = field(init=False)
+
+    def __post_init__(self, currency):
+        self.key = next(NUMBERS)
+        self.label = f"{self.key} {currency}"
+
+
+@pydantic.dataclasses.dataclass
+class Fee:
+    cents: Cents
+
+
+@dataclass
+class Unresolved:
+    day: date
+    owner: "OnlyForTypeCheckers | None" = None  # noqa: F821
+
+
+@attrs.define
+class Account:
+    _secret: str
+    cents: int = attrs.field(converter=lambda euros: euros * 100)
+
+    def __attrs_post_init__(self):
+        self.cents += 1
+
+
+class Doubled(msgspec.Struct):
+    number: int
+
+    def __post_init__(self):
+        self.number *= 2
+
+
+class Timestamp(datetime):
+    pass
+
+
+@dataclass
+class Loose:
+    data: dict[str, Any]
+    at: datetime
+    sizes: Sequence[int]
+
+
 Answer = Accept | Decline
 Change = Opened | Closed
 NO = Decline(user="ann")
+ADDRESS = IPv4Address("10.0.0.1")
 FORCED = Forced("a", DAY)
 VALUES = {
     "model": (Accept, Accept(user="ann")),
@@ -245,6 +387,39 @@ VALUES = {
     "number beside a class with a union": (Entry | Opened | int, 7),
     "empty list of a union": (list[Change], []),
     "bytes in a union": (list[Change | bytes], [b"\xff", Closed("a")]),
+    "invalid defaults": (Search, Search()),
+    "default with a validator": (Offer, Offer()),
+    "validators": (list[Offer], [Offer(discount=5, cents="12.50", prices={"a": [1, 2]})]),
+    "decoded fields": (
+        Mail,
+        Mail(attachment=b"YWJjZA==", cover=b"YWJj", body='{"a": 1}', words="a,b"),
+    ),
+    "private and excluded": (Session, Session(token="t", data={"day": DAY, "no": NO}, more=DAY)),
+    "alias of another field": (Swapped, Swapped(second=1)),
+    "types that Pydantic dumps": (
+        Network,
+        Network(
+            secrets=["k"],
+            by_address={"10.0.0.1": "k"},
+            host=Host(ADDRESS, b"ab"),
+            point={"x": 1},
+            url="https://example.org",
+        ),
+    ),
+    "own schema": (Point, Point(1)),
+    "root model with validators": (Positives, Positives([1])),
+    "__post_init__": (Charge | None, Charge(5, "EUR")),
+    "dataclass of Pydantic": (Fee, Fee(5)),
+    "unresolved annotation": (Unresolved, Unresolved(DAY)),
+    "attrs with converter": (dict[str, Account], {"a": Account("s", 5)}),
+    "struct with __post_init__": (Doubled, Doubled(2)),
+    "open annotations": (Loose, Loose({"day": DAY}, Timestamp(2031, 1, 2), (1, 2))),
+    "subclass of datetime": (Timestamp, Timestamp(2031, 1, 2, tzinfo=UTC)),
+    "addresses": (tuple[IPv4Address, IPv6Network], (ADDRESS, IPv6Network("::/64"))),
+    "time zone": (ZoneInfo, ZoneInfo("Europe/Berlin")),
+    "deque": (deque[date], deque([DAY])),
+    "deque of a union": (deque[Change], deque([Closed("a")])),
+    "counter": (Counter[str], Counter("aab")),
 }
 QUICK_WAYS = ("argument", "durable argument", "result", "child", "stage item", "signal")
 
@@ -269,8 +444,14 @@ def test_a_value_arrives_unchanged_in_every_way(name, tmp_path, caplog):
 
 
 class Generator:
-    """Makes random annotations, each with a function that makes values for it."""
+    """Makes random annotations, each with a function that makes values for it.
 
+    Attributes:
+        runs: how often the code of the generated classes has run.
+        is_late: whether the clock has moved on, so that their deadlines have passed.
+    """
+
+    TRAPS = ("validator", "serializer", "invalid default", "deadline")
     LEAVES = (
         (int, 7), (str, "text"), (date, DAY), (datetime, MOMENT), (Decimal, Decimal("2.50")),
         (UUID, UUID(int=3)), (Level, Level.HIGH),
@@ -280,6 +461,8 @@ class Generator:
         self._random = random.Random(seed)
         self._prefix = f"Generated{seed}_"
         self._count = 0
+        self.runs = 0
+        self.is_late = False
 
     def annotation(self, depth):
         if not depth:
@@ -313,13 +496,13 @@ class Generator:
         """Return a model or a dataclass, whose values may be of a subclass."""
         fields = fields or self._fields(depth)
         hints = {name: hint for name, (hint, _) in fields.items()}
+        traps = {trap for trap in self.TRAPS if self._random.random() < 0.3}
         if self._random.random() < 0.5:
-            base = self._publish(make_dataclass(self._name(), hints.items()))
+            base = self._publish(self._dataclass(hints, traps))
             extra = [("more", int, 5)][: self._random.randrange(2)]
             child = make_dataclass(self._name(), extra, bases=(base,))
         else:
-            specs = {name: (hint, ...) for name, hint in hints.items()}
-            base = self._publish(pydantic.create_model(self._name(), flag=(bool, True), **specs))
+            base = self._publish(self._model(hints, traps))
             child = pydantic.create_model(self._name(), __base__=base)
         self._publish(child)
 
@@ -327,9 +510,37 @@ class Generator:
             values = {name: make_field() for name, (_, make_field) in fields.items()}
             if issubclass(base, BaseModel) and self._random.random() < 0.5:
                 values["flag"] = self._random.random() < 0.5
+                values["cents"] = 3
             return self._random.choice([base, base, child])(**values)
 
         return base, make
+
+    def _dataclass(self, hints, traps):
+        def post_init(instance):
+            instance.cents *= 100
+            instance.key = self._run(traps)
+
+        specs = [*hints.items(), ("cents", int, 2)]
+        specs += [("limit", int, None)] * ("invalid default" in traps)
+        namespace = {"__post_init__": post_init} if traps & {"validator", "deadline"} else {}
+        return make_dataclass(self._name(), specs, namespace=namespace)
+
+    def _model(self, hints, traps):
+        specs = {name: (hint, ...) for name, hint in hints.items()}
+        cents = int
+        if traps & {"validator", "deadline"}:
+            cents = Annotated[cents, pydantic.AfterValidator(lambda n: n * 100 + self._run(traps))]
+        if "serializer" in traps:
+            cents = Annotated[cents, pydantic.PlainSerializer(lambda n: f"{n / 100:.2f}")]
+        if "invalid default" in traps:
+            specs["limit"] = self._random.choice([(int, Field(0, gt=0)), (date, "never")])
+        return pydantic.create_model(self._name(), flag=(bool, True), cents=(cents, 2), **specs)
+
+    def _run(self, traps):
+        self.runs += 1
+        if "deadline" in traps and self.is_late:
+            raise ValueError("too late")
+        return self.runs
 
     def _name(self):
         self._count += 1
@@ -344,9 +555,14 @@ class Generator:
 
 @pytest.mark.parametrize(
     "seed",
-    [*range(4), *(pytest.param(seed, marks=pytest.mark.campaign) for seed in range(4, 300))],
+    [*range(6), *(pytest.param(seed, marks=pytest.mark.campaign) for seed in range(6, 300))],
 )
 def test_generated_values_arrive_as_in_a_direct_call(seed, tmp_path, caplog):
-    hint, make = Generator(seed).annotation(depth=3)
+    generator = Generator(seed)
+    hint, make = generator.annotation(depth=3)
+    value = make()
+    generator.runs = 0
+    generator.is_late = True
     codecs = [Compression(), Encryption({1: bytes(32)})] if seed % 2 else ()
-    assert_arrives(hint, make(), tmp_path, caplog, WAYS, codecs)
+    assert_arrives(hint, value, tmp_path, caplog, WAYS, codecs)
+    assert generator.runs == 0

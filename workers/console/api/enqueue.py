@@ -209,7 +209,9 @@ async def _build_new_job(
         _check_call_against_workers(known_functions, body.name, args)
     elif declared_options.order and not encoded_args:  # the order key follows the edited arguments
         changes.pop("order", None)
-    args = with_argument_notes(args, read_argument_notes(codecs, like))
+    notes = read_argument_notes(codecs, like)
+    args = with_argument_notes(args, notes)
+    plain_args = with_argument_notes(plain_args, notes)
     call = evolve(catalog.call(body.name, plain_args, changes | options, encoded_args), args=args)
     prepared_job = await run_without_blocking(
         codecs, partial(call.new_job, job_space.timer.now_unix_ms())

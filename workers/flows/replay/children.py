@@ -36,6 +36,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from coord.errors import CoordError
+from coord.workers.codecs.codec import StorageUnavailable
+from coord.workers.codecs.type_notes import RESULT_NOTE, unseal_note
 from coord.workers.errors import DuplicateJob, NotKept, UnknownJob
 from coord.workers.flows.digests import digest_of
 from coord.workers.flows.errors import Suspended, misuse, wait_timeout
@@ -63,8 +65,9 @@ from coord.workers.functions.classes import SCALARS
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.calls.order import order_limit
 from coord.workers.jobs.fields.encoded import is_marked
-from coord.workers.jobs.fields.type_notes import warn_of_lost_types
+from coord.workers.jobs.fields.type_notes import has_sent_objects, warn_of_lost_types
 from coord.workers.jobs.job import (
+    OBJECT_JOURNAL_FORMAT,
     JobId,
     JobOutcome,
     decode_outcome,
@@ -76,6 +79,7 @@ from coord.workers.jobs.lifecycle.durable import NOTES
 from coord.workers.jobs.operations.debounce import is_debounced
 
 CHILDREN_AT_ONCE = 1_000  # per record of their ids, and per request for their outcomes
+_OLD_WORKER = "a worker below format level 8 could replay the durable function"
 CHILDREN_BYTES_MAX = 32 * 1024 * 1024  # in one message
 _WORK = (Kind.STEP, Kind.SLEEP, Kind.SIGNAL, Kind.RESULT, Kind.FIRST, Kind.POSITION)
 
@@ -196,6 +200,9 @@ class Children:
         ]
         typed_calls = [(name, self._normalize_arguments(name, args)) for name, args in plain_calls]
         run.give(call, {"jobs": typed_calls} if typed_calls[1:] else typed_calls[0][1])
+        if any(new_job.job._type_notes for new_job in jobs):
+            # Validation may give another object at each replay, but the plain form stays the same.
+            call.hint = run.keyed(digest_of(plain_calls))
         call.former_digests = partial(legacy.enqueue_digests, stored_calls, plain_calls, run.keyed)
         return run.match(task_calls, call)
 
@@ -355,15 +362,40 @@ class Children:
                 reads_notes = self._run.mark.reads_type_notes
                 if reads_notes and any(outcome and outcome._type_note for _, _, outcome in found):
                     self._run.mark_type_note_read()
+                with_objects = {
+                    job
+                    for job, _, outcome in found
+                    if reads_notes and outcome and self._has_objects(outcome)
+                }
+                restores = bool(with_objects) and (yield from self._run.require_object_reader())
                 for job, stored, outcome in found:
                     if job not in self._outcome_names:
                         name = f"{task_calls.prefix.partition('/')[0]}/{ENDINGS}{job}"
                         self._outcome_names[job] = name
                         record = _build_outcome_record(stored, outcome, reads_notes=reads_notes)
+                        if job in with_objects and restores:
+                            record = replace(record, format=OBJECT_JOURNAL_FORMAT)
+                        elif job in with_objects and outcome:
+                            warn_of_lost_types(f"job {outcome.name}: the result", _OLD_WORKER)
                         self._run.journal.keep(name, record, is_lazy=True)
         records = self._run.journal.records
         names = self._outcome_names
         return {job: records[names[job]].ended_unix_ms for job in jobs if job in names}
+
+    def _has_objects(self, outcome: JobOutcome) -> bool:
+        """Tell whether version 0.11.0 might read another value from a job's result."""
+        try:
+            codecs = self._run.declared.codecs
+            return has_sent_objects(
+                unseal_note(codecs, outcome.name, RESULT_NOTE, outcome._type_note)
+            )
+        except StorageUnavailable:
+            return True
+
+    def restores_result(self, job: JobId) -> bool:
+        """Tell whether the run that recorded a job's outcome has restored its objects."""
+        record = self._run.journal.records.get(self._outcome_names.get(job, ""))
+        return record is None or record.format >= OBJECT_JOURNAL_FORMAT
 
     def ending(self, call: Call, job: JobId) -> JobOutcome | CoordError:
         """Return a job's recorded outcome for a call, or else a NotKept or UnknownJob error."""

@@ -185,7 +185,11 @@ class Matcher:
         call.position = record.position
         entry.owner = call
         self.reach(entry.name)
-        if record.hint != call.hint and call.kind not in TIMED and not record.is_legacy:
+        if (
+            record.hint != call.hint
+            and call.kind not in (*TIMED, Kind.ENQUEUE)
+            and not record.is_legacy
+        ):
             self.displaced[call.identity, record.hint] = entry.name
         if record.position > 0 and entry.prefix == task_calls.prefix:
             task_calls.position = record.position
@@ -286,6 +290,8 @@ def has_arguments(record: Record, call: Call) -> bool:
     if record.is_legacy:
         return legacy.has_arguments(record, call)
     if record.digest == call.digest or record.digest == call.unkeyed_digest:
+        return True
+    if call.kind is Kind.ENQUEUE and call.hint and record.hint == call.hint:
         return True
     has_parts = bool(record.parts or call.parts) and bool(record.digest and call.digest)
     return has_parts and not differing_arguments(

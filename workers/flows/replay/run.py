@@ -24,7 +24,7 @@ from coord.workers.flows.error_text import message_of
 from coord.workers.flows.errors import Cancelled, StepFailed, Suspended
 from coord.workers.flows.identity import READ, Hasher, Parts
 from coord.workers.flows.journal import Journal
-from coord.workers.flows.messages import Answer, Change, Sleep
+from coord.workers.flows.messages import Answer, Change, CheckLevel, Sleep
 from coord.workers.flows.note_codes import Topic
 from coord.workers.flows.plain_values import BadValue, encode_value
 from coord.workers.flows.reachable import import_ahead
@@ -82,7 +82,13 @@ from coord.workers.functions.context import Declaration, Link, NoRetry, Snooze, 
 from coord.workers.functions.hints import checkable
 from coord.workers.jobs.calls.checks import TIME_MS_MAX
 from coord.workers.jobs.fields.names import FLOW_GROUPS
-from coord.workers.jobs.job import JOURNAL_FORMAT, NOTED_JOURNAL_FORMAT, Attempt
+from coord.workers.jobs.fields.type_notes import SENT_OBJECTS_LEVEL
+from coord.workers.jobs.job import (
+    JOURNAL_FORMAT,
+    NOTED_JOURNAL_FORMAT,
+    OBJECT_JOURNAL_FORMAT,
+    Attempt,
+)
 from coord.workers.jobs.lifecycle.durable import Mark, mark_of
 from coord.workers.jobs.states import State
 
@@ -266,6 +272,15 @@ class Run:
     def mark_type_note_read(self) -> None:
         """Record in the journal's format that the function has read a value with a type note."""
         self.mark = replace(self.mark, format=max(self.mark.format, NOTED_JOURNAL_FORMAT))
+
+    def require_object_reader(self) -> Effects[bool]:
+        """Keep the job from workers that validate objects again; return False while one lives."""
+        if (
+            self.mark.format < OBJECT_JOURNAL_FORMAT
+            and (yield CheckLevel(SENT_OBJECTS_LEVEL)).is_reached
+        ):
+            self.mark = replace(self.mark, format=OBJECT_JOURNAL_FORMAT)
+        return self.mark.format >= OBJECT_JOURNAL_FORMAT
 
     # --- naming a call ---
 
@@ -696,7 +711,8 @@ class Run:
         advice = "Deploy a fix, and the job continues"
         if not is_mistake:  # such as an outage of a service
             advice = f"It is retried periodically. To retry it now, run `coord job wake {job}`"
-        if self.trail.records_of(error):
+        is_reopened = is_mistake and self._reopen_failed_step(error)
+        if self.trail.records_of(error) and not is_reopened:
             advice = f"After a fix, `coord job retry {job}` makes that call again"
             if child := _get_dead_job_id(error):  # a retry only reads its outcome again
                 advice = f"After a fix, use `coord job retry {child}`, then `coord job retry {job}`"
@@ -705,8 +721,40 @@ class Run:
         if handlers is not None and handlers.may_catch_unnoticed(is_mistake=is_mistake):
             advice += f". {explain_uncaught(kind_of(error))}"
         self.suspend_for_fix(line, f"{cause}{message}. {advice}", cause_of(error), cause=cause)
-        self.blame(error)
+        if not is_reopened:
+            self.blame(error)
         cast("BaseException", self.outcome.halt).__cause__ = error
+
+    def _reopen_failed_step(self, error: BaseException) -> bool:
+        """Let each replay try a step with a bug again, if no handler has acted on its failure.
+
+        The step was recorded as failed because the body might catch its error, but it has not.
+        """
+        records = self.journal.records
+        names = self.trail.records_of(error) if isinstance(error, StepFailed) else ()
+        failed = records.get(names[0]) if names else None
+        if (
+            failed is None
+            or failed.kind is not Kind.STEP
+            or UNDOING in records
+            or self.trail.cleanups_after(error, "__context__")
+        ):
+            return False
+        # Other tasks have continued regardless, but this one and those around it may have reacted.
+        for name, record in records.items():
+            prefix, separator, _ = name.rpartition("/")
+            is_later = (
+                record.order > failed.order and record.started_unix_ms >= failed.ended_unix_ms
+            )
+            is_idle = record.status is Status.ABANDONED and record.kind is not Kind.STEP
+            if separator and names[0].startswith(f"{prefix}/") and is_later and not is_idle:
+                return False
+        self.journal.keep(
+            names[0],
+            replace(failed, status=Status.WAITING, types=b"", is_mistake=False, is_fatal=False),
+        )
+        self.journal.take_back_progress()
+        return True
 
     def suspend_for_fix(
         self,

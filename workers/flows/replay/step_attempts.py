@@ -458,7 +458,8 @@ class StepAttempts:
         )
         frames = (*application_frames, *handlers.outer_frames)
         codes = (call.code, body, *(frame.f_code for frame in frames))
-        return mentions(codes, classes) or handlers.catch(classes, also_later=True)
+        # A clause elsewhere in a calling task must not let `except Exception` swallow a bug.
+        return mentions(codes, classes) or handlers.catch(classes, also_later=not is_mistake)
 
     def _is_hopeless(self, step: Step, error: Exception) -> bool:
         """Return whether an error is NoRetry, or in the step's or the job's `no_retry_for`."""

@@ -6,6 +6,7 @@ fillings                       detects different values that give the same uniqu
 owners                         the durable functions that share a job by its unique key
 headers, zones                 the headers of a job; time zones
 encoded, bad_arguments         arguments that codecs have encoded, or that do not fit
+depth                          the limit on the nesting of values
 cause_codes                    why an attempt or a job ended, independently of the message
 tracebacks, secret_patterns    the line that names an error; what to hide in it
 stage_note                     what the steward tells a job about its pipeline stage

@@ -1,32 +1,55 @@
 """The stored form of a type note: the classes and unset fields that a value's plain form loses.
 
 A note is stored next to its value, and has the checksum of that value. `functions.note_writer`
-creates notes, and `functions.note_reader` applies them.
+creates notes, and `functions.note_reader` applies them. Version 0.11.0 ignores the fields of a node
+after `unset`, and validates the value.
 """
 
 import base64
 import functools
+import hashlib
 import logging
 import zlib
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 import msgspec
+from msgspec.structs import replace
 
 from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.jobs.fields.encoded import ENCODED, ENCRYPTED
 from coord.workers.jobs.fields.headers import HEADERS_BYTES_MAX
 
+T = TypeVar("T")
 NOTE_HEADER = "coord-types."  # followed by the name of an argument
+SENT_OBJECTS_LEVEL = 8  # the format level from which every worker restores a `SentObject`
 NO_ROOM = "it is too close to the size limit"
 SETS = ("set", "frozenset")
 _HEADERS_RESERVE_BYTES = 2048  # for the headers that a run adds later
 _COMPRESS_ABOVE_BYTES = 200
 _EXPANDED_BYTES_MAX = 64 * 1024 * 1024
+_HASH_BYTES = 16
 _COMPRESSED = "z"
 _UNCOMPRESSED = "m"
 
 
-class TypeNode(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
+class SentObject(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, gc=False):
+    """Says that a value was a finished object, which must not be validated again.
+
+    Attributes:
+        digest: a hash of the fields of its class. A class with another hash validates the value.
+        state: the attributes that the plain form does not restore; see `classes.split`.
+        needs_constructor: whether it has an attribute that cannot be stored, such as a lock.
+        unset: the unset fields of a model that are only in `state`.
+    """
+
+    digest: int
+    state: dict[str, tuple[Any, Any]] = {}
+    needs_constructor: bool = False
+    unset: tuple[str, ...] = ()
+
+
+class TypeNode(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, gc=False):
     """The class of a value, and the nodes of those of its parts that need one.
 
     Attributes:
@@ -34,11 +57,18 @@ class TypeNode(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True)
         parts: for an object, the nodes by field. For a container, a node or None for each item;
             a dict alternates keys and values. Sets and dicts are in `canonical_order`.
         unset: the fields of a Pydantic model that were not given.
+        sent: for an object that validation could refuse or change, how to restore it instead.
+        is_implied: whether the annotation alone gives this class.
+        value_hash: in the root of a tree with `sent` objects, a hash of the plain form. Unlike with
+            the checksum, nobody can edit the value so that it keeps this hash.
     """
 
     name: str
     parts: "list[TypeNode | None] | dict[str, TypeNode] | None" = None
     unset: tuple[str, ...] = ()
+    sent: SentObject | None = None
+    is_implied: bool = False
+    value_hash: bytes = b""
 
 
 class NotedValue(NamedTuple):
@@ -68,6 +98,18 @@ def notes_of(args: Mapping[str, object]) -> Mapping[str, str]:
     return args.notes if isinstance(args, NotedArguments) else {}
 
 
+class _Root(msgspec.Struct, array_like=True):
+    """A `TypeNode` whose parts stay encoded."""
+
+    name: str
+    parts: msgspec.Raw = msgspec.Raw()
+    unset: msgspec.Raw = msgspec.Raw()
+    sent: msgspec.Raw = msgspec.Raw()
+    is_implied: bool = False
+    value_hash: bytes = b""
+
+
+_root_decoder = msgspec.msgpack.Decoder(tuple[int, _Root])
 _pack = msgspec.msgpack.Encoder().encode
 _decoder = msgspec.msgpack.Decoder(tuple[int, TypeNode])
 # The first ignores the order of keys. The others handle keys that are not text, and huge integers.
@@ -82,7 +124,25 @@ def encode_note(root: TypeNode | None, plain: object) -> str:
     """Return the note for a value in plain form; "" if it needs none."""
     if root is None:
         return ""
-    packed = _pack((checksum_of(plain), root))
+    encoded = _encode_canonically(plain)
+    if _has_sent_nodes(root):
+        root = replace(root, value_hash=_hash(encoded))
+    return _pack_note(zlib.crc32(encoded), root)
+
+
+def _has_sent_nodes(node: TypeNode) -> bool:
+    if node.sent or not node.parts:
+        return node.sent is not None
+    parts = node.parts.values() if isinstance(node.parts, dict) else node.parts
+    return any(_has_sent_nodes(part) for part in parts if part and (part.sent or part.parts))
+
+
+def _hash(encoded: bytes) -> bytes:
+    return hashlib.sha256(encoded).digest()[:_HASH_BYTES]
+
+
+def _pack_note(checksum: int, root: TypeNode) -> str:
+    packed = _pack((checksum, root))
     if len(packed) > _COMPRESS_ABOVE_BYTES:
         return _COMPRESSED + base64.b64encode(zlib.compress(packed)).decode()
     return _UNCOMPRESSED + base64.b64encode(packed).decode()
@@ -90,20 +150,58 @@ def encode_note(root: TypeNode | None, plain: object) -> str:
 
 def decode_note(note: str) -> tuple[int, TypeNode] | None:
     """Return the checksum and the root of a note; None if it is empty, encrypted or damaged."""
+    return _decode(note, _decoder)
+
+
+def _decode(note: str, decoder: msgspec.msgpack.Decoder[T]) -> T | None:
     if not note.startswith((_COMPRESSED, _UNCOMPRESSED)):
         return None
     try:
         packed = base64.b64decode(note[1:])
         if note.startswith(_COMPRESSED):
             packed = zlib.decompressobj().decompress(packed, _EXPANDED_BYTES_MAX)
-        return _decoder.decode(packed)
+        return decoder.decode(packed)
     except (ValueError, zlib.error, *UNREADABLE):
         return None
 
 
-def checksum_of(plain: object) -> int:
-    """Return a checksum of a plain value that stays the same when the value is stored and read."""
-    return zlib.crc32(_encode_canonically(plain))
+def describes(decoded: tuple[int, TypeNode], plain: object) -> bool:
+    """Tell whether a decoded note was written for this value, even if it was stored meanwhile."""
+    checksum, root = decoded
+    encoded = _encode_canonically(plain)
+    return checksum == zlib.crc32(encoded) and (
+        not root.value_hash or root.value_hash == _hash(encoded)
+    )
+
+
+def has_sent_objects(note: str) -> bool:
+    """Tell whether a note lets some part of its value skip validation."""
+    decoded = _decode(note, _root_decoder)
+    return bool(decoded and decoded[1].value_hash)
+
+
+def without_sent_objects(note: str) -> str:
+    """Return a note with only the classes and unset fields, so that its value is validated."""
+    decoded = decode_note(note)
+    if decoded is None or not decoded[1].value_hash:
+        return note
+    root = _keep_classes(decoded[1], with_modules=True)
+    return _pack_note(decoded[0], root) if root else ""
+
+
+def as_input_note(stored: str) -> str:
+    """Return what may remain of a note that came as input, such as in an exported schedule."""
+    if encoded := ENCODED.fullmatch(stored):  # only encryption shows that a program has written it
+        return stored if ENCRYPTED in encoded[1] else ""
+    return without_sent_objects(stored)
+
+
+def as_input_headers(headers: Mapping[str, str]) -> dict[str, str]:
+    """Return headers whose notes have passed `as_input_note`."""
+    notes = {name: as_input_note(note) for name, note in notes_in_headers(headers).items()}
+    return without_notes(headers) | {
+        NOTE_HEADER + name: note for name, note in notes.items() if note
+    }
 
 
 def canonical_order(plain_items: Sequence[object]) -> list[int]:
@@ -134,13 +232,19 @@ def add_note_headers(
     for argument, note in notes.items():
         name = NOTE_HEADER + argument
         extended[name] = note
-        if sum(len(text.encode()) for pair in extended.items() for text in pair) > free_bytes:
-            del extended[name]
+        if _count_bytes(extended) > free_bytes:
+            extended[name] = without_sent_objects(note)
+            if not extended[name] or _count_bytes(extended) > free_bytes:
+                del extended[name]
             warn_of_lost_types(
                 f"job {function}: argument {argument!r}",
                 "it has too many different objects for a schedule or a pipeline",
             )
     return extended
+
+
+def _count_bytes(headers: Mapping[str, str]) -> int:
+    return sum(len(text.encode()) for pair in headers.items() for text in pair)
 
 
 def notes_in_headers(headers: Mapping[str, str]) -> dict[str, str]:
@@ -154,32 +258,41 @@ def notes_in_headers(headers: Mapping[str, str]) -> dict[str, str]:
 
 def without_notes(headers: Mapping[str, str]) -> dict[str, str]:
     """Return the headers that are not notes."""
-    return {name: text for name, text in headers.items() if not name.startswith(NOTE_HEADER)}
+    return {name: text for name, text in headers.items() if not str(name).startswith(NOTE_HEADER)}
 
 
 def comparable_notes(notes: Mapping[str, str]) -> dict[str, object]:
-    """Return notes in a form that stays equal when a class moves to another module."""
+    """Return the classes in notes, in a form that stays equal when a class moves."""
     forms: dict[str, object] = {}
     for name, note in notes.items():
         decoded = decode_note(note)
-        forms[name] = _strip_modules(decoded[1]) if decoded else note
+        if form := _keep_classes(decoded[1], with_modules=False) if decoded else note:
+            forms[name] = form
     return forms
 
 
-def _strip_modules(node: TypeNode | None) -> TypeNode | None:
+def _keep_classes(node: TypeNode | None, *, with_modules: bool) -> TypeNode | None:
+    """Return a tree without its sent objects, and without the nodes that only these need."""
     if node is None:
         return None
-    parts = node.parts
-    if isinstance(parts, dict):
-        parts = {name: _strip_modules(part) or part for name, part in parts.items()}
-    elif parts:
-        parts = list(map(_strip_modules, parts))
-    return TypeNode(node.name.partition(":")[2] or node.name, parts, node.unset)
+    keep = functools.partial(_keep_classes, with_modules=with_modules)
+    parts: list[TypeNode | None] | dict[str, TypeNode] | None
+    if isinstance(node.parts, dict):
+        parts = {name: kept for name, part in node.parts.items() if (kept := keep(part))} or None
+    else:
+        items = list(map(keep, node.parts or ()))
+        parts = items if any(items) else None
+    if node.is_implied and not (parts or node.unset):
+        return None
+    name = node.name if with_modules else node.name.partition(":")[2] or node.name
+    return TypeNode(name, parts, node.unset)
 
 
 @functools.lru_cache(1024)
 def warn_of_lost_types(subject: str, reason: str) -> None:
     """Log, once per process, that a value is restored from its annotation alone."""
     logging.getLogger("coord.workers").warning(
-        "%s may not keep its class or its unset fields, because %s", subject, reason
+        "%s may not keep its class or its unset fields, and is validated again, because %s",
+        subject,
+        reason,
     )

@@ -19,7 +19,7 @@ from coord.workers.jobs.fields.names import FLOW_GROUPS, check_name
 from coord.workers.jobs.job import (
     FLOW,
     FLOW_FORMAT,
-    NOTED_JOURNAL_FORMAT,
+    OBJECT_JOURNAL_FORMAT,
     Job,
     JobId,
     JobOutcome,
@@ -81,7 +81,7 @@ def mark_of(job: Job, version: int = 1) -> Mark:
 
 
 def _journal_format_of(job: Job) -> int:
-    formats = range(NOTED_JOURNAL_FORMAT, 1, -1)
+    formats = range(OBJECT_JOURNAL_FORMAT, 1, -1)
     return next((number for number in formats if f"{FLOW_FORMAT}{number}" in job.args), 1)
 
 

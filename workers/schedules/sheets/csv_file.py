@@ -19,6 +19,7 @@ from coord.workers.functions.catalog import guess
 
 Separator: TypeAlias = Literal[",", ";"]
 ROWS_MAX = 50_000  # as many as one action takes
+COLUMNS_MAX = 256
 TITLE_ROWS_MAX = 50
 _FORMULA = r"[=+\-@\uff1d\uff0b\uff0d\uff20]"  # with the full-width forms
 _NO_TEXT = re.compile(
@@ -42,7 +43,7 @@ def read_table(text: str) -> Table:
     """Return the table that begins at the first row with the heading "name", without empty rows.
 
     Raises:
-        Misuse: there is no such row, a quotation mark is not closed, or the table is too long.
+        Misuse: there is no such row, a quotation mark is not closed, or the table is too large.
     """
     headers = [header for separator in ",;\t|" if (header := _find_header(text, separator))]
     if not headers:
@@ -52,15 +53,21 @@ def read_table(text: str) -> Table:
     number = 0
     try:
         for number, row in enumerate(_parse_rows(text, separator), 1):
+            if any(row[COLUMNS_MAX:]):
+                raise _invalid_option_error(
+                    f"row {number} has over {COLUMNS_MAX} columns; delete the unused ones"
+                )
             if number > header_number and any(row) and row != headings:
-                rows[number] = row
+                rows[number] = row[:COLUMNS_MAX]
             if len(rows) > ROWS_MAX:
                 raise _invalid_option_error(f"the file has more than {ROWS_MAX:,} rows; split it")
     except csv.Error as error:
-        raise _invalid_option_error(
-            f"row {number + 1}: its quotation marks do not match ({error})"
-        ) from None
-    return Table(headings, rows, separator)
+        problem = f"its quotation marks do not match ({error})"
+        if "field limit" in str(error):  # the module has no other way to tell
+            limit = csv.field_size_limit()
+            problem = f"a cell has over {limit:,} characters, or lacks its closing quotation mark"
+        raise _invalid_option_error(f"row {number + 1}: {problem}") from None
+    return Table(headings[:COLUMNS_MAX], rows, separator)
 
 
 def write_table(

@@ -35,6 +35,7 @@ from coord.durations import exact_text
 from coord.errors import ErrorCode, Misuse
 from coord.workers.schedules.sheets.cells import NumberCell, date_order
 from coord.workers.schedules.sheets.csv_file import (
+    COLUMNS_MAX,
     ROWS_MAX,
     TITLE_ROWS_MAX,
     Table,
@@ -42,7 +43,6 @@ from coord.workers.schedules.sheets.csv_file import (
 from coord.workers.schedules.sheets.headings import is_notes
 
 UNPACKED_BYTES_MAX = 64 * 1024 * 1024
-COLUMNS_MAX = 256
 CELLS_MAX = ROWS_MAX * COLUMNS_MAX  # including empty cells that only have a format
 _EXCEL_ROWS_MAX = 1_048_576
 _ROWS_PER_TURN = 200

@@ -22,6 +22,11 @@ from coord.cli.jobs.parts.data_lines import DataPath, line_of_fault
 from coord.cli.jobs.parts.yaml_text import parse_yaml, yaml_text
 from coord.errors import ErrorCode, Misuse
 from coord.process.text_files import STDIN, read_text_file, read_text_input
+from coord.workers.jobs.fields.depth import (
+    DOCUMENT_DEPTH_MAX,
+    TOO_DEEP,
+    check_depth,
+)
 from coord.workers.reconcile.merge import same
 
 BYTES_MAX = 256 * 1024 * 1024
@@ -154,9 +159,11 @@ def _parse(text: str, source: str, form: str) -> object:
 def _load(text: str, form: str) -> object:
     parse: Callable[[str], object] = {"JSON": _json, "YAML": parse_yaml, "TOML": _toml}[form]
     try:
-        return parse(text)
+        data = parse(text)
     except RecursionError:
-        raise ValueError("lists or objects are nested too deeply") from None
+        raise ValueError(TOO_DEEP) from None
+    check_depth(data, DOCUMENT_DEPTH_MAX)
+    return data
 
 
 def _looks_like(text: str) -> str:

@@ -120,6 +120,10 @@ def test_a_file_means_the_same_however_a_spreadsheet_has_saved_it(kit, encoding,
         (b"name,titel\n", "write title"),
         (b"name,time,Time\n", "twice"),
         (b'name,title\na,"open\nb,c\n', "row 2: its quotation marks"),
+        pytest.param(
+            b"name,title\na," + b"x" * 140_000, "row 2: a cell has over 131,072", id="cell"
+        ),
+        pytest.param(b"name" + b",x" * 100_000, "row 1 has over 256 columns", id="columns"),
         ("name,title\na,Привет мир\n".encode("cp1251"), "name its encoding"),
         ("name,title\na,Grüße für dich\n".encode("mac_roman"), "name its encoding"),
         ("name,title\na,歡迎光臨本店優惠活動\n".encode("big5"), "name its encoding"),

@@ -1,0 +1,96 @@
+"""Objects that validation would change go from the previous release to this one, and back."""
+
+import pytest
+
+from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL
+from simulation.chaos.node_fleet import NodeFleet
+from tests.releases.shop_site import ROOT, ShopSite
+
+pytestmark = [pytest.mark.integration, pytest.mark.campaign, pytest.mark.timeout(600)]
+
+SHOP = """
+import json, sys
+from typing import Annotated
+from pydantic import AfterValidator, BaseModel
+from coord.workers import App, Flow
+
+app = App()
+
+class Price(BaseModel):
+    cents: Annotated[int, AfterValidator(lambda euros: euros * 100)]
+
+def record(line: str) -> None:
+    with open("effects", "a") as effects:
+        effects.write(line + "\\n")
+
+@app.job
+def quote() -> Price:
+    return Price(cents=1)
+
+@app.job
+def bill(name: str, price: Price) -> None:
+    record(f"{name} {price.cents}")
+
+@app.job(undo_for=[])
+def order(flow: Flow, name: str, price: Price) -> None:
+    cents = [price.cents, quote.enqueue().result().cents]
+    bill.enqueue(f"{name}-child", price).result()
+    for stage in range(3):
+        cents.append(flow.wait("next", Price).cents)
+        flow.step(record, f"{name} {stage} {cents}")
+        flow.set_state("stage", stage)
+
+if __name__ == "__main__":
+    action, *words = sys.argv[1].split()
+    if action == "start":
+        job = bill if words[0].startswith("bill") else order
+        print(json.dumps(job.enqueue(words[0], Price(cents=1)).id))
+        sys.exit()
+    for handle in map(app.handle, words):
+        if action == "await":
+            handle.result(timeout=120)
+        else:
+            handle.signal("next", Price(cents=1))
+            handle.wait_for_state("stage", until=int(action), timeout=120)
+    print("null")
+"""
+
+
+def test_waiting_work_goes_to_this_release_and_back(previous_release, tmp_path):
+    fleet = NodeFleet(tmp_path)
+    try:
+        fleet.found("n1")
+        site = ShopSite(tmp_path, fleet.endpoints())
+        (tmp_path / "shop.py").write_text(SHOP)
+        with site.worker(previous_release, "old"):
+            begun_old = site.shop(ROOT, "start begun-old")
+            site.shop(ROOT, f"0 {begun_old}")
+        stored_old = site.shop(previous_release, "start bill-stored-old")
+        with site.worker(ROOT, "new", "--format-level", str(OLDEST_LEVEL)):
+            begun_new = site.shop(ROOT, "start begun-new")
+            site.shop(ROOT, f"0 {begun_new}")
+            site.shop(ROOT, f"1 {begun_old}")
+            site.shop(ROOT, f"await {stored_old}")
+        stored_new = site.shop(ROOT, "start bill-stored-new")
+        with site.worker(previous_release, "old"):
+            site.shop(ROOT, f"1 {begun_new}")
+            site.shop(ROOT, f"await {stored_new}")
+        with site.worker(ROOT, "new"):
+            site.shop(ROOT, f"2 {begun_old} {begun_new}")
+    finally:
+        fleet.end()
+
+    # A price arrives as 100 cents, or as 10,000 where the previous release has read it first. The
+    # result of a child is read in that way while that release may replay the function.
+    assert sorted(site.effects()) == [
+        "begun-new 0 [100, 10000, 100]",
+        "begun-new 1 [100, 10000, 100, 10000]",
+        "begun-new 2 [100, 10000, 100, 10000, 100]",
+        "begun-new-child 100",
+        "begun-old 0 [10000, 10000, 10000]",
+        "begun-old 1 [10000, 10000, 10000, 100]",
+        "begun-old 2 [10000, 10000, 10000, 100, 100]",
+        "begun-old-child 1000000",
+        "bill-stored-new 10000",
+        "bill-stored-old 10000",
+    ]
