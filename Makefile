@@ -319,7 +319,7 @@ proto: $(VENV)/.stamp ## generate the etcd gateway's messages from the .proto fi
 manifests: ## update the plain manifests for Kubernetes from the chart; needs helm
 	cp deploy/prometheus/coord-alerts.yml $(CHART)/files/
 	cd coord/server_setup/units && for unit in *; do cp "../../../deploy/systemd/$$unit" .; done
-	helm template coord $(CHART) --namespace coord --skip-tests > $(CHART)/../manifests.yaml
+	helm template coord $(CHART) --namespace coord --skip-tests --set allowOpen=true > $(CHART)/../manifests.yaml
 
 lock: ## update requirements-dev.lock to the newest versions
 	@.ci/lock

@@ -105,6 +105,10 @@ class NodeConfig:
     unpacked_keys: int = limits.UNPACKED_KEYS
     memory_bytes: int = 0
     """The memory that this member may take; 0: what the system allows."""
+    listen_etcd: str = ""
+    """HOST:PORT of the gateway that runs alongside this member; "" for none."""
+    allow_open: bool = False
+    """Serve beyond this machine even if neither a login nor a certificate is required."""
     unsafe_no_fsync: bool = False
     """For development: acknowledge writes before they are on the disk."""
     feature_level: int = 0

@@ -80,7 +80,7 @@ class Coord(System):
             *(sys.executable, "-m", "coord.cli", "serve", "--name", f"n{host}"),
             *("--data-dir", data_dir, "--initial-cluster", self._first_members("tcp")),
             *("--listen-peer", f"tcp://{address(host)}:{PEER_PORT}"),
-            *("--listen-client", self._endpoints[host]),
+            *("--listen-client", self._endpoints[host], "--allow-open"),
         ]
 
     def put(self, key: str, value: bytes) -> None:

@@ -185,7 +185,8 @@ class Drills:
 
     def helm(self, words: str, **changes: Any) -> str:
         """Install or upgrade; if that succeeds, these values stay."""
-        text = json.dumps(self.values | changes)
+        is_open = {"allowOpen": True} if self.chart == CHART else {}  # unknown to earlier charts
+        text = json.dumps(self.values | changes | is_open)
         output = run(f"helm {words} coord", str(self.chart), "--values=-", text=text)
         self.values |= changes
         return output

@@ -248,6 +248,14 @@ class Node:
         return self.leader != 0 and self._group.directory.spared_by == self.leader
 
     @property
+    def knows_users(self) -> bool:
+        """Whether `wants_log_ins` is certain: no entry that this node lacks may enable logins."""
+        is_behind = (
+            self._connections.guard.is_in_doubt or self.applied_index < self.core.missed_index
+        )
+        return self.wants_log_ins or not is_behind
+
+    @property
     def wants_log_ins(self) -> bool:
         """Whether users have to log in, as far as this node has applied."""
         return self._connections.guard.policy.is_on

@@ -137,7 +137,7 @@ class JoinRequest(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=10
     seed: str = ""
     """Digest of the data with which it would start a cluster; see Origin."""
     start_revision: int = 0
-    """The lowest revision at which that cluster may start; 0: the one in the data."""
+    """The lowest revision at which that cluster may start; 0: the one in the data, or else 1."""
     level: int = 0
     """The sender's FEATURE_LEVEL."""
 

@@ -141,8 +141,8 @@ def serve(
     Raises:
         TransportError: an address is in use or invalid.
         Corruption: the data folder is damaged; the message says where, and what helps.
-        Misuse: the data folder cannot be written or belongs to another member, or the cluster
-            refuses this one; the message says what to do.
+        Misuse: the data folder cannot be written or belongs to another member, the cluster
+            refuses this one, or a port is open without login; the message says what to do.
         Unavailable: another process uses the data folder, or its disk is full.
     """
     assert __debug__, "coord relies on its assertions; do not run it under python -O"
@@ -186,6 +186,7 @@ class _Process:
         self._round_trips = RoundTrips()
         self._failure: BaseException | None = None  # the first one of the storage
         self._is_store_whole = True
+        self._refusal = ""  # why this member must not serve with its settings
         # The folder before the ports: for a second start of a member, its error says more.
         try:
             self._disk = RealDisk(str(config.data_dir), syncs=not config.unsafe_no_fsync)
@@ -238,8 +239,8 @@ class _Process:
             if self._failure is not None:
                 self._end_failed(node, self._failure)
         self._report("stopped", {"applied_index": node.applied_index})
-        if node.departure:
-            raise Misuse(node.departure, ErrorCode.INVALID_OPTION)
+        if reason := node.departure or self._refusal:
+            raise Misuse(reason, ErrorCode.INVALID_OPTION)
         return 0
 
     # --- starting ---------------------------------------------------------------------------
@@ -259,6 +260,7 @@ class _Process:
             is_observer=config.learner,
             listen_ms=0.0 if is_quick else _LISTEN_MS,
             unix_ms=unix_ms(),
+            starts_from_clock=not config.at_once,
         )
         origin = self._folder.origin
         bootstrap = Bootstrap(newcomer, origin, transport.peers, clock, self._draw, self._report)
@@ -352,9 +354,13 @@ class _Process:
             if on_ready is not None and node.leader:
                 on_ready()
                 on_ready = None
-            if not is_checked and node.is_current:
+            if not is_checked and node.is_current and node.knows_users:
                 is_checked = True
-                if warning := (with_users if node.wants_log_ins else without_users)(self._config):
+                warning = (with_users if node.wants_log_ins else without_users)(self._config)
+                if warning and not (node.wants_log_ins or self._config.allow_open):
+                    self._refusal = warning
+                    return
+                if warning:
                     self._log.warning(warning)
 
     def _wait(self, until_ms: float, spin_until_ms: float) -> None:

@@ -49,7 +49,7 @@ class Origin(msgspec.Struct, frozen=True, array_like=True):
     lineage: int = 0
     """The previous cluster id used by clients, after a restore; 0: none."""
     start_revision: int = 0
-    """The first revision of a restored cluster, or before it exists the lowest; 0: the seed's."""
+    """The first revision of the cluster, or before it exists the lowest; 0: the seed's, or 1."""
 
 
 _decoder = msgspec.msgpack.Decoder(Origin)

@@ -311,7 +311,7 @@ metadata:
     app.kubernetes.io/version: 0.12.0
     helm.sh/chart: coord-0.12.0
   annotations:
-    coord/pod-checksum: "8dbd7a3bef43f92cb22627ca94155270edf145cbe883492da44f5ac964cdb49b"
+    coord/pod-checksum: "133da1e47c94048abb0f375b9809f7f54c181947ea8c9b61544166be3e1f1c70"
 spec:
   serviceName: coord-members
   replicas: 3
@@ -385,6 +385,8 @@ spec:
             - {name: COORD_SERVE_DATA_DIR, value: /var/lib/coord/data}
             - {name: COORD_SERVE_LISTEN_PEER, value: "tcp://*:7411"}
             - {name: COORD_SERVE_LISTEN_CLIENT, value: "tcp://*:7412"}
+            # A new cluster has no users until it runs. guards.yaml refuses to install one that would stay open.
+            - {name: COORD_SERVE_ALLOW_OPEN, value: "true"}
             - {name: COORD_SERVE_LISTEN_HTTP, value: "http://*:7414"}
             - {name: COORD_SERVE_ADVERTISE_PEER, value: "tcp://$(COORD_SERVE_NAME).coord-members.coord.svc:7411"}
             - {name: COORD_SERVE_ADVERTISE_CLIENT, value: "tcp://$(COORD_SERVE_NAME).coord-members.coord.svc:7412"}

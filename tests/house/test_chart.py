@@ -66,7 +66,11 @@ needs_helm = pytest.mark.skipif(not shutil.which("helm"), reason="needs helm")
 def helm(words, values, chart=CHART):
     command = ["helm", *words.split(), str(chart), "--namespace=coord", "--values=-"]
     return subprocess.run(
-        command, input=json.dumps(values), capture_output=True, text=True, check=False
+        command,
+        input=json.dumps({"allowOpen": True} | values),
+        capture_output=True,
+        text=True,
+        check=False,
     )
 
 
@@ -242,7 +246,9 @@ def test_as_a_subchart_with_extra_objects(tmp_path):
     shop = {"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": [needed]}
     (tmp_path / "Chart.yaml").write_text(json.dumps(shop))
     extra = {"kind": "ServiceAccount", "metadata": {"name": "{{ .Release.Name }}"}}
-    objects = rendered({"coord": ON | {"extraObjects": [extra]}}, "shop", tmp_path)
+    objects = rendered(
+        {"coord": ON | {"extraObjects": [extra], "allowOpen": True}}, "shop", tmp_path
+    )
     assert only("ServiceAccount", objects)["metadata"]["name"] == "shop"
 
 
@@ -441,3 +447,12 @@ def test_the_network_policy_admits_the_autoscaler_to_the_steward():
     values = {"users": USERS, "networkPolicy": {"clients": [keda]}}
     assert read_sources(values | SCALED) == [keda]
     assert read_sources(values | {"workers": {"mail": MAIL}}) == []
+
+
+@needs_helm
+def test_a_new_release_is_open_only_on_request():
+    closed = {"allowOpen": False}
+    assert "set users.enabled, or allowOpen" in helm("template coord", closed).stderr
+    assert helm("template coord --is-upgrade", closed).returncode == 0
+    for protected in ({"users": USERS}, {"tls": ON}):
+        assert helm("template coord", closed | protected).returncode == 0

@@ -342,8 +342,7 @@ class Producer(AppBase):
 
         Job IDs are predictable, and a handle can read the job's arguments, result and log. Never
         pass an ID that a visitor has sent. Keep the ID in a database row that has an owner, and use
-        `app.progress` for a status page. A new store repeats the job IDs of a lost one, so prefer
-        to keep the ID from `outbox.add`, which is random.
+        `app.progress` for a status page.
 
         You can also pass the ID of an outbox row or of a Django task. If the relay has not enqueued
         that row yet, this call waits for up to 3 s.
@@ -363,8 +362,7 @@ class Producer(AppBase):
 
         Job IDs are predictable, and a handle can read the job's arguments, result and log. Never
         pass an ID that a visitor has sent. Keep the ID in a database row that has an owner, and use
-        `app.progress` for a status page. A new store repeats the job IDs of a lost one, so prefer
-        to keep the ID from `outbox.add`, which is random.
+        `app.progress` for a status page.
 
         You can also pass the ID of an outbox row or of a Django task. If the relay has not enqueued
         that row yet, this call waits for up to 3 s.

@@ -39,6 +39,11 @@ _ASK_MS = 1_500.0  # time to find a client port at an address given to --join
 )
 @click.option("--listen-client", required=True, help="Listen address for clients: tcp://host:port")
 @click.option(
+    "--allow-open",
+    is_flag=True,
+    help="Listen beyond this machine even if neither a login nor a certificate is required.",
+)
+@click.option(
     "--listen-http",
     help="Address for health checks and metrics: http://host:port, or https:// to use "
     "--cert-file. Default: none.",
@@ -83,7 +88,7 @@ _ASK_MS = 1_500.0  # time to find a client port at an address given to --join
     "--at-once",
     is_flag=True,
     hidden=True,
-    help="Create the cluster without looking for other members.",
+    help="Create a throwaway cluster: look for no other members, and start at revision 1.",
 )
 @click.option("--parent-pid", type=int, hidden=True, help="Exit when this process has ended.")
 @tls_options
@@ -92,7 +97,6 @@ def serve(
     initial_cluster: str | None,
     join: str | None,
     parent_pid: int | None,
-    listen_etcd: str | None,
     member_urls: tuple[str, ...],
     **options: Any,
 ) -> int:
@@ -127,7 +131,7 @@ def serve(
         _refuse_misspelt_name(config, members)
     if typed:
         config = attrs.evolve(config, join=_members_at(typed, config))
-    with gateway_beside(config, listen_etcd, member_urls) as etcd_urls:
+    with gateway_beside(config, options["listen_etcd"], member_urls) as etcd_urls:
         code = _run(config, etcd_urls)
     end_if_unread(code)
     return code

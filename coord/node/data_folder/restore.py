@@ -14,7 +14,8 @@ from coord.node.data_folder.startup import identity_of
 from coord.protocol.limits import MIB
 from coord.raft.messages import HardState, Membership, SnapshotMeta, Write
 from coord.store.loading.conversion import as_incremental
-from coord.store.snapshots.restart import renumbered
+from coord.store.snapshots.restart import renumbered, restarted
+from coord.store.state_machine import Store
 from coord.wal.disk import LOCK_NAME, Disk, RealDisk
 from coord.wal.interfaces import SnapshotSaved
 from coord.wal.items import SnapshotMark
@@ -101,8 +102,9 @@ def write_seed(
 
 
 def begin_log(disk: Disk, origin: Origin, settings: LogSettings | None = None) -> None:
-    """Create the log of a new member that starts with a restored snapshot.
+    """Create the log of a new member that starts with a snapshot; do nothing for any other.
 
+    The snapshot is a restored one, or an empty one at the first revision of the cluster.
     Remains of an earlier attempt are removed, because no other member knows of them.
 
     Args:
@@ -114,26 +116,37 @@ def begin_log(disk: Disk, origin: Origin, settings: LogSettings | None = None) -
         Corruption: the snapshot is damaged.
         OSError: the disk failed.
     """
-    if not origin.seed:
-        return
+    if origin.seed:
+        with contextlib.closing(disk.open(SEED_NAME)) as seed:
+            index = read_head(seed).meta.index
+            chunks = read_chunks(seed)
+            if origin.start_revision:
+                # Ids of leases come from the index. If it went on from the backup, programs that
+                # still run would renew the leases of others, and believe that they hold their
+                # locks.
+                index = _INDEX_SPREAD + origin.cluster % _INDEX_SPREAD
+                chunks = renumbered(chunks, origin.start_revision, index)
+            if seed.size_bytes > _PLAIN_BYTES_MAX:
+                chunks = as_incremental(chunks, disk.token())
+            _write_first_snapshot(disk, origin, settings, chunks, index)
+    elif origin.is_founder and origin.start_revision:
+        chunks = renumbered(restarted(Store().snapshot()), origin.start_revision, 1)
+        _write_first_snapshot(disk, origin, settings, chunks, 1)
+
+
+def _write_first_snapshot(
+    disk: Disk, origin: Origin, settings: LogSettings | None, chunks: Iterable[bytes], index: int
+) -> None:
+    """Replace the log of a folder with one that begins with a snapshot at `index`."""
     for name in disk.list():
         if is_log_file(name):
             disk.remove(name)
     voters = tuple(sorted(member.node for member in origin.members if member.node))
     wal = Wal.open(disk, identity_of(origin), settings)
-    seed = disk.open(SEED_NAME)
     try:
-        index = read_head(seed).meta.index
-        chunks = read_chunks(seed)
-        if origin.start_revision:
-            # Ids of leases come from the index. If it went on from the backup, programs that still
-            # run would renew the leases of others, and believe that they hold their locks.
-            index = _INDEX_SPREAD + origin.cluster % _INDEX_SPREAD
-            chunks = renumbered(chunks, origin.start_revision, index)
         meta = SnapshotMeta(index, _TERM, Membership(voters, directory=origin.members))
         wal.log.append([Write(ticket=1, hard_state=HardState(_TERM, 0, 0), entries=())])
-        is_large = seed.size_bytes > _PLAIN_BYTES_MAX
-        for chunk in as_incremental(chunks, disk.token()) if is_large else chunks:
+        for chunk in chunks:
             wal.snapshot_files.save_chunk(meta, chunk, last=False)
         mark = wal.snapshot_files.save_chunk(meta, b"", last=True)
         if not isinstance(mark, SnapshotMark):
@@ -142,7 +155,6 @@ def begin_log(disk: Disk, origin: Origin, settings: LogSettings | None = None) -
         release = put_mark(wal, job)
         wal.release(release.mark, release.obsolete)
     finally:
-        seed.close()
         wal.log.close()
         wal.snapshot_files.close()
 

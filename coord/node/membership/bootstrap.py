@@ -69,6 +69,10 @@ class JoinOptions:
     """
     unix_ms: int = 0
     """The wall clock at its start, for the first revision of a restored cluster."""
+    starts_from_clock: bool = False
+    """Whether an empty cluster takes its first revision from the clock too, instead of 1. Job IDs
+    contain revisions, so it then repeats none of a cluster that was lost.
+    """
 
 
 class Bootstrap:
@@ -107,8 +111,9 @@ class Bootstrap:
         self._me = newcomer
         self._drawn = origin
         # Another cluster may have run since the folder was restored.
-        self._lowest_revision = origin.start_revision and max(
-            origin.start_revision, clock_revision(newcomer.unix_ms)
+        uses_clock = origin.start_revision if origin.seed else newcomer.starts_from_clock
+        self._lowest_revision = (
+            max(origin.start_revision, clock_revision(newcomer.unix_ms)) if uses_clock else 0
         )
         self._peers = peers
         self._clock = clock
@@ -287,9 +292,9 @@ class Bootstrap:
         in_order = tuple(sorted(members, key=lambda member: member.name))
         lowest = [
             self._lowest_revision,
-            *(request.start_revision for request in requests if request.seed),
+            *(request.start_revision for request in requests if not alone_has_data),
         ]
-        revision = max(lowest) if all(lowest) else 0  # older versions cannot change that of a seed
+        revision = max(lowest) if all(lowest) else 0  # with 0, a member cannot change its revision
         self._begin(self._draw(1, _CLUSTER_MAX), True, in_order, self._drawn.lineage, revision)
 
     def _may_have_grown(self) -> bool:

@@ -1,4 +1,4 @@
-"""Warnings at the start of a node that others may be able to access it."""
+"""Finds out at the start of a node whether others may be able to access it."""
 
 import ipaddress
 from collections.abc import Iterator
@@ -12,13 +12,26 @@ def exposure(config: NodeConfig) -> Iterator[str]:
 
 
 def without_users(config: NodeConfig) -> str:
-    """Return a warning if no log-in is required; empty if few can reach the client port."""
-    shows_certificates = config.trusted_ca_file or config.client_cert_auth
-    if shows_certificates or not _is_beyond_this_machine(config.listen_client):
+    """Say which ports are open if no login is required, and the remedies; empty if none is."""
+    ports = {
+        "--listen-client": (config.listen_client, config.client_tls),
+        "--listen-peer": (config.listen_peer, config.peer_tls),
+        "--listen-etcd": (config.listen_etcd and f"tcp://{config.listen_etcd}", config.client_tls),
+    }
+    open_ports = " or ".join(
+        f"{option} {address}"
+        for option, (address, tls) in ports.items()
+        if address and not tls.requires_certificates and _is_beyond_this_machine(address)
+    )
+    if not open_ports:
         return ""
+    danger = f"anyone who can reach {open_ports} can read, write and delete everything"
+    login = "create users with `coord user add`, and run `coord auth enable`"
+    if config.allow_open:
+        return f"{danger}; to prevent that, {login}"
     return (
-        f"anyone who can reach --listen-client {config.listen_client} can read, write and delete "
-        "everything: create users with `coord user add`, then `coord auth enable`"
+        f"this cluster requires no login, so {danger}. On a trusted network, start with "
+        f"--allow-open, or COORD_SERVE_ALLOW_OPEN=1. To require login, start that way once, {login}"
     )
 
 

@@ -162,6 +162,9 @@ tls:
   clientSecret: ""
 
 # Requires clients to log in. The steward's pod creates the users.
+# Permits a new release that requires neither a login nor client certificates. Only for trusted networks.
+allowOpen: false
+
 users:
   enabled: null  # off by default; set it explicitly if you specify a secret
   # A secret with the passwords of root, app, worker, console and viewer. Default: generated once.

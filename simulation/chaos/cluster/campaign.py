@@ -116,12 +116,11 @@ class Campaign:
                     record.answered_s.append(time.monotonic())
 
     async def _watch(self, record: WatcherRecord) -> None:
-        async with (
-            aio.connect(self._cluster.endpoints) as client,
-            client.watch(_PREFIX, prefix=True, start_revision=1) as watch,
-        ):
-            async for batch in watch:
-                record.seen.extend((event.kv.mod_revision, event.kv.key) for event in batch.events)
+        async with aio.connect(self._cluster.endpoints) as client:
+            first = (await client.status()).compact_revision + 1
+            async with client.watch(_PREFIX, prefix=True, start_revision=first) as watch:
+                async for batch in watch:
+                    record.seen += [(event.kv.mod_revision, event.kv.key) for event in batch.events]
 
     async def _disturb(self) -> None:
         """Kill the leader at intervals, for the planned time."""

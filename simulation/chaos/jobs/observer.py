@@ -50,7 +50,8 @@ class Observer:
             client: the client for the watch.
             killed_s: when workers were killed or stopped, by name; updated meanwhile.
         """
-        async with client.watch(self._places.space, prefix=True, start_revision=1) as watch:
+        first = (await client.status()).compact_revision + 1
+        async with client.watch(self._places.space, prefix=True, start_revision=first) as watch:
             async for batch in watch:
                 self._last_change_s = time.monotonic()
                 for _, events in groupby(batch.events, key=lambda event: event.kv.mod_revision):

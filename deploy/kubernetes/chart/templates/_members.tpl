@@ -107,6 +107,8 @@ spec:
         - {name: COORD_SERVE_DATA_DIR, value: /var/lib/coord/data}
         - {name: COORD_SERVE_LISTEN_PEER, value: "tcp://*:7411"}
         - {name: COORD_SERVE_LISTEN_CLIENT, value: "tcp://*:7412"}
+        # A new cluster has no users until it runs. guards.yaml refuses to install one that would stay open.
+        - {name: COORD_SERVE_ALLOW_OPEN, value: "true"}
         - {name: COORD_SERVE_LISTEN_HTTP, value: "http://*:7414"}
         - {name: COORD_SERVE_ADVERTISE_PEER, value: "tcp://$(COORD_SERVE_NAME).{{ $domain }}:7411"}
         - {name: COORD_SERVE_ADVERTISE_CLIENT, value: "tcp://$(COORD_SERVE_NAME).{{ $domain }}:7412"}

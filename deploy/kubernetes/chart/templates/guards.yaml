@@ -24,6 +24,10 @@
 {{- if and .Values.tls.enabled (not (dig "clientCertificates" true .Values.tls)) (not .Values.users.enabled) }}
   {{- fail "with tls.clientCertificates=false, anyone could connect: set users.enabled" }}
 {{- end }}
+{{- $needsCertificate := and .Values.tls.enabled (not .Values.tls.allowPlain) }}
+{{- if and .Release.IsInstall (not (or $installed .Values.users.enabled $needsCertificate .Values.allowOpen)) }}
+  {{- fail "every pod that reaches the members would have full access: set users.enabled, or allowOpen on a trusted network" }}
+{{- end }}
 {{- if and .Values.tls.certManager (eq $peerTls "disabled") (not .Values.tls.peers) }}
   {{- fail "tls.certManager alone does not enable TLS here: set tls.enabled or tls.peers" }}
 {{- end }}

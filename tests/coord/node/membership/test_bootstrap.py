@@ -35,6 +35,7 @@ class Street:
             join=told.pop("join", ()),
             listen_ms=told.pop("listen_ms", 0.0),
             unix_ms=told.pop("unix_ms", 0),
+            starts_from_clock=told.pop("starts_from_clock", False),
         )
         origin = Origin(next(self.numbers), name, "t", **told)
         peers = self.houses[address] = _Peers(self)
@@ -304,3 +305,16 @@ def test_two_restored_members_and_an_empty_one_create_no_cluster() -> None:
     arrivals = [street.come("n1", seed="one"), street.come("n2", seed="one"), street.come("n3")]
     street.pass_ms(5_000)
     assert [each.origin for each in arrivals] == [None] * 3
+
+
+@pytest.mark.parametrize(("last_can", "revision"), [(True, 9_000), (False, 0)])
+def test_an_empty_cluster_starts_from_the_latest_clock_if_all_members_can(
+    last_can: bool, revision: int
+) -> None:
+    street = Street()
+    founder = street.come("n1", unix_ms=7, starts_from_clock=True)
+    street.come("n2", unix_ms=9, starts_from_clock=True)
+    street.come("n3", unix_ms=8, starts_from_clock=last_can)  # 0.11.0 cannot
+    street.pass_ms(1_000)
+    assert founder.origin is not None
+    assert founder.origin.start_revision == revision

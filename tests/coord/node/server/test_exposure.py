@@ -41,7 +41,7 @@ def test_no_warning_for_local_only_ports(tmp_path: Path, host: str) -> None:
     assert warnings(tmp_path, host) == []
 
 
-def test_warns_when_authentication_is_disabled(tmp_path: Path) -> None:
+def test_names_the_ports_that_are_open_without_login(tmp_path: Path) -> None:
     def told(host: str, **more: Any) -> str:
         client = f"tcp://{host}:7412"
         config = NodeConfig(
@@ -51,7 +51,10 @@ def test_warns_when_authentication_is_disabled(tmp_path: Path) -> None:
         return without_users(config)
 
     assert "coord user add" in told("10.0.0.1")
-    assert told("127.0.0.1") == ""
+    assert "--allow-open" in told("10.0.0.1")
+    assert "--allow-open" not in told("10.0.0.1", allow_open=True)
+    assert told("127.0.0.1") == told("127.0.0.1", listen_etcd="localhost:2379") == ""
+    assert "--listen-etcd" in told("127.0.0.1", listen_etcd="*:2379")
 
 
 def test_no_warning_for_a_tls_port(tmp_path: Path) -> None:
