@@ -20,6 +20,7 @@ from coord.workers.events.subscription import Subscription
 from coord.workers.jobs.calls.new_job import WhenTaken
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fleet.functions import Batching, Parameters
+from coord.workers.jobs.fleet.space_rules import SpaceRules
 from coord.workers.jobs.states import State
 
 MESSAGE_BYTES_MAX = 64 * 1024 * 1024
@@ -76,6 +77,7 @@ class RunJob(msgspec.Struct, frozen=True, array_like=True, tag=2):
     position: str = ""
     members: "tuple[RunJob, ...]" = ()
     claim_token: int = 0
+    rules: SpaceRules | None = None
 
     def includes(self, run: int) -> bool:
         """Tell whether a number is that of this run, or of one of its members."""

@@ -68,7 +68,9 @@ class RoleRecipe(msgspec.Struct, frozen=True, omit_defaults=True):
         words = ["--like", self.kind, "--space", self.space.decode(errors="backslashreplace")]
         words += [word for queue in self.queues for word in ("--queue", queue)]
         words += [word for name in self.schedules for word in ("--schedule", name)]
-        return shlex.join([*words, *["--isolated"] * self.isolated])
+        if self.kind == "enqueuer" and self.queues:
+            words.append("--isolated" if self.isolated else "--no-isolated")
+        return shlex.join(words)
 
 
 class Role(msgspec.Struct, frozen=True, array_like=True):

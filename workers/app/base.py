@@ -125,8 +125,8 @@ class AppBase:
                 LargeValues.
             bind_queues: run each function only from its declared queue. A job in another queue
                 fails permanently. A mapping from function names to queues or patterns also turns
-                this on for all functions, and allows those additional queues. None follows
-                `strict`.
+                this on for all functions, and allows those additional queues. By default, this
+                applies only to queues to which a role is restricted; with `strict`, to all.
             outbox_queues: the queues or patterns that an outbox may enqueue into. Its jobs may use
                 only the unique keys, order keys and groups that belong to those queues. None allows
                 everything; with `strict`, it allows the queues and keys that your functions
@@ -153,6 +153,7 @@ class AppBase:
         self.strict = strict
         self.codecs = Codecs(codec_chain, strict=strict) if codec_chain else None
         self._further_queues = _parse_bind_queues(strict if bind_queues is None else bind_queues)
+        self._binds_restricted_queues = bind_queues is None and not strict
         self.outbox_queues = outbox_queues
         self.include = _parse_module_names(include)
         self._endpoints = tuple(endpoints) if isinstance(endpoints, Iterator) else endpoints
@@ -242,13 +243,11 @@ class AppBase:
 
     @property
     def _unprotected(self) -> tuple[str, ...]:
-        """The names of the protections that `strict` would turn on."""
-        codecs = self.codecs if self.codecs and self.codecs.encrypts else None
+        """The names of the protections that `coord doctor` has to check for this application."""
         is_off = {
-            "bind_queues": self._further_queues is None,
+            "required": self.codecs is not None and self.codecs.follows_space,
+            "bind_queues": self._further_queues is None and not self._binds_restricted_queues,
             "outbox_queues": self._outbox_queues is None and not self.strict,
-            "required": codecs and not codecs.requires_seal,
-            "covers_output": codecs and not codecs.covers_output,
         }
         return tuple(name for name in is_off if is_off[name])
 

@@ -408,7 +408,7 @@ class Producer(AppBase):
             resolved_id = await resolve_id(self, job_id, needs_job=False)
         except NotRelayed:
             return JobProgress(state="waiting", done=0, total=0)
-        return await read_progress(AsyncJobHandle[Any](self.store, resolved_id))
+        return await read_progress(AsyncJobHandle[Any](self.store, resolved_id, codecs=self.codecs))
 
     def progress(self, job_id: JobId | str, *, timeout: Duration | None = None) -> JobProgress:
         """Return a job's state and progress, such as `{"state": "running", "done": 3, "total": 9}`.

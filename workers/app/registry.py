@@ -437,7 +437,12 @@ class Registry(Producer):
         )
         job._no_retry_for = runnable.no_retry_for
         self._runnables[name] = evolve(
-            runnable, options=options, queues=queues, unprotected=self._unprotected, module=module
+            runnable,
+            options=options,
+            queues=queues,
+            own_queue=options.queue if self._binds_restricted_queues else "",
+            unprotected=self._unprotected,
+            module=module,
         )
         self._origins[name] = Origin.of(function)
         self._variables = copy_context()

@@ -43,10 +43,19 @@ from coord.workers.child_protocol import (
 from coord.workers.codecs.chain import OUTPUT, Codecs
 from coord.workers.errors import BadArguments, SoftLimitExceeded, WorkerStopping
 from coord.workers.flows.replay.failures import is_deliberate, is_lasting
-from coord.workers.functions.context import Declaration, Misfit, NoRetry, Retry, Skip, Snooze
+from coord.workers.functions.context import (
+    CallRejected,
+    Declaration,
+    Misfit,
+    NoRetry,
+    Retry,
+    Skip,
+    Snooze,
+)
 from coord.workers.functions.hooks import process_index_was_read
 from coord.workers.functions.runnable import is_coroutine as is_coroutine
 from coord.workers.jobs.calls.checks import TIME_MS_MAX
+from coord.workers.jobs.fleet.space_rules import SpaceRules
 from coord.workers.jobs.job import (
     Job,
     decode_job,
@@ -134,7 +143,7 @@ class Execution:
         try:
             as_json, as_msgpack, pages = encode_or_paginate(result, self.job)
         except BadResult as error:
-            return self.failed(str(error), again=False)
+            return self.failed("", str(error), error, again=False)
         note = self.context.result_note
         return Finished(
             self.run.run,
@@ -201,24 +210,28 @@ class Execution:
             if after_ms is not None:
                 return msgspec.structs.replace(self.put_off(after_ms), pause=error.pause)
         if isinstance(error, Retry):
-            failure = self.failed(_describe_with_cause(error), after_ms=_requested_delay_ms(error))
+            failure = self.failed(
+                "", _describe_with_cause(error), error, after_ms=_requested_delay_ms(error)
+            )
             return msgspec.structs.replace(failure, is_requested=True)
         can_retry = not self.context.is_hopeless(error)
+        if isinstance(error, CallRejected):
+            return self._classified(self.failed(message_of(error), again=False), error)
         if isinstance(error, NoRetry):
-            return self._classified(
-                self.failed(_describe_with_cause(error), again=can_retry), error
-            )
+            failure = self.failed("", _describe_with_cause(error), error, again=can_retry)
+            return self._classified(failure, error)
         if isinstance(error, Misfit) or (
             isinstance(error, BadArguments) and application_trace(error) is None
         ):
-            cause = f"bad arguments: {message_of(error)}"
-            return self.failed(cause, again=False, is_misfit=True)
-        cause = traceback_of(error)
+            return self.failed("bad arguments: ", message_of(error), again=False, is_misfit=True)
+        cause = ""
         if self.soft_limited or (isinstance(error, SoftLimitExceeded) and not self.interruption):
-            cause = f"soft limit of {self.job.soft_limit_ms} ms exceeded\n{cause}"
+            cause = f"soft limit of {self.job.soft_limit_ms} ms exceeded\n"
         elif isinstance(error, MemoryError):
-            cause = f"out of memory\n{cause}"
-        return self._classified(self.failed(cause, again=can_retry), error)
+            cause = "out of memory\n"
+        return self._classified(
+            self.failed(cause, traceback_of(error), error, again=can_retry), error
+        )
 
     def _classified(self, failure: Failed, error: BaseException) -> Failed:
         """Add to a failure whether its error is a bug, or deliberate."""
@@ -244,12 +257,14 @@ class Execution:
     @property
     def _output_codecs(self) -> Codecs | None:
         """The function's codecs, if they also encode logs and errors."""
-        codecs: Codecs | None = getattr(self.function, "codecs", None)
+        codecs = self.context.codecs
         return codecs if codecs is not None and codecs.covers_output else None
 
     def failed(
         self,
         cause: str,
+        detail: str = "",
+        error: BaseException | None = None,
         *,
         again: bool = True,
         after_ms: int | None = None,
@@ -257,11 +272,26 @@ class Execution:
         is_misfit: bool = False,
         is_lost: bool = False,
     ) -> Failed:
-        """Return a failure of this attempt; see `Failed` for the arguments."""
+        """Return a failure of this attempt; see `Failed` for the keyword arguments.
+
+        Args:
+            cause: coord's own words, which stay readable.
+            detail: the text after them, which may contain data of the job.
+            error: the exception that `detail` describes.
+        """
+        if detail and (codecs := self._output_codecs):
+            text = sendable(_shorten_cause(detail))
+            cause += (
+                codecs.encode_error(self.job.name, text, error)
+                if error
+                else self._encode_output(text)
+            )
+        else:
+            cause = sendable(_shorten_cause(cause + detail))
         return Failed(
             self.run.run,
             self._took_us(),
-            self._encode_output(sendable(_shorten_cause(cause))),
+            cause,
             again,
             -1 if after_ms is None else after_ms,
             self._finish_log(),
@@ -290,9 +320,8 @@ class Execution:
 
     def enable_log_paging(self, send: Send, head_bytes: int) -> None:
         """Enable paging, which sends the beginning and end of a log too long for the outcome."""
-        codecs = getattr(self.function, "codecs", None)
         self.tail.target = PageTarget(
-            self.run.run, send, head_bytes, self.job.name, codecs, forks.pid
+            self.run.run, send, head_bytes, self.job.name, self.context.codecs, forks.pid
         )
 
     def request_log(self, asked: RequestLog, send: Callable[[LogChunk], None]) -> None:
@@ -341,6 +370,9 @@ def begin(
         reason = f"no job function named {job.name!r}; known functions: {known_names}"
         raise NotRunnable(reason, is_misfit=True)
     context = JobContext(run, job, send, stopping)
+    context.codecs = getattr(function, "codecs", None)
+    if context.codecs is not None:
+        context.codecs.space_rules = run.rules or SpaceRules()
     tail = PagedTail(log_bytes)
     context.no_retry_for = function.no_retry_for
     tail.fields = context.get_log_fields

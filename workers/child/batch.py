@@ -149,6 +149,7 @@ class BatchExecution(Execution):
         """Combine the attempts of `jobs`; `whole` is the attempt that represents the call."""
         context = _CallContext(whole.run, whole.job, send, whole.context.stopping)
         context.cancelled = _CallFlag([attempt.context.cancelled for attempt in jobs])
+        context.codecs = whole.context.codecs
         context.no_retry_for = whole.context.no_retry_for
         context.log_fields["batch_size"] = len(jobs)
         self._tail = SharedTail(log_bytes_max(len(jobs), log_bytes))

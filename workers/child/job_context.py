@@ -33,11 +33,12 @@ from coord.workers.child_protocol import (
     Waiting,
     sendable,
 )
+from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import WorkerStopping
 from coord.workers.functions.context import NoRetry
 from coord.workers.functions.lazy import lazy
 from coord.workers.jobs.calls.new_job import WhenTaken
-from coord.workers.jobs.checkpoints import encode_position
+from coord.workers.jobs.checkpoints import POSITION_BYTES_MAX, encode_position
 from coord.workers.jobs.errors import KeyClash
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.fillings import clashes, template_hash
@@ -190,7 +191,8 @@ class JobContext:
         deadline_unix_ms: when its hard or total limit ends; 0 for never.
         cancel_reason: the reason given for the cancellation.
         stopping: true once the worker was told to stop.
-        position: the last checkpoint as JSON; "" if there is none.
+        position: the last checkpoint as it is stored; "" if there is none.
+        codecs: the codecs of the function's application, if it has any.
         pipe: set by runners that have no other thread to receive answers.
         job, claim_token, is_called_off, is_resumed, result_note, has_read_key: see Running.
         data_version: the hash of its calls of `ctx.data_version`; empty without any.
@@ -199,6 +201,8 @@ class JobContext:
     """
 
     pipe: Pipe | None = None
+    codecs: Codecs | None = None
+    _last_message = ("", "")  # as given, and as stored
     is_called_off = is_overdue = False
     cancel_reason = ""
     data_version = b""
@@ -220,6 +224,7 @@ class JobContext:
             self.deadline_unix_ms = _deadline_unix_ms(job, time.time_ns() // 1_000_000)
         self.position = run.position or job.position
         self.is_resumed = bool(self.position)
+        self.is_queue_restricted = run.rules is not None and run.rules.is_queue_restricted
         self.stopping = CancelFlag() if stopping is None else stopping
         self._run = run.run
         self._send = send
@@ -257,8 +262,15 @@ class JobContext:
         if self.spawned:
             detail = "a checkpoint after spawn would lose the spawned jobs; enqueue them instead"
             raise error_from(ErrorCode.INVALID_OPTION, detail)
-        self.position = encode_position(position)
-        self._send(Checkpoint(self._run, self.position))
+        stored = encode_position(position)
+        if self.codecs is not None:
+            stored = self.codecs.encode_checkpoint(self.name, stored, self.position)
+        self.position = stored
+        if self.pipe is not None and len(stored) > POSITION_BYTES_MAX:
+            with self.pipe.guarded():
+                self._send(Checkpoint(self._run, stored))
+        else:
+            self._send(Checkpoint(self._run, stored))
 
     def add_data_version(self, fingerprint: bytes) -> None:
         """Add a part to the data version that a successful attempt reports."""
@@ -332,8 +344,16 @@ class JobContext:
         total = int(total)
         ops.natural(done=done, total=total)
         self._has_reported = True  # first, as another thread may be in `close`
-        if not self._is_closed:
-            self._reports.report(done, total, sendable(str(message)[:MESSAGE_CHARS_MAX]), code)
+        if self._is_closed:
+            return
+        message = sendable(str(message)[:MESSAGE_CHARS_MAX])
+        if self.codecs is not None and code == cause_codes.OTHER:
+            # A repeated report is no progress, so it must look the same to the worker.
+            encoded = self._last_message
+            if message != encoded[0]:
+                encoded = self._last_message = (message, self.codecs.encode_progress(message))
+            message = encoded[1]
+        self._reports.report(done, total, message, code)
 
     def enqueue_when_done(
         self,

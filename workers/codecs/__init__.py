@@ -3,6 +3,7 @@
 codec                                  the interface, and its errors
 chain                                  applies the codecs of an application in order
 params, sealing                        the same for parameters of runs, and for durable functions
+error_outlines                         what stays readable of an encoded error
 failures                               decodes the arguments in a pipeline's failure reports
 compression, encryption, large_values  the built-in codecs
 type_notes                             encodes the stored classes of values

@@ -6,6 +6,7 @@ import binascii
 import hashlib
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping
+from contextlib import suppress
 from typing import TypeVar
 
 import msgspec
@@ -15,6 +16,7 @@ from coord.recipes.blobs import BlobStore
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.codecs.codec import Codec, Undecodable
 from coord.workers.codecs.compression import Compression
+from coord.workers.codecs.error_outlines import outline_of, without_outlines
 from coord.workers.jobs.fields.bad_arguments import not_kept
 from coord.workers.jobs.fields.encoded import (
     ENCODED,
@@ -22,11 +24,13 @@ from coord.workers.jobs.fields.encoded import (
     MARK,
     SEAL,
     describe_codecs,
+    describe_encoded_values,
     encoded_text,
     is_encoded,
     is_marked,
     marks_of,
 )
+from coord.workers.jobs.fleet.space_rules import SpaceRules
 from coord.workers.jobs.job import is_json, own_args
 
 R = TypeVar("R")
@@ -34,6 +38,8 @@ RESULT = "the result"
 OUTPUT = "the output"
 _CALL = "the seal"
 _RUN = "a run"
+_CHECKPOINT = "a checkpoint"
+_PROGRESS = ("a job", "the progress")  # the reader of a report may not know the function's name
 _NAME = re.compile(r"[A-Za-z0-9_.-]{1,100}")
 _JSON = b"j"
 _MSGPACK = b"m"
@@ -82,7 +88,20 @@ class Codecs:
         ]
         self._sealing_names = {name for codec in sealing_codecs for name in codec.decoders}
         self.seals = bool(self._sealing_names)
-        self.requires_seal = bool(enforced_codecs) or any(codec.required for codec in self._codecs)
+        self._is_required = bool(enforced_codecs) or any(codec.required for codec in self._codecs)
+        self.follows_space = not self._is_required and any(
+            codec.required is None for codec in sealing_codecs
+        )
+        """Whether the job space decides if seals are required."""
+        self.expects_seal = self._is_required or self.follows_space
+        """Whether new calls must be sealed, even if workers still run older ones without a seal."""
+        self.space_rules = SpaceRules()
+        """The rules of the space whose jobs this process runs."""
+
+    @property
+    def requires_seal(self) -> bool:
+        """Whether calls, signals and parameters without a seal are rejected."""
+        return self._is_required or (self.follows_space and self.space_rules.requires_seal)
 
     def encode_args(
         self, job: str, args: Mapping[str, object], added: Collection[str] = ()
@@ -121,7 +140,7 @@ class Codecs:
     def seal_fault(self, job: str, stored: Mapping[str, object]) -> str:
         """Return why the seal of the stored arguments is missing or invalid, or "" if valid."""
         if not self.is_sealed(stored.get(SEAL)):
-            return "its call is not sealed"
+            return "its call is not sealed; if you trust it, run `coord job seal`, and retry it"
         try:
             digest, *added = msgspec.convert(self.decode(job, _CALL, stored[SEAL]), list[str])
         except Undecodable as error:
@@ -203,7 +222,45 @@ class Codecs:
             except Undecodable as error:
                 return f"({error})"
 
-        return ENCODED.sub(decode_match, text)
+        return ENCODED.sub(decode_match, without_outlines(text))
+
+    def encode_error(self, job: str, text: str, error: BaseException) -> str:
+        """Encode the text of an error, after a readable outline by which errors are grouped."""
+        encoded = str(self.encode(job, OUTPUT, text))
+        if not is_encoded(encoded):
+            return encoded
+        return outline_of(error, text, self.fingerprint) + encoded
+
+    def encode_progress(self, message: str) -> str:
+        """Encode a progress message, if the codecs cover output."""
+        return str(self.encode(*_PROGRESS, message)) if message and self.covers_output else message
+
+    def decode_progress(self, stored: str) -> str:
+        """Reverse `encode_progress`; if the codecs cannot, describe the encoding instead."""
+        try:
+            return str(self.decode(*_PROGRESS, stored))
+        except Undecodable:
+            return describe_encoded_values(stored)
+
+    def encode_checkpoint(self, job: str, position: str, previous: str) -> str:
+        """Encode a position in JSON that replaces the stored checkpoint `previous`.
+
+        An unchanged position keeps its stored form, because a new checkpoint counts as progress.
+        """
+        with suppress(Undecodable):
+            if self.decode_checkpoint(job, previous) == position:
+                return previous
+        if not self.covers_output or self.space_rules.has_older_workers:
+            return position
+        return str(self.encode(job, _CHECKPOINT, position))
+
+    def decode_checkpoint(self, job: str, stored: str) -> str:
+        """Reverse `encode_checkpoint`. No JSON looks like an encoded value, so both can be stored.
+
+        Raises:
+            Undecodable, StorageUnavailable: see Codec.
+        """
+        return str(self.decode(job, _CHECKPOINT, stored))
 
     def blocks_for(self, text: str) -> bool:
         """Tell whether decoding a stored text may block."""

@@ -16,18 +16,18 @@ class Codec:
         name: 1 to 100 letters, digits or any of `_ . -`. It is stored with each value, so a change
             of the encoding needs a new name.
         blocks: whether the codec does disk or network I/O. If so, async code calls it in a thread.
-        covers_output: whether the errors and logs of attempts are encoded too.
+        covers_output: whether errors, logs, checkpoints and progress messages are encoded too.
         sealed: whether to authenticate all arguments of a call together, and encode run parameters.
             Set this only if the codec encodes every value and detects forged values.
         required: whether workers reject calls, signals and parameters that do not use this codec.
-            Implies `sealed`.
+            Implies `sealed`. None follows the job space, if the codec is `sealed`.
     """
 
     name: str = ""
     blocks: bool = False
     covers_output: bool = False
     sealed: bool = False
-    required: bool = False
+    required: bool | None = False
 
     def encode(self, data: bytes, place: bytes) -> bytes | None:
         """Return the encoded bytes; None leaves this value as it is.

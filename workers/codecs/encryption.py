@@ -30,10 +30,10 @@ class Encryption(Codec):
         keys: Mapping[int, bytes | str],
         *,
         current: int | None = None,
-        covers_output: bool = False,
+        covers_output: bool = True,
         unique_key: bytes | str | None = None,
-        sealed: bool = False,
-        required: bool = False,
+        sealed: bool = True,
+        required: bool | None = None,
     ) -> None:
         """Create the codec.
 
@@ -41,14 +41,15 @@ class Encryption(Codec):
             keys: maps version numbers, from 1, to keys. A key is 32 random bytes, given as bytes,
                 base64 or hex.
             current: the key version used for new values; by default, the highest.
-            covers_output: also encrypt the errors and logs of attempts.
+            covers_output: also encrypt errors, logs, checkpoints and progress messages. The log of
+                a running job then cannot be followed.
             unique_key: the secret with which unique keys are hashed; by default the key with the
                 lowest version. When it changes, earlier jobs no longer count as duplicates.
             sealed: authenticate all arguments of a call together, so that none can be replaced, and
                 encrypt run parameters.
-            required: like `sealed`, but workers also accept only sealed calls and encrypted
-                signals. Other jobs fail permanently, so use `sealed` until all older jobs have
-                ended.
+            required: whether workers accept only sealed calls and encrypted signals. Other jobs
+                fail permanently. By default, this holds for a new application, and for an existing
+                one after `coord job seal`. With False, commands may also store plain arguments.
 
         Raises:
             Misuse: a key or version is invalid.

@@ -1,8 +1,11 @@
 """Finds the security options of applications that are off although they would help."""
 
-from collections.abc import Iterator, Sequence
+import shlex
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from coord.doctor.finding import Finding, note
+from coord.protocol.model import KeyValue
+from coord.recipes.mirror import read_all
 from coord.workers.builds.reports import Builds
 from coord.workers.doctor.role_findings import (
     RoleFacts,
@@ -12,14 +15,11 @@ from coord.workers.doctor.role_findings import (
 )
 from coord.workers.functions.catalog import read_catalog
 from coord.workers.jobs.fleet.functions import KnownFunctions
+from coord.workers.jobs.fleet.space_rules import restricted_queues, sealed_functions
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
 
 NAMES_LISTED = 3
-_SEAL_FIRST = (
-    "turning it on makes unsealed jobs fail permanently, so first set Encryption(sealed=True),"
-    " and use App(strict=True) once coord job codecs --unsealed lists nothing"
-)
 
 
 async def find_protection_findings(
@@ -28,52 +28,62 @@ async def find_protection_findings(
     """Return the findings about the roles and the protections of a space."""
     roles = await read_roles(store.client, store.places)
     published = (await read_catalog(store.client, store.places)).published
+    rules, _ = await read_all(store.client, store.places.rules, prefix=True)
     return (
         *role_findings(roles, store.places),
         *unwatched_builds(roles, store.places, builds),
-        *protection_findings(published, roles, store.places, has_outbox=has_outbox),
+        *protection_findings(published, roles, store.places, rules, has_outbox=has_outbox),
     )
 
 
 def protection_findings(
-    published: Sequence[KnownFunctions], roles: RoleFacts, places: Places, *, has_outbox: bool
+    published: Sequence[KnownFunctions],
+    roles: RoleFacts,
+    places: Places,
+    rules: Mapping[bytes, KeyValue],
+    *,
+    has_outbox: bool,
 ) -> Iterator[Finding]:
-    """Yield a note for each protection that is off for some function, if it matters."""
-    # Workers report these two protections only for applications that encrypt.
-    dangers = {
-        "required": (
-            "any enqueuer can run jobs without the encryption key, using unencrypted arguments or"
-            " arguments copied from other jobs"
-        ),
-        "covers_output": "errors and logs are stored unencrypted, though arguments are encrypted",
-    }
-    if restricted_roles := roles.enqueuers_of_some_queues(places):
-        dangers["bind_queues"] = (
-            f"the role {_abbreviate_names(sorted(restricted_roles))} "
-            "can run these functions from its queues"
+    """Yield a note for each protection that is off for some function, if it matters.
+
+    `rules` are the keys of the space's rules; see `space_rules`.
+    """
+
+    def lacking(protection: str, releases: Iterable[KnownFunctions] = published) -> list[str]:
+        functions = (pair for release in releases for pair in release.functions.items())
+        return sorted({name for name, function in functions if protection in function.unprotected})
+
+    sealed = sealed_functions(places, rules)
+    unsealed = (release for release in published if sealed.isdisjoint(release.functions))
+    if names := lacking("required", unsealed):
+        yield note(
+            "protection required",
+            f"is off for {_abbreviate_names(names)}: any enqueuer can run these jobs without the "
+            "encryption key; when all programs are upgraded, run coord job seal -A APP",
         )
-    elif not roles.is_complete:
-        dangers["bind_queues"] = (
-            "a role limited to other queues can run these functions from those queues"
+    restricted_roles = roles.enqueuers_of_some_queues(places)
+    if restricted_roles and (names := lacking("bind_queues")):
+        yield note(
+            "protection bind_queues",
+            f"is off for {_abbreviate_names(names)}: the role "
+            f"{_abbreviate_names(sorted(restricted_roles))} can run these functions from its "
+            "queues; upgrade their workers, and remove bind_queues=False",
         )
-    if has_outbox and roles.needs_log_ins:
-        dangers["outbox_queues"] = (
-            "anyone who can write to the outbox table can enqueue jobs with the relay's permissions"
+    bound_queues = restricted_queues(places, rules)
+    if not all(function.queues for release in published for function in release.functions.values()):
+        for name, recipe in restricted_roles.items():
+            if not bound_queues.issuperset(recipe.queues):
+                yield note(
+                    f"queues of role {name}",
+                    "run the functions of other queues too; to prevent that, run "
+                    f"coord role renew {shlex.quote(name)} {recipe.options}",
+                )
+    if has_outbox and roles.needs_log_ins and (names := lacking("outbox_queues")):
+        yield note(
+            "protection outbox_queues",
+            f"is off for {_abbreviate_names(names)}: anyone who can write to the outbox table can "
+            "enqueue jobs with the relay's permissions; turn it on, or use App(strict=True)",
         )
-    functions = [pair for release in published for pair in release.functions.items()]
-    remedies = {"required": _SEAL_FIRST}
-    # Strict mode includes `required`, so recommend it only if `required` is already on.
-    is_strict_safe = not any("required" in function.unprotected for _, function in functions)
-    default_remedy = "turn it on, or use App(strict=True)" if is_strict_safe else "turn it on"
-    for protection, danger in sorted(dangers.items()):
-        if names := sorted(
-            {name for name, function in functions if protection in function.unprotected}
-        ):
-            text = (
-                f"is off for {_abbreviate_names(names)}: {danger}; "
-                f"{remedies.get(protection, default_remedy)}"
-            )
-            yield note(f"protection {protection}", text)
 
 
 def _abbreviate_names(names: Sequence[str]) -> str:

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, cast
 
 from attrs import frozen
+from msgspec.structs import replace
 
 from coord.auth.records import ROOT, Access, Permission, RoleRecipe
 from coord.auth.rights import Rights, span_of
@@ -89,7 +90,9 @@ def role_findings(facts: RoleFacts, places: Places) -> Iterator[Finding]:
             yield note(about, f"is not updated by upgrades, and {role_renewal.hint}")
     for name, recipe in facts.enqueuers_of_some_queues(places).items():
         if not recipe.isolated:
-            isolate = f"coord role renew {shlex.quote(name)} {recipe.options} --isolated"
+            isolate = (
+                f"coord role renew {shlex.quote(name)} {replace(recipe, isolated=True).options}"
+            )
             text = "is not isolated: it can take the unique keys, order keys and groups of other"
             yield note(f"role {name}", f"{text} queues; to prevent that, run {isolate}")
     granted = {

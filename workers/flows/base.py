@@ -10,7 +10,6 @@ from contextvars import ContextVar
 from datetime import UTC, datetime, timedelta
 from typing import Any, Generic, ParamSpec, Protocol, TypeVar, cast
 
-import msgspec
 from attrs import evolve
 
 from coord.aliases import Duration, to_seconds
@@ -164,7 +163,7 @@ class FlowBase(DurableContext, Generic[Done, Won]):
     def position(self) -> Any:
         """The last checkpoint of the running step, or of the job outside a step; or None."""
         step = _step_here.get()
-        return msgspec.json.decode(step.checkpoint or "null") if step else super().position
+        return self._decode_position(step.checkpoint) if step else super().position
 
     def checkpoint(self, position: object) -> None:
         """Save a position; see `Context.checkpoint`.
@@ -174,7 +173,10 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         if (step := _step_here.get()) is None:
             super().checkpoint(position)
         else:
-            step.checkpoint = encode_position(position)
+            stored = encode_position(position)
+            if self._codecs is not None:
+                stored = self._codecs.encode_checkpoint(self.name, stored, step.checkpoint)
+            step.checkpoint = stored
             self._on_checkpoint(step)
 
     @property

@@ -6,7 +6,7 @@ ten arguments, each truncated to 200 bytes. For `flow.repeat`, it contains only 
 The last 4 KiB of each step's printed and logged output is available in `HistoryEntry.log`, with
 `-w json`, and in the console. It is stored when an attempt returns or raises an exception. For a
 running or killed attempt, read the job's log instead. After a job has stored 1 MiB of step logs,
-later steps store none. Codecs apply to these logs only if you set `covers_output`.
+later steps store none. Codecs apply to these logs only if they cover output.
 """
 
 from datetime import UTC, datetime, timedelta

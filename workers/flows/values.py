@@ -142,10 +142,12 @@ class Values:
             return "it does not have the expected type; the worker's log says why"
         return f"{error!s:.200}"
 
-    def seal_text(self, text: str) -> str:
-        """Encode an error or log text with the codecs, if they cover output."""
+    def seal_text(self, text: str, error: BaseException | None = None) -> str:
+        """Encode a log, or the text of `error`, with the codecs, if they cover output."""
         if self._codecs is None or not (text and self._codecs.covers_output):
             return text
+        if error is not None:
+            return self._codecs.encode_error(self._job, text, error)
         return str(self._codecs.encode(self._job, OUTPUT, text))
 
     def unseal_text(self, text: str) -> str:

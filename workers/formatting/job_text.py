@@ -104,7 +104,7 @@ def _format_details(job: Job) -> Iterator[str]:
     for name, value in job.headers.items():
         yield f"header    {name}: {value}"
     if job.position:
-        yield f"position  {job.position}"
+        yield f"position  {describe_encoded_values(job.position)}"
     if job.total_limit_ms and job.started_unix_ms:
         yield f"overdue   {when(job.overdue_unix_ms(job.started_unix_ms))}"
     if 0 < job.due_unix_ms < UNIX_MS_MAX:

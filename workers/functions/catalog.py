@@ -16,9 +16,9 @@ Without the application, some features are limited:
   a validator that can modify its input, or with aliases, is not checked at all.
 - a unique key that a function computes, or any unique key if the application encrypts: the unique
   key is not applied, and coord warns you.
-- codecs: new arguments are stored unencoded, with a warning if the application encrypts. If it
-  requires encryption, they are refused. `apply` and `diff` refuse to replace encoded arguments with
-  unencoded ones.
+- codecs: new arguments are refused if the application encrypts, and otherwise stored unencoded.
+  With `Encryption(required=False)`, they are stored with a warning. `apply` and `diff` refuse to
+  replace encoded arguments with unencoded ones.
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence

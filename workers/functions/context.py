@@ -60,6 +60,10 @@ class NoRetry(Exception):
         self.cause = cause
 
 
+class CallRejected(NoRetry):
+    """coord refuses to run a job. The message has no data of the job, so it is never encrypted."""
+
+
 class Misfit(BadArguments):
     """Raised by an adapter whose function does not take the call; another worker may take it."""
 
@@ -235,7 +239,12 @@ class Running(Protocol):
 
     @property
     def position(self) -> str:
-        """The last checkpoint as JSON; "" if there is none."""
+        """The last checkpoint as it is stored; "" if there is none."""
+        ...
+
+    @property
+    def is_queue_restricted(self) -> bool:
+        """Whether the job's queue runs only the functions that declare it."""
         ...
 
     def checkpoint(self, position: object) -> None:
@@ -342,8 +351,8 @@ class Context:
     """Gives a running job information about its attempt, and lets it report progress.
 
     Attributes:
-        id: the job ID. It is the same in every attempt and after a move. Other stores use the same
-            IDs, so use `key` to identify this job to other systems.
+        id: the job ID. It is the same in every attempt and after a move. Other stores may use the
+            same ID, so use `key` to identify this job to other systems.
         name: the name of the job function.
         queue: the queue of the job.
         attempt: the number of this attempt, from 1.
@@ -441,19 +450,19 @@ class Context:
             Undecodable: the encryption key for a parameter is missing.
         """
         if (run_info := run_of(self.job)) is None:
-            raise NoRetry(
+            raise CallRejected(
                 f"{self.name} reads ctx.run, but is not part of a run: start it with `coord"
                 " schedule run`, give its pipeline a due time, or check ctx.has_run"
             )
         if is_shared_by_runs(self.job):
-            raise NoRetry(
+            raise CallRejected(
                 f"{self.name} reads ctx.run, but its unique key merges the calls of different "
                 "runs: declare it with Unique(per_run=True)"
             )
         if (codecs := self._codecs) is None:
             return run_info
         if codecs.requires_seal and not all(map(codecs.is_sealed, run_info.params.values())):
-            raise NoRetry(
+            raise CallRejected(
                 f"{self.name} requires encryption, but a parameter of its run is not encrypted"
             )
         return msgspec.structs.replace(run_info, params=codecs.decode_params(run_info.params))
@@ -526,7 +535,11 @@ class Context:
     @property
     def position(self) -> Any:
         """The last checkpoint of this run or an earlier one; None if there is none."""
-        return msgspec.json.decode(self._running.position or "null")
+        return self._decode_position(self._running.position)
+
+    def _decode_position(self, stored: str) -> Any:
+        position = self._codecs.decode_checkpoint(self.name, stored) if self._codecs else stored
+        return msgspec.json.decode(position or "null")
 
     def checkpoint(self, position: object) -> None:
         """Save a position. If the job runs again, it can read that position from `position`.

@@ -327,13 +327,18 @@ class AsyncJobHandle(Generic[R]):
         if kv is None:
             status = await store.find(self.id)
             if status is not None and status.id != self.id:  # it was moved
-                return await AsyncJobHandle[R](store, status.id).progress()
+                return await AsyncJobHandle[R](store, status.id, codecs=self.codecs).progress()
             job = status.job if status is not None and status.ending is None else None
-            return Progress(*job.progress) if job is not None and job.progress else None
-        try:
-            return msgspec.json.decode(kv.value, type=Progress)
-        except UNREADABLE:
+            report = Progress(*job.progress) if job is not None and job.progress else None
+        else:
+            try:
+                report = msgspec.json.decode(kv.value, type=Progress)
+            except UNREADABLE:
+                return None
+        if report is None:
             return None
+        message = (self.codecs or Codecs(())).decode_progress(report.message)
+        return msgspec.structs.replace(report, message=message)
 
     async def _decode_published(self, name: str, stored: bytes, kind: Any) -> Any:
         """Decode a state or stream value; raise Misuse if it is not of the type `kind`."""

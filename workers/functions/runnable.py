@@ -31,6 +31,7 @@ from coord.workers.functions.batch_function import BatchFunction, Steps
 from coord.workers.functions.call import Call
 from coord.workers.functions.context import (
     LOGGER,
+    CallRejected,
     Context,
     Declaration,
     DurableContext,
@@ -91,6 +92,7 @@ class Runnable:
         batch: the declaration of a batch function. If set, `call` runs one job of a batch.
         options: the options it is declared with.
         queues: the queues or patterns from which it runs; () for all.
+        own_queue: the only restricted queue from which it runs; "" if `bind_queues` decides.
         handles_events: whether its jobs come from the steward, which cannot encrypt them.
         restartable, exclusive, progress_timeout_ms: see `App.job`.
         unprotected: the protections that are off in its application.
@@ -112,6 +114,7 @@ class Runnable:
     batch: BatchFunction | None = None
     options: JobOptions | None = None
     queues: tuple[str, ...] = ()
+    own_queue: str = ""
     handles_events: bool = False
     restartable: bool = False
     unprotected: tuple[str, ...] = ()
@@ -132,7 +135,7 @@ class Runnable:
             version=self.version,
             journal_format=OBJECT_JOURNAL_FORMAT,
             codecs=codecs,
-            requires_seal=self._requires_seal,
+            requires_seal=self.expects_seal,
             unprotected=self.unprotected,
             queues=self.queues,
         )
@@ -141,6 +144,11 @@ class Runnable:
             if self.options
             else published
         )
+
+    @property
+    def expects_seal(self) -> bool:
+        """Whether new calls of this function must be sealed."""
+        return self.codecs is not None and self.codecs.expects_seal and not self.handles_events
 
     @property
     def _requires_seal(self) -> bool:
@@ -242,15 +250,13 @@ class Runnable:
         self, running: Running, args: Mapping[str, object]
     ) -> tuple[Context, list[object], dict[str, object]]:
         """Return the context of an attempt, and the positional and named arguments."""
-        if self.queues and (
-            problem := explain_forbidden_queue(running.name, self.queues, running.queue)
-        ):
-            raise NoRetry(problem)
+        if self.queues or running.is_queue_restricted:
+            self._check_queue(running)
         called_module = running.job.headers.get(MODULE, self.module) if self.module else ""
         if called_module != self.module and (
             problem := explain_name_conflict(running.name, called_module, self.module)
         ):
-            raise NoRetry(problem)
+            raise CallRejected(problem)
         flow = self._signature.flow
         notes = {} if type(args) is dict else notes_of(args)
         # The journal of a durable function decides whether notes apply. But a sent object may not
@@ -303,6 +309,17 @@ class Runnable:
         result = decode_noted_result(job_id, outcome_of(record, 0), self.codecs)
         returns = self._signature.returns
         return PreviousItem(args, restore_result_type(job_id, record.name, result, returns))
+
+    def _check_queue(self, running: Running) -> None:
+        """Raise CallRejected if the function may not run from the queue of its job."""
+        if problem := explain_forbidden_queue(running.name, self.queues, running.queue):
+            raise CallRejected(problem)
+        if running.is_queue_restricted and self.own_queue not in ("", running.queue):
+            raise CallRejected(
+                f"{running.name} is not allowed to run from the queue {running.queue}, because a "
+                "role is restricted to that queue; declare that queue on the function, or use "
+                f"App(bind_queues={{{running.name!r}: [{running.queue!r}]}})"
+            )
 
     def _enter_hooks(self, context: Context, hook_stack: ExitStack) -> None:
         for hook in self.hooks:
@@ -422,12 +439,12 @@ class _AttemptCodec:
         """
         with _snooze_if_storage_unavailable():
             if self._requires_seal and (problem := self._codecs.seal_fault(self._job_name, args)):
-                raise NoRetry(f"{self._job_name} requires encryption, and {problem}")
+                raise CallRejected(f"{self._job_name} requires encryption, and {problem}")
             try:
                 failures = decode_failure_args(self._codecs, args)
                 decoded = self._codecs.decode_args(self._job_name, args) | failures
             except Undecodable as error:
-                raise NoRetry(str(error)) from None
+                raise CallRejected(str(error)) from None
             notes = {
                 name: self._unseal_note(name, args.get(name), note)
                 for name, note in notes_of(args).items()

@@ -90,6 +90,8 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     feature/@ended/~data-epoch data versions are valid while this exists; see `data_epoch`
     hold/WHY                   no worker may enter while such a key exists; see `holds`
     hold/@level-4              the same, only for workers of earlier releases
+    rule/seal/app.NAME         workers of this application run only sealed calls; see `space_rules`
+    rule/queue/ROLE/Q          a role (in hex) is restricted to Q, which runs only its own functions
     order/NAME                 an order to a live worker
     stacks/NAME                the stacks of its jobs, written on request under its lease
     application/MODULE         the job functions of its last worker; see `functions`
@@ -657,6 +659,11 @@ class Places:
     def holds(self) -> bytes:
         """The prefix of the holds, which prevent workers from starting in this space."""
         return self.space + b"hold/"
+
+    @property
+    def rules(self) -> bytes:
+        """The prefix of the rules that the space records for its workers."""
+        return self.space + b"rule/"
 
     def order(self, worker: str) -> bytes:
         """Return the key for commands sent to a worker."""

@@ -16,6 +16,7 @@ from coord.recipes.election import Election
 from coord.recipes.mirror import read_all
 from coord.recipes.progress import Progress
 from coord.workers.gates.released import read_access
+from coord.workers.jobs.fields.encoded import describe_encoded_values
 from coord.workers.jobs.fleet.functions import RELEASED
 from coord.workers.jobs.queries.error_groups import KINDS_MAX, error_groups, with_messages
 from coord.workers.jobs.queries.queues import QueueView, views
@@ -112,7 +113,9 @@ async def _read_progress(store: JobStore) -> dict[str, Progress]:
     progress_by_job = {}
     for kv in (await read_all(store.client, prefix, prefix=True))[0].values():
         try:
-            progress_by_job[kv.key.removeprefix(prefix).decode()] = _progress.decode(kv.value)
+            report = _progress.decode(kv.value)
+            shown = msgspec.structs.replace(report, message=describe_encoded_values(report.message))
+            progress_by_job[kv.key.removeprefix(prefix).decode()] = shown
         except (msgspec.MsgspecError, UnicodeDecodeError):
             continue  # not a progress report
     return progress_by_job

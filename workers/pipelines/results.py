@@ -9,8 +9,8 @@ The list for `failures_arg`:
 - For stages that `collect` does not name, the list has at most 128 KiB of failed jobs. If a stage
   has more, one `Failure` with an empty `job` stands for the rest.
 - Jobs that were cancelled because the pipeline stopped are omitted.
-- With codecs, `args` are decoded, unless the application lacks their key. With `covers_output`, the
-  `cause` only names the key.
+- With codecs, `args` are decoded, unless the application lacks their key. With encryption, the
+  `cause` names only the class of the exception.
 """
 
 import heapq

@@ -178,6 +178,7 @@ class WorkerSession:
                 await self._runner.enter(stack)
                 await stack.enter_async_context(self._decision_writer.permits)
                 await stack.enter_async_context(self._member.subscriptions)
+                await stack.enter_async_context(self._member.rules)
                 await self._run(shutdown, registration)
         except SessionLost:
             is_lost = True

@@ -342,6 +342,7 @@ class Worker:
             format_level=settings.format_level,
             resize=self._pool.resize,
         )
+        await self._unless_stopped(self._require_seals_if_new())
         if await self._unless_stopped(registration.enter()):
             await self._unless_stopped(self._log_unserved())
             await self._unless_stopped(self._warn_about_outboxes())
@@ -349,6 +350,15 @@ class Worker:
             # task marked as cancelled.
             session_run = self._session.run(self.shutdown, registration)
             await asyncio.create_task(session_run, name=f"session of {settings.name}")
+
+    async def _require_seals_if_new(self) -> None:
+        """Let a new application require seals. Its first registration makes it an existing one."""
+        functions = self._pool.known.functions
+        if names := {name for name in functions if functions[name].requires_seal}:
+            from coord.workers.declarations.seals import require_seals_if_new  # slow to import
+
+            store = JobStore(self._client, self.places, self._timer)
+            await require_seals_if_new(store, self._pool.application.source, names)
 
     async def _unless_stopped(self, work: Coroutine[Any, Any, T]) -> T | None:
         """Return the result of `work`, or None if the worker is told to stop first."""

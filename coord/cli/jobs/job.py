@@ -21,6 +21,7 @@ _IN_OTHER_MODULES = {
     "resolve": "job_flows:resolve",
     "retry": "job_actions:retry",
     "run": "job_run:run",
+    "seal": "job_codecs:seal",
     "show": "job_show:show",
     "signal": "job_flows:signal",
     "state": "job_history:state",

@@ -1,30 +1,28 @@
-"""`coord job codecs`: counts the uses of codecs and encryption keys."""
+"""`coord job codecs` counts the uses of codecs and keys, and `coord job seal` requires them."""
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 import click
 
+from coord.cli.jobs.parts.application import named_app
 from coord.cli.jobs.parts.job_store import with_job_store
 from coord.cli.output import Format, print_json, print_table, write_out
+from coord.errors import NotDone
 from coord.recipes.parts.paging import Pages
-from coord.workers.jobs.fields.encoded import ENCODED, SEAL, START, describe_codecs
-from coord.workers.jobs.queries.listing import every_job
-from coord.workers.jobs.queue_names import stored_queues
-from coord.workers.jobs.states import State
+from coord.workers.declarations.seals import find_unsealed, require_seals, seal_jobs
+from coord.workers.jobs.fields.encoded import ENCODED, START, describe_codecs
 from coord.workers.jobs.store import JobStore
-from coord.workers.schedules.store import ScheduleStore
 
 PAGE_KEYS = 5_000
-# In the order in which jobs move; one that has run meanwhile may wait again.
-_UNFINISHED = (State.LATER, State.PARKED, State.READY, State.RUNNING, State.LATER, State.PARKED)
+_UNSEALED_COLUMNS = ("where", "name", "function", "jobs")
 
 
 @click.command(name="codecs")
 @click.option(
     "--unsealed",
     is_flag=True,
-    help="Instead, count the unfinished jobs and schedules that would be rejected if "
+    help="Instead, count the unfinished jobs, schedules and pipelines that would be rejected if "
     "you required encryption.",
 )
 @write_out(Format.TABLE)
@@ -41,7 +39,7 @@ async def codecs(store: JobStore, form: Format, unsealed: bool = False) -> None:
         coord job codecs --unsealed
     """
     if unsealed:
-        _print(form, ("where", "name", "function", "jobs"), await _unsealed(store))
+        _print(form, _UNSEALED_COLUMNS, await _unsealed(store))
         return
     space = store.places.space
     counts = Counter[tuple[str, str]]()
@@ -57,19 +55,46 @@ async def codecs(store: JobStore, form: Format, unsealed: bool = False) -> None:
     _print(form, ("codec", "meaning", "where", "records"), rows)
 
 
-async def _unsealed(store: JobStore) -> list[tuple[str, str, str, int]]:
-    counts = Counter[tuple[str, str, str]]()
-    for queue in await stored_queues(store.client, store.places):
-        functions_by_job = {
-            status.id: status.job.name
-            for state in _UNFINISHED
-            async for status in every_job(store.job_space, queue, state)
-            if status.job and SEAL not in status.job.args
-        }
-        counts.update(("queue", queue, function) for function in functions_by_job.values())
-    for view in await ScheduleStore(store.client, store.places).list():
-        jobs = (job for _, job in view.schedule.kinds_of_jobs if SEAL not in job.args)
-        counts.update(("schedule", view.schedule.name, job.name) for job in jobs)
+@click.command(name="seal")
+@with_job_store
+async def seal(store: JobStore) -> None:
+    """Require encryption for an application's jobs.
+
+    Seals the waiting and dead jobs of the application in -A. Its workers then run only jobs that
+    were created with its key. Run this after you have upgraded all programs that enqueue its jobs,
+    and their outboxes are empty.
+
+    If running jobs, schedules or pipelines would fail, the command lists them, requires nothing,
+    and exits with 1. Store those schedules again with -A, wait for the rest, and repeat it.
+
+    \b
+    Example:
+        coord job seal -A shop
+    """
+    loaded = named_app()
+    if loaded is None or not (codecs := loaded.app.codecs) or not codecs.expects_seal:
+        raise click.UsageError(
+            "use -A to name an application that has Encryption, without required=False"
+        )
+    app = loaded.app
+    functions = {name for name in app.names if (found := app._find(name)) and found.expects_seal}
+    click.echo(f"Jobs sealed: {await seal_jobs(store, codecs, functions)}")
+    if rows := await _unsealed(store, functions):
+        print_table(_UNSEALED_COLUMNS, rows)
+        raise NotDone(
+            "encryption is not required yet, because this work would fail. Store these schedules "
+            "again with -A, wait for the jobs and pipelines, and repeat the command"
+        )
+    await require_seals(store, app._release[0], functions)
+    click.echo("Workers now run only jobs that were created with the key")
+
+
+async def _unsealed(
+    store: JobStore, functions: Collection[str] | None = None
+) -> list[tuple[str, str, str, int]]:
+    counts = Counter(
+        [(work.where, work.name, work.function) async for work in find_unsealed(store, functions)]
+    )
     return [(*place, counts[place]) for place in sorted(counts)]
 
 

@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator
 import click
 
 from coord.cli.jobs.job_flows import flows_of
+from coord.cli.jobs.parts.application import named_codecs
 from coord.cli.jobs.parts.decoding import decode_with_codecs
 from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
 from coord.cli.output import Format, print_json, print_table, write_out
@@ -53,7 +54,9 @@ async def show(store: JobStore, form: Format, job_id: JobId, app: str | None) ->
     status = decode_with_codecs(view.found, app)
     progressed_unix_ms = await _last_progress_unix_ms(store, status)
     if form is Format.JSON:
-        progress = await read_shown_progress(AsyncJobHandle[object](store, status.id), status)
+        progress = await read_shown_progress(
+            AsyncJobHandle[object](store, status.id, codecs=named_codecs()), status
+        )
         details = {
             "progress": progress and dict(progress),
             "progressed_unix_ms": progressed_unix_ms,
@@ -84,7 +87,9 @@ async def _last_progress_unix_ms(store: JobStore, status: JobStatus) -> int:
 
 async def reasons(store: JobStore, found: JobStatus) -> AsyncIterator[str]:
     """Yield a line for each reason why a job waits, or its progress."""
-    if progress := await read_shown_progress(AsyncJobHandle[object](store, found.id), found):
+    if progress := await read_shown_progress(
+        AsyncJobHandle[object](store, found.id, codecs=named_codecs()), found
+    ):
         of = f" of {progress.total}" if progress.total else ""
         is_only_message = progress.message and not (progress.done or progress.total)
         count = "" if is_only_message else f"{progress.done}{of} "

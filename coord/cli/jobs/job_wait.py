@@ -9,6 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
+from msgspec.structs import replace
 
 from coord.cli.arguments import SECONDS
 from coord.cli.jobs.parts.application import named_codecs
@@ -18,7 +19,7 @@ from coord.cli.output import Format, print_json, write_out
 from coord.errors import CoordError, ErrorCode, Unavailable
 from coord.process.text_files import read_text_input
 from coord.recipes.progress import Board, Progress
-from coord.workers.codecs.chain import run_without_blocking
+from coord.workers.codecs.chain import Codecs, run_without_blocking
 from coord.workers.errors import JobFailed
 from coord.workers.formatting.job_text import result_line
 from coord.workers.functions.handle import AsyncJobHandle
@@ -126,9 +127,15 @@ class _Waiting:
                 polling.cancel()
                 await asyncio.gather(drawing, polling, return_exceptions=True)
 
+    def _decoded(self, board: Board) -> dict[str, Progress]:
+        """Return the reports of the awaited jobs, with their messages decoded or described."""
+        decode = (self._codecs or Codecs(())).decode_progress
+        reports = ((job, report) for job, report in board.tasks.items() if job in self.open)
+        return {job: replace(report, message=decode(report.message)) for job, report in reports}
+
     async def _draw(self, board: Board, bars: Bars) -> None:
         while True:
-            bars.show({**self._polled, **board.tasks})
+            bars.show({**self._polled, **self._decoded(board)})
             await board.change()
 
     async def _poll(self, board: Board, bars: Bars) -> None:
@@ -139,12 +146,12 @@ class _Waiting:
         while True:
             polled: dict[str, Progress] = {}
             for job_id in sorted(self.open.difference(board.tasks))[:POLLED_JOBS_MAX]:
-                handle = AsyncJobHandle[object](self._store, job_id)
+                handle = AsyncJobHandle[object](self._store, job_id, codecs=self._codecs)
                 with suppress(CoordError):  # the wait for this job reports a lasting error
                     if progress := await read_shown_progress(handle, await handle.status()):
                         polled[job_id] = progress
             self._polled = polled
-            bars.show({**polled, **board.tasks})
+            bars.show({**polled, **self._decoded(board)})
             await asyncio.sleep(POLL_S)
 
     def raise_if_failed(self) -> None:

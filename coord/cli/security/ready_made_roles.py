@@ -47,3 +47,28 @@ def add_ready_made(
     limits = {"schedules": recipe.schedules, "isolated": recipe.isolated}
     given = permissions_of(recipe.kind, recipe.space, recipe.queues, **limits)
     client.auth.add_role(name, given, replace=replace, recipe=with_fields(recipe, version=VERSION))
+
+
+def bind_queues(
+    client: coord.Client, name: str, before: RoleRecipe | None, after: RoleRecipe | None
+) -> None:
+    """Record the queues of an enqueuer role whose recipe has changed.
+
+    Workers cannot read roles. They run only the functions of a recorded queue from that queue.
+    """
+
+    def rule_keys(recipe: RoleRecipe | None) -> set[bytes]:
+        if recipe is None or recipe.kind != "enqueuer" or not recipe.queues:
+            return set()
+        # Imported here, because most commands for roles need nothing of the job framework.
+        from coord.workers.jobs.fleet.space_rules import queue_rules_prefix
+        from coord.workers.jobs.keys import Places
+
+        prefix = queue_rules_prefix(Places(recipe.space), name)
+        return {prefix + queue.encode() for queue in recipe.queues}
+
+    keys = rule_keys(after)
+    for key in sorted(keys):
+        client.put(key, b"")
+    for key in sorted(rule_keys(before) - keys):
+        client.delete(key)

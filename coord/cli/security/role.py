@@ -14,7 +14,7 @@ from coord.cli.etcdctl_aliases import GroupWithOtherNames
 from coord.cli.exits import ExitCode
 from coord.cli.output import Format, bytes_json, print_json, print_table, readable, write_out
 from coord.cli.security.near_names import near_names
-from coord.cli.security.ready_made_roles import add_ready_made, kinds
+from coord.cli.security.ready_made_roles import add_ready_made, bind_queues, kinds
 from coord.client import ops
 from coord.client.auth import RoleInfo
 
@@ -60,9 +60,9 @@ def _recipe_options(command: Callable[..., Any]) -> Callable[..., Any]:
 "May be repeated.",
         ),
         click.option(
-            "--isolated", is_flag=True,
+            "--isolated/--no-isolated", default=None,
             help="With --like enqueuer and --queue: allow only the unique keys, order keys and "
-"groups of those queues.",
+"groups of those queues. Default: --isolated.",
         ),
         click.option(
             "--schedule", "schedules", multiple=True, metavar="NAME",
@@ -92,7 +92,7 @@ def add(
     queues: tuple[str, ...],
     replace: bool,
     schedules: tuple[str, ...] = (),
-    isolated: bool = False,
+    isolated: bool | None = None,
 ) -> None:
     """Create the role NAME.
 
@@ -109,19 +109,18 @@ def add(
     \b
     Example:
         coord role add shop-worker --like worker --space shop/
-        coord role add mailer --like enqueuer --queue mail --isolated
+        coord role add mailer --like enqueuer --queue mail
         coord role add marketing --like operator --schedule 'push-*'
         coord role add reader
     """
     recipe = _recipe(like, space, queues, schedules, isolated=isolated)
+    before = _stored_recipe(client, name) if replace else None
     if recipe is None:
         client.auth.add_role(name, replace=replace)
     else:
         add_ready_made(client, name, recipe, replace=replace)
+    bind_queues(client, name, before, recipe)
     click.echo(f"Role {name} {'set' if replace else 'created'}")
-    if like == "enqueuer" and queues and not isolated:
-        hint = "the role can take the unique keys, order keys and groups of other queues"
-        click.echo(f"coord: {hint}; --isolated prevents that", err=True)
     if recipe is not None and not recipe.space.endswith(b"/"):
         hint = f"the keys of this job space begin with {readable(recipe.space + b'queue/')!r}"
         click.echo(f"coord: {hint}; is this the application's space?", err=True)
@@ -148,7 +147,7 @@ def renew(
     Example:
         coord role renew --dry-run
         coord role renew
-        coord role renew mailer --like enqueuer --queue mail --isolated
+        coord role renew mailer --like enqueuer --queue mail
     """
     from coord.workers.roles import (
         renewal as role_renewal,  # the other commands need nothing of the job framework
@@ -174,6 +173,8 @@ def renew(
     for role_info in chosen:
         if renewed(role_info) != role_info and not dry_run:
             client.auth.update_role(role_info.name, renewed)
+        if recipe is not None and not dry_run:
+            bind_queues(client, role_info.name, role_info.recipe, recipe)
     _print_renewals(list(done.values()), form, dry_run=dry_run)
     if dry_run and any(renewal.added or renewal.removed for renewal in done.values()):
         raise click.exceptions.Exit(ExitCode.NOT_DONE)
@@ -240,8 +241,10 @@ def remove(client: coord.Client, name: str) -> None:
     Example:
         coord role remove reader
     """
+    before = _stored_recipe(client, name)
     with near_names(client, role=name):
         client.auth.remove_role(name)
+    bind_queues(client, name, before, None)
     click.echo(f"Role {name} deleted")
 
 
@@ -310,13 +313,14 @@ def _recipe(
     queues: tuple[str, ...],
     schedules: tuple[str, ...],
     *,
-    isolated: bool,
+    isolated: bool | None,
 ) -> RoleRecipe | None:
     if like is None and (space is not None or queues):
         raise click.UsageError("--space and --queue need --like")
     if schedules and like != "operator":
         raise click.UsageError("--schedule needs --like operator")
-    if isolated and not (like == "enqueuer" and queues):
+    can_isolate = like == "enqueuer" and bool(queues)
+    if isolated is not None and not can_isolate:
         raise click.UsageError("--isolated needs --like enqueuer and --queue")
     if like is None:
         return None
@@ -326,7 +330,13 @@ def _recipe(
             f"similar names: {', '.join(near)}" if near else f"available roles: {', '.join(known)}"
         )
         raise click.UsageError(f"no built-in role {like!r}; {hint}", click.get_current_context())
-    return RoleRecipe(like, space or SPACE_DEFAULT, queues, schedules, isolated)
+    return RoleRecipe(
+        like, space or SPACE_DEFAULT, queues, schedules, can_isolate and isolated is not False
+    )
+
+
+def _stored_recipe(client: coord.Client, name: str) -> RoleRecipe | None:
+    return next((info.recipe for info in client.auth.roles() if info.name == name), None)
 
 
 def _print_renewals(renewals: Sequence["Renewal"], form: Format, *, dry_run: bool) -> None:

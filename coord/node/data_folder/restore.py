@@ -126,16 +126,21 @@ def begin_log(disk: Disk, origin: Origin, settings: LogSettings | None = None) -
                 # locks.
                 index = _INDEX_SPREAD + origin.cluster % _INDEX_SPREAD
                 chunks = renumbered(chunks, origin.start_revision, index)
-            if seed.size_bytes > _PLAIN_BYTES_MAX:
-                chunks = as_incremental(chunks, disk.token())
-            _write_first_snapshot(disk, origin, settings, chunks, index)
+            is_large = seed.size_bytes > _PLAIN_BYTES_MAX
+            _write_first_snapshot(disk, origin, settings, chunks, index, is_large=is_large)
     elif origin.is_founder and origin.start_revision:
         chunks = renumbered(restarted(Store().snapshot()), origin.start_revision, 1)
         _write_first_snapshot(disk, origin, settings, chunks, 1)
 
 
 def _write_first_snapshot(
-    disk: Disk, origin: Origin, settings: LogSettings | None, chunks: Iterable[bytes], index: int
+    disk: Disk,
+    origin: Origin,
+    settings: LogSettings | None,
+    chunks: Iterable[bytes],
+    index: int,
+    *,
+    is_large: bool = False,
 ) -> None:
     """Replace the log of a folder with one that begins with a snapshot at `index`."""
     for name in disk.list():
@@ -146,7 +151,7 @@ def _write_first_snapshot(
     try:
         meta = SnapshotMeta(index, _TERM, Membership(voters, directory=origin.members))
         wal.log.append([Write(ticket=1, hard_state=HardState(_TERM, 0, 0), entries=())])
-        for chunk in chunks:
+        for chunk in as_incremental(chunks, disk.token()) if is_large else chunks:
             wal.snapshot_files.save_chunk(meta, chunk, last=False)
         mark = wal.snapshot_files.save_chunk(meta, b"", last=True)
         if not isinstance(mark, SnapshotMark):

@@ -15,7 +15,7 @@ APP = """
 import sys
 from coord.workers import App, Encryption
 
-app = App(codecs=[Encryption({7: bytes(32)}, covers_output=True)])
+app = App(codecs=[Encryption({7: bytes(32)})])
 
 @app.job(max_attempts=1)
 def charge(card: str) -> None:

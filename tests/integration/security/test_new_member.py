@@ -1,4 +1,4 @@
-"""A member with default settings is closed to the network, and repeats no job ID of a lost store."""
+"""By default, a member is closed to the network, and repeats no job ID of a lost store."""
 
 import shutil
 import subprocess

@@ -237,8 +237,9 @@ def test_commands_grant_show_revoke_and_replace(endpoints):
     assert "(prefix a/) matching a/*/x" in role("show ann")
     role("revoke ann --prefix a/ --pattern a/*/x")
     assert role("show ann").count("prefix a/") == 1
-    assert "--isolated prevents" in role("add ann --like enqueuer --queue mail --replace")
-    assert role("add ann --like enqueuer --queue mail --isolated --replace") == "Role ann set\n"
+    role("add ann --like enqueuer --queue mail --no-isolated --replace")
+    assert "prefix coord/unique/mail:)" not in role("show ann")
+    assert role("add ann --like enqueuer --queue mail --replace") == "Role ann set\n"
     assert "prefix coord/unique/mail:)" in role("show ann")
     role("add ann --like viewer --queue mail --replace")
     assert "prefix a/" not in role("show ann")

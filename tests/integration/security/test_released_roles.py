@@ -121,8 +121,7 @@ def test_programs_under_the_roles_of_0_4_work_and_are_protected(endpoints: str, 
         app.schedule("push-a", "@daily", app.job(name="f")(lambda: None).call(), paused=True)
 
     told = run("root", "doctor").stdout
-    for about in ("bind_queues", "required", "covers_output"):
-        assert f"protection {about}" in told
+    assert "run the functions of other queues too" in told
     assert "not isolated" in told
     assert "user blind" in told
     with working("blind", log) as blind:
@@ -175,7 +174,7 @@ def test_one_command_renews_all_roles(endpoints: str) -> None:
     assert "is outdated" not in run("root", "doctor").stdout
     assert "inventory/" in must("root", "role show extended")
 
-    must("root", "role add web --like enqueuer --queue mail")
+    must("root", "role add web --like enqueuer --queue mail --no-isolated")
     must("root", "role grant web read --prefix config/")
     must("root", "role revoke web --prefix coord/progress/mail:")
     must("root", "role renew web")

@@ -35,7 +35,7 @@ def named(app: App, roles: RoleFacts, *, has_outbox: bool) -> list[str]:
     runnable = app._find("refund")
     assert runnable is not None
     published = [KnownFunctions(functions={"refund": runnable.parameters})]
-    found = protection_findings(published, roles, app.places, has_outbox=has_outbox)
+    found = protection_findings(published, roles, app.places, {}, has_outbox=has_outbox)
     return [each.about.removeprefix("protection ") for each in found]
 
 
@@ -55,7 +55,7 @@ def test_an_encryption_is_required_and_covers_the_output() -> None:
             app.handle(app.jobs.enqueue("pay", Job("refund", {"card": "plain"}))).result()
     assert app.codecs is not None
     assert app.codecs.covers_output
-    assert (KEY.required, KEY.covers_output) == (False, False), "others may share the codec"
+    assert KEY.required is None, "others may share the codec"
 
 
 def test_other_codecs_are_not_required() -> None:
@@ -89,23 +89,16 @@ def test_a_text_from_the_environment_is_not_taken_for_true() -> None:
     [
         ({}, RoleFacts(), True, []),
         ({}, RoleFacts(needs_log_ins=True), True, ["outbox_queues"]),
-        ({}, EXPOSED, False, ["bind_queues"]),
-        ({}, RoleFacts(needs_log_ins=True, is_complete=False), False, ["bind_queues"]),
-        ({"codecs": [KEY]}, RoleFacts(), False, ["covers_output", "required"]),
+        ({}, EXPOSED, False, ["queues of role web"]),
+        ({"codecs": [KEY]}, RoleFacts(), False, ["required"]),
         ({"codecs": [KEY], "strict": True}, EXPOSED, True, []),
-        ({"strict": True, "bind_queues": False}, EXPOSED, True, ["bind_queues"]),
+        (
+            {"strict": True, "bind_queues": False},
+            EXPOSED,
+            True,
+            ["bind_queues", "queues of role web"],
+        ),
     ],
 )
 def test_the_doctor_names_what_is_off_where_it_matters(settings, roles, has_outbox, off) -> None:
     assert named(shop(**settings), roles, has_outbox=has_outbox) == off
-
-
-@pytest.mark.parametrize("codecs", [[], [KEY]])
-def test_the_doctor_does_not_advise_what_makes_waiting_jobs_dead(codecs) -> None:
-    app = shop(codecs=codecs)
-    runnable = app._find("refund")
-    assert runnable is not None
-    published = [KnownFunctions(functions={"refund": runnable.parameters})]
-    found = protection_findings(published, EXPOSED, app.places, has_outbox=False)
-    (advice,) = (str(each) for each in found if "strict=True" in str(each))
-    assert ("sealed=True" in advice) == bool(codecs)

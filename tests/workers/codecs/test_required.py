@@ -100,7 +100,7 @@ def test_a_stored_call_and_its_parameters_stay_readable(kit):
 
 @pytest.mark.parametrize("sealed", [True, False])
 def test_before_it_is_required_both_kinds_of_calls_run(sealed):
-    lenient = App(codecs=[Encryption(KEYS, sealed=sealed)])
+    lenient = App(codecs=[Encryption(KEYS, sealed=sealed, required=False)])
     job = lenient.job(name="send")(lambda to, body="": to)
     assert (SEAL in stored(job.call("ann"))) == sealed
     with Kit(lenient):

@@ -28,7 +28,7 @@ def test_details_and_history_name_the_key_in_place_of_ciphertext() -> None:
 
 
 def test_only_plain_arguments_are_warned_of_without_the_application() -> None:
-    app = App(codecs=[Encryption({1: base64.b64encode(bytes(range(32))).decode()})])
+    app = App(codecs=[Encryption({1: base64.b64encode(bytes(range(32))).decode()}, required=False)])
     app.job(name="send")(lambda to: None)
     runnable = app._find("send")
     assert runnable is not None

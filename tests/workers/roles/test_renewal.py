@@ -45,6 +45,7 @@ def test_a_role_of_0_4_gets_the_recipe_that_made_it_and_loses_nothing(name: str)
     assert found.after.recipe is not None
     words = shlex.split(RELEASED[name]["commands"][0])[3:]
     words[2:2] = [] if "--space" in words else ["--space", "coord/"]
+    words += ["--no-isolated"] if name == "enqueuer-mail" else []  # the default of that release
     assert shlex.split(found.after.recipe.options) == words
     assert found.removed == []
     newer = (b"declared/", b"acknowledged/", b"schedule/action/", b"schedule/misses/")

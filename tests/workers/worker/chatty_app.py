@@ -14,7 +14,7 @@ from pathlib import Path
 from coord.workers import App, Context, Encryption, Flow, Snooze
 
 app = App()
-secret_app = App(codecs=[Encryption({1: bytes(range(32))}, covers_output=True)])
+secret_app = App(codecs=[Encryption({1: bytes(range(32))}, required=False)])
 
 own_logger = logging.getLogger("shop")
 own_handler = logging.StreamHandler()

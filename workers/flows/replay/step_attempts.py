@@ -480,7 +480,7 @@ class StepAttempts:
         attempt_limit = self._get_attempt_limit(step, record) + is_spared
         record = replace(
             record, status=Status.WAITING, ended_unix_ms=now_unix_ms, attempts=attempts,
-            error=run.values.seal_text(trace_of(error)), error_kind=_get_error_kind(error),
+            error=run.values.seal_text(trace_of(error), error), error_kind=_get_error_kind(error),
         )  # fmt: skip
         if attempts >= attempt_limit or self._is_hopeless(step, error):
             types = run.values.encode_error(error)

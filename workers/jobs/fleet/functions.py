@@ -36,7 +36,7 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
         options: its declared options that are not the defaults, as JSON; "" if unknown.
         shapes: the types of its arguments by name, as JSON; see `coord.workers.functions.shapes`.
         journal_format: the latest format of journals that its worker reads.
-        requires_seal: whether it runs only sealed calls.
+        requires_seal: whether new calls must be sealed.
         unprotected: the protections that are off in its application; 0.4.0 names none.
         schema: its arguments as JSON Schema; "" if unknown. See `coord.workers.functions.schemas`.
         queues: the queues or patterns from which it runs; () for all, or if unknown.

@@ -113,6 +113,8 @@ class ChildPool:
         """The application, as a child last reported it."""
         self.calls: list[HeldCall] = []
         """The calls of batch functions that were given to children and are not answered."""
+        self.with_rules: Callable[[RunJob], RunJob] = lambda run: run
+        """Adds the rules of the space to the message that starts a job."""
         self.app_path = settings.app
         self.slots = settings.slots
         self.has_progress_timeouts = asyncio.Event()
@@ -593,7 +595,8 @@ class ChildPool:
         if child.concurrent or not child.assigned:
             self.stopper.start_clock(held, now_unix_ms)
         child.assigned[held.run] = held
-        return self._assign_members(held) if isinstance(held, HeldCall) else run_of(held)
+        run = self._assign_members(held) if isinstance(held, HeldCall) else run_of(held)
+        return self.with_rules(run)
 
     def _assign_members(self, call: HeldCall) -> RunJob:
         """Number the jobs of a batch call and start their clocks; calls never wait in a child."""

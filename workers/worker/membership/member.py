@@ -7,6 +7,7 @@ from coord.recipes.errors import SessionLost
 from coord.workers.worker.membership.elections import Elections
 from coord.workers.worker.membership.exit_rules import ExitRules
 from coord.workers.worker.membership.registration import Registration
+from coord.workers.worker.membership.rules_mirror import RulesMirror
 from coord.workers.worker.membership.subscriptions import Subscriptions
 from coord.workers.worker.session_context import SessionContext
 
@@ -23,17 +24,19 @@ class Member:
         self.subscriptions = Subscriptions(
             client, settings.places, lambda: pool.application.subscriptions
         )
+        self.rules = RulesMirror(client, settings.places, pool)
         self.exit_rules = ExitRules(settings, context.counters, context.held.by_claim)
         self.elections = Elections(client, context.lease, settings, pool, context.timer)
         self._context = context
         self._registration: Registration | None = None
 
     def start(self, registration: Registration) -> None:
-        """Start the membership tasks; `subscriptions` must have been entered."""
+        """Start the membership tasks; `subscriptions` and `rules` must have been entered."""
         context = self._context
         self._registration = registration
         context.keep_running(
             self.subscriptions.run(),
+            self.rules.run(),
             self.exit_rules.run(context.shutdown),
             self._fail_when_lost(),
             self.elections.run_for_steward(),

@@ -46,6 +46,7 @@ def decode_with_codecs(status: JobStatus, app: str | None) -> JobStatus:
         args = known.args and chain.decode_args(known.name, known.args)
         known = replace(known, args=args, history=history)
         if isinstance(known, Job):
+            known = replace(known, position=chain.decode_checkpoint(known.name, known.position))
             return known
         return decoded_outcome(known, chain)
 

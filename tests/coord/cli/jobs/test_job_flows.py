@@ -219,7 +219,7 @@ def test_a_suspended_job_is_shown_and_resolved(coord_command: Any) -> None:
 
 @pytest.mark.parametrize("command", ["signal", "answer"])
 def test_an_encrypted_job_gets_plaintext_only_on_request(coord_command: Any, command: str) -> None:
-    app = App(codecs=[Encryption({1: base64.b64encode(bytes(range(32))).decode()})])
+    app = App(codecs=[Encryption({1: base64.b64encode(bytes(range(32))).decode()}, required=False)])
 
     @app.job
     def order(flow: Flow, customer: str) -> str:

@@ -1,0 +1,73 @@
+"""Encryption hides errors, checkpoints and progress, and the application still reads them."""
+
+from datetime import timedelta
+
+import pytest
+
+from coord.workers import App, Context, Encryption, JobFailed, Kit, NoRetry, Snooze
+from coord.workers.codecs.chain import Codecs
+from coord.workers.jobs.fields.tracebacks import headline
+from coord.workers.jobs.fleet.space_rules import SpaceRules
+from coord.workers.jobs.lifecycle.error_kinds import kind_of
+
+KEYS = {1: bytes(32)}
+app = App(codecs=[Encryption(KEYS)])
+
+
+@app.job(max_attempts=1)
+def charge(card: str, status: int = 0) -> None:
+    if status:
+        raise ValueError(f"status {status} for {card!r}")
+    if card.isupper():
+        raise NoRetry(card)
+    int(card)
+
+
+@app.job
+def scan(ctx: Context, card: str) -> object:
+    if ctx.position is None:
+        ctx.checkpoint({"after": card})
+        ctx.progress(1, 2, card)
+        raise Snooze(after=timedelta(minutes=1))
+    return ctx.position
+
+
+def stored(kit):
+    return b"".join(kv.key + kv.value for kv in kit.client.get("coord/", prefix=True).kvs)
+
+
+def test_errors_group_by_statement_class_and_code_without_showing_their_text():
+    calls = [("secret a", 0), ("secret b", 0), ("secret", 503), ("secret", 404), ("SECRET", 0)]
+    with Kit(app) as kit:
+        handles = [charge.enqueue(*call) for call in calls]
+        for handle, (card, _) in zip(handles, calls, strict=True):
+            with pytest.raises(JobFailed, match=card) as failed:
+                handle.result()
+            assert "hidden statement" not in str(failed.value)
+        assert b"secret" not in stored(kit).lower()
+        jobs = [handle.status().job for handle in handles]
+    kinds = [kind_of(job) for job in jobs]
+    assert kinds[0] == kinds[1]
+    assert len(set(kinds)) == 4
+    assert kinds[0].origin.startswith("test_output.py, in charge")
+    assert headline(jobs[-1].history[-1].cause) == "NoRetry: encrypted (key 1)"
+
+
+def test_a_checkpoint_and_a_progress_message_are_hidden():
+    with Kit(app) as kit:
+        handle = scan.enqueue("secret")
+        kit.run()
+        assert b"secret" not in stored(kit)
+        assert handle.progress().message == "secret"
+        kit.advance(minutes=2)
+        assert handle.result() == {"after": "secret"}
+
+
+def test_a_checkpoint_changes_only_with_its_position_and_stays_readable_for_older_workers():
+    codecs = Codecs([Encryption(KEYS)])
+    first = codecs.encode_checkpoint("f", "1", "")
+    assert codecs.encode_checkpoint("f", "1", first) == first
+    assert codecs.decode_checkpoint("f", codecs.encode_checkpoint("f", "2", first)) == "2"
+    assert codecs.decode_checkpoint("f", '"of 0.11.0"') == '"of 0.11.0"'
+    codecs.space_rules = SpaceRules(has_older_workers=True)
+    assert codecs.encode_checkpoint("f", "2", first) == "2"
