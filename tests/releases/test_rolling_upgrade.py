@@ -12,6 +12,7 @@ import coord
 from coord.errors import CoordError
 from coord.testing.local_cluster import wait_for
 from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL
+from coord.workers.jobs.keys import Places
 from simulation.chaos.node_fleet import NodeFleet
 from tests.releases.record_data import SMALL
 from tests.releases.shop_site import PATIENCE_S, PREVIOUS, ROOT, ShopSite
@@ -119,6 +120,13 @@ def test_the_previous_release_finishes_what_this_one_has_begun(tmp_path, previou
         fleet.await_voters("n1", timeout_s=PATIENCE_S)
         site = ShopSite(tmp_path, fleet.endpoints())
         with site.worker(new, "new", *KEPT_LEVELS["worker"]):
+            # Only a live worker keeps the format level of its space down.
+            with coord.connect(fleet.endpoints(), timeout=PATIENCE_S) as client:
+                wait_for(
+                    lambda: client.get(Places().workers, prefix=True).count > 0,
+                    PATIENCE_S,
+                    lambda: "the worker has not registered",
+                )
             site.shop(new, "begin")
             site.shop(new, "fill")
         fleet.stop("n1")
