@@ -3,6 +3,7 @@
 import asyncio
 import sqlite3
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import aiosqlite
@@ -17,7 +18,7 @@ from coord.errors import Misuse, Unavailable
 from coord.workers import App, Outbox, Relay, Unique
 from coord.workers.outbox.databases import connector, execute
 from tests.violations import guaranteed
-from tests.waiting import until
+from tests.waiting import TIMEOUT_S, until
 from tests.web.outbox_shop import DRIVERS, Shop
 
 pytestmark = pytest.mark.integration
@@ -270,3 +271,55 @@ def test_the_commands_create_count_and_relay(start, environment, tmp_path):
     assert "database error: no such table: coord_outbox" in log
     assert "1 rows enqueued" in log
     assert '"reason":"no job function named \'unknown\'"' in log.replace('": ', '":')
+
+
+@pytest.mark.parametrize("shop", ["postgresql", "mysql"], indirect=True)
+def test_an_open_transaction_does_not_stop_the_relay(shop):
+    with closing(shop.relay._connect()) as slow, closing(shop.relay._connect()) as web:
+        shop.outbox.add(slow, shop.ship.call("uncommitted"))
+        for order in range(600):
+            shop.outbox.add(web, shop.ship.call(order))
+        web.commit()
+        assert shop.relay.run_once() == 600
+        slow.commit()
+    assert (shop.relay.run_once(), shop.orders()) == (1, [*range(600), "uncommitted"])
+
+
+@pytest.mark.parametrize("shop", ["postgresql", "mysql"], indirect=True)
+def test_two_relays_that_each_hold_a_batch_do_not_deadlock(shop):
+    def add(orders):
+        with closing(shop.relay._connect()) as web:
+            for order in orders:
+                shop.outbox.add(web, shop.ship.call(order))
+            web.commit()
+
+    add(range(300))
+    both_hold_rows = threading.Barrier(2)
+
+    class InStep(Relay):
+        def _settle(self, connection, rows, outcomes):
+            both_hold_rows.wait(TIMEOUT_S)
+            return super()._settle(connection, rows, outcomes)
+
+    with ThreadPoolExecutor(1) as other_thread:
+        first, second = (InStep(shop.outbox, shop.url) for _ in range(2))
+        other = other_thread.submit(first.run_once)
+        until(lambda: both_hold_rows.n_waiting)
+        add(range(300, 600))
+        assert (second.run_once(), other.result()) == (300, 300)
+    assert shop.orders() == list(range(600))
+
+
+@pytest.mark.parametrize("shop", ["sqlite"], indirect=True)
+def test_a_session_that_routes_by_statement_writes_to_the_primary(shop):
+    primary = sqlalchemy.create_engine(shop.url)
+    replica = sqlalchemy.create_engine("sqlite://")
+
+    class ByStatement(Session):
+        def get_bind(self, mapper=None, clause=None, **_):
+            return primary if isinstance(clause, sqlalchemy.Insert) else replica
+
+    with ByStatement() as session, session.begin():
+        shop.outbox.add(session, shop.ship.call(1))
+    assert (shop.relay.run_once(), shop.orders()) == (1, [1])
+    primary.dispose()

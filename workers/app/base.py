@@ -353,6 +353,10 @@ class AppBase:
         job = self._jobs.get(name)
         return job.default_options if job else None
 
+    def _arguments_for_keys(self, name: str, args: dict[str, object]) -> dict[str, object]:
+        """Return the stored arguments of a function as its templates and keys use them."""
+        return args
+
     def _connect(self) -> AbstractAsyncContextManager[JobClient]:
         """Return a client context for the cluster, or an in-memory store in Django tests."""
         if _is_django_testing() and not self._is_configured_by_test:

@@ -18,7 +18,7 @@ from queue import SimpleQueue
 from typing import Any, TypeVar
 
 from coord.workers.outbox.databases import Connect, descriptor_of, dialect_of, discard, execute
-from coord.workers.outbox.rows import READ_COMMITTED
+from coord.workers.outbox.rows import READ_COMMITTED, Statement
 
 R = TypeVar("R")
 TIMEOUT_S = 10.0
@@ -80,6 +80,11 @@ class TimedConnection:
     def execute(self, statement: str, values: Sequence[object] = ()) -> list[Sequence[Any]]:
         """Run a statement with ? for its values, and return the rows that it selects."""
         return self.call(lambda connection: execute(connection, statement, values))
+
+    def execute_all(self, write: Callable[[str], list[Statement]]) -> None:
+        """Run the statements that `write` returns for the database's dialect."""
+        for statement, values in write(self.call(dialect_of)):
+            self.execute(statement, values)
 
     def begin(self) -> str:
         """Begin a transaction that the server ends if it pauses too long; return the dialect."""

@@ -7,13 +7,14 @@ import itertools
 import re
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
-from functools import partial
+from functools import cache, partial
 from typing import Any
 
 from coord.client.concurrency.portal import Portal
 from coord.errors import ErrorCode, Misuse
 from coord.process.private_apis import foreign
 from coord.workers.outbox.database_urls import SQLITE_WAIT_S, parse_database_url
+from coord.workers.outbox.rows import Table
 
 Connect = Callable[[], Any]
 DIALECTS = ("postgresql", "mysql", "sqlite")
@@ -164,12 +165,20 @@ def _choose_bind_arguments(session: Any, table: str) -> dict[str, Any]:
     binds = foreign(session, "binds", "_Session__binds")  # public since SQLAlchemy 2.1
     table_binds = {bind for key, bind in binds.items() if getattr(key, "fullname", "") == table}
     if not table_binds and (session.bind is not None or not binds):
-        return {}
+        # A session that routes by statement must see a write, or it may choose a replica.
+        return {"clause": _make_insert(table)}
     candidates = table_binds or set(binds.values())
     if len(candidates) > 1:
         advice = "add outbox.define_table(metadata) to its binds, or give one of its connections"
         raise Misuse(f"the session has several databases: {advice}", ErrorCode.INVALID_OPTION)
     return {"bind": candidates.pop()}
+
+
+@cache
+def _make_insert(table: str) -> Any:
+    import sqlalchemy
+
+    return sqlalchemy.insert(Table(table).for_sqlalchemy(sqlalchemy.MetaData()))
 
 
 def descriptor_of(connection: Any) -> int | None:

@@ -16,7 +16,7 @@ import logging
 import threading
 import time
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from concurrent.futures import Future, InvalidStateError
 from contextlib import closing, suppress
 from functools import partial
@@ -35,8 +35,8 @@ from coord.workers.outbox.connection import GRACE_S, IDLE_FACTOR, TIMEOUT_S, Tim
 from coord.workers.outbox.databases import connector, execute, is_local_engine
 from coord.workers.outbox.outbox import Outbox, report_name
 from coord.workers.outbox.receipts import enqueue_rows, shorten_receipts
-from coord.workers.outbox.restrictions import refusal
-from coord.workers.outbox.rows import BATCH_ROWS, Row, decode_row, short_hash, split_keys
+from coord.workers.outbox.restrictions import refusal, with_allowed_keys
+from coord.workers.outbox.rows import BATCH_ROWS, Row, decode_row, keys_of, short_hash, split_keys
 
 R = TypeVar("R")
 BATCH_BYTES = 8 * MIB
@@ -349,7 +349,7 @@ class Relay:
             self._has_checked_table = True
         # Make the rows due in this transaction, or another relay could postpone them again.
         if retry_ids:
-            connection.execute(table.postpone(len(retry_ids)), [0, *retry_ids])
+            connection.execute_all(partial(table.postpone, ids=retry_ids, retry_us=0))
         sizes = self._lock_oldest_rows(connection, dialect, now_us)
         # Take rows until they add up to BATCH_BYTES, but always at least one.
         offsets = accumulate((size for _, size in sizes), initial=0)
@@ -363,11 +363,11 @@ class Relay:
         rows = []
         invalid = {}
         for row_id, time_us, text in connection.execute(table.read(len(ids)), ids):
-            job_or_reason = self._decode_and_check(row_id, text)
-            if isinstance(job_or_reason, NewJob):
-                rows.append(Row(row_id, time_us, job_or_reason))
+            row_or_reason = self._decode_and_check(row_id, time_us, text)
+            if isinstance(row_or_reason, Row):
+                rows.append(row_or_reason)
             else:
-                invalid[row_id] = job_or_reason
+                invalid[row_id] = row_or_reason
         self._set_aside(connection, invalid, now_us)
         rows = self._select_unblocked_rows(connection, rows, now_us)
         if dialect == "sqlite":  # its one lock would hold up all writers while the cluster is down
@@ -390,7 +390,7 @@ class Relay:
         self._set_aside(connection, refused, self._now_us())
         jobs = [(row, job) for row in rows if isinstance(job := outcomes.get(row.id), JobId)]
         if jobs:
-            connection.execute(self._table.delete(len(jobs)), [row.id for row, _ in jobs])
+            connection.execute_all(partial(self._table.delete, ids=[row.id for row, _ in jobs]))
         return jobs
 
     def _now_us(self) -> int:
@@ -438,7 +438,7 @@ class Relay:
             else:
                 self._contended_ids.add(row.id)
         for retry_us, ids in postponed.items():
-            connection.execute(self._table.postpone(len(ids)), [retry_us, *ids])
+            connection.execute_all(partial(self._table.postpone, ids=ids, retry_us=retry_us))
         return unblocked
 
     def _set_aside(self, connection: TimedConnection, reasons: dict[str, str], now_us: int) -> None:
@@ -449,18 +449,32 @@ class Relay:
         for reason in dict.fromkeys(reasons.values()):
             log.warning("rows of %s are set aside: %.1000s", self._table.name, reason)
 
-    def _decode_and_check(self, row_id: str, text: str) -> NewJob | str:
-        """Return the job of a row, or why it cannot be enqueued."""
-        new_job = decode_row(text)
-        if new_job is None:
+    def _decode_and_check(self, row_id: str, time_us: int, text: str) -> Row | str:
+        """Return a row as it will be enqueued, or why it cannot be enqueued."""
+        written = decode_row(text)
+        if written is None:
             return "it is not a job"
-        if reason := refusal(self._app, row_id, new_job):
-            return reason + _OTHER_RELEASE
-        return (
-            new_job
-            if self._app._find(new_job.job.name)
-            else f"no job function named {new_job.job.name!r}"
-        )
+        new_job = written
+        if refusal(self._app, row_id, written):
+            new_job = with_allowed_keys(self._app, written)
+            if reason := refusal(self._app, row_id, new_job):
+                return reason + _OTHER_RELEASE
+        if not self._app._find(new_job.job.name):
+            return f"no job function named {new_job.job.name!r}"
+        return Row(row_id, time_us, new_job, "" if new_job is written else keys_of(written))
+
+    def _scan(self) -> Iterator[tuple[str, NewJob | None, str]]:
+        """Yield each row's ID and job, and why this relay would set it aside. Locks nothing."""
+        last_id = ""
+        while page := self._run_on_new_connection(
+            partial(
+                execute, statement=self._table.read_after(BATCH_ROWS), values=[last_id, self._space]
+            )
+        ):
+            for last_id, text in page:
+                row = self._decode_and_check(last_id, 0, text)
+                is_valid = isinstance(row, Row)
+                yield last_id, decode_row(text), "" if is_valid else str(row)
 
     def _call_cluster(self, work: Callable[..., Awaitable[R]], *args: object) -> R:
         """Run a coroutine function that takes the job store first, and is safe to repeat.

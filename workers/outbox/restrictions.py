@@ -12,7 +12,10 @@ from coord.workers.functions.plain import to_plain
 from coord.workers.jobs.calls.checks import check_job
 from coord.workers.jobs.calls.isolation import shared_name
 from coord.workers.jobs.calls.new_job import NewJob
-from coord.workers.jobs.calls.order import with_order
+from coord.workers.jobs.calls.order import order_limit_in, with_order
+from coord.workers.jobs.fields.bad_arguments import BadArguments
+from coord.workers.jobs.fields.limit_names import name_of_text
+from coord.workers.jobs.fields.names import BUILT_IN_LIMITS, ORDER_LIMITS
 from coord.workers.jobs.fields.templates import limit_names
 from coord.workers.jobs.job import Job, own_args
 from coord.workers.jobs.operations.ids import is_row_id
@@ -68,13 +71,72 @@ def refusal(app: App, row: str, new: NewJob) -> str:
     )
 
 
+def with_allowed_keys(app: App, new: NewJob) -> NewJob:
+    """Return a job without shared keys that its function does not declare.
+
+    A previous release may have declared them, so the job must run. But it must not claim the keys
+    of another queue. It gets the order key that its function declares now, if there is one. Each
+    other key moves into the job's own queue, where it still applies among the rows of that release.
+
+    With explicit `outbox_queues`, no release could add such a row, so the job is unchanged.
+    """
+    if app._outbox_queues is not None:
+        return new
+    job = new.job
+    own = f"{new.queue}:"
+    try:
+        undeclared = _strip_declared_keys(app, new)
+    except CoordError as error:
+        if not isinstance(error, BadArguments):  # a codec or its storage may recover
+            return new
+        undeclared = job
+    except Exception:  # noqa: BLE001 - the function for a key does not take the old arguments
+        undeclared = job
+
+    def allowed_limit(limit: str) -> str:
+        kind = next(filter(limit.startswith, BUILT_IN_LIMITS), "")
+        if not kind or limit.startswith(kind + own) or limit not in undeclared.limits:
+            return limit
+        declared = _declared_order_limit(app, job) if kind == ORDER_LIMITS else ""
+        return declared or name_of_text(kind + own + limit.removeprefix(kind))
+
+    def allowed_name(name: str, is_undeclared: bool) -> str:
+        return own + name if is_undeclared and not name.startswith(own) else name
+
+    job = replace(
+        job,
+        unique=allowed_name(job.unique, bool(undeclared.unique)),
+        group=allowed_name(job.group, bool(undeclared.group)),
+        limits=tuple(map(allowed_limit, job.limits)),
+    )
+    return replace(new, job=job)
+
+
+def _declared_order_limit(app: App, job: Job) -> str:
+    """Return the limit of the order key that a job would get today; "" if it would get none."""
+    if (options := app._declared_options(job.name)) is None:
+        return ""
+    try:
+        limits = limit_names(job.name, with_order((), options.order), _read_arguments(app, job))
+    except BadArguments:  # the key uses a new argument
+        return ""
+    return order_limit_in(limits)
+
+
+def _read_arguments(app: App, job: Job) -> dict[str, object]:
+    """Return the arguments of a job as its keys use them."""
+    codecs = app.codecs
+    args = own_args(job.args) if codecs is None else codecs.decode_args(job.name, job.args)
+    return app._arguments_for_keys(job.name, args)
+
+
 def _strip_declared_keys(app: App, new: NewJob) -> Job:
     """Return a job without the keys and the group that its function declares for its arguments."""
     job = new.job
     codecs = app.codecs
     if (declared_options := app._declared_options(job.name)) is None:
         return job
-    args = own_args(job.args) if codecs is None else codecs.decode_args(job.name, job.args)
+    args = _read_arguments(app, job)
     job = replace(job, group="" if job.group == declared_options.group else job.group)
     errors: list[Exception] = []
     forms_tried = 0

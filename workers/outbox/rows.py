@@ -25,6 +25,7 @@ from coord.workers.jobs.calls.order import order_limit
 from coord.workers.jobs.fields.stored_fields import Since, newer_parts
 from coord.workers.jobs.job import decode_job, encode_job
 
+Statement = tuple[str, list[object]]
 TABLE = "coord_outbox"
 BATCH_ROWS = 500  # with their receipts, they fit into one transaction of the cluster
 READ_COMMITTED = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED"
@@ -188,18 +189,23 @@ class Table:
             " GROUP BY 1"
         )
 
-    def postpone(self, count: int) -> str:
-        """Return the statement that lets rows wait; it takes the time and their ids."""
-        return f"UPDATE {self.name} SET retry_us = ? WHERE id IN ({_placeholders(count)})"
+    def postpone(self, dialect: str, ids: Sequence[str], retry_us: int) -> list[Statement]:
+        """Return the statements that make rows wait until a time."""
+        return _for_rows(dialect, f"UPDATE {self.name} SET retry_us = ?", [retry_us], ids)
 
     @property
     def postponed(self) -> str:
         """The query for the IDs of postponed rows, oldest first; it takes the space."""
         return f"SELECT id FROM {self.name} WHERE retry_us > 0 AND {_IN_SPACE} ORDER BY created_us"
 
-    def delete(self, count: int) -> str:
-        """Return the statement that deletes rows; it takes their ids."""
-        return f"DELETE FROM {self.name} WHERE id IN ({_placeholders(count)})"
+    def read_after(self, limit: int) -> str:
+        """Return the query for a page of all rows; it takes the previous ID and the space."""
+        from_clause = f"FROM {self.name} WHERE id > ? AND {_IN_SPACE}"
+        return f"SELECT id, job {from_clause} ORDER BY id LIMIT {limit}"
+
+    def delete(self, dialect: str, ids: Sequence[str]) -> list[Statement]:
+        """Return the statements that delete rows."""
+        return _for_rows(dialect, f"DELETE FROM {self.name}", [], ids)
 
     @property
     def set_aside(self) -> str:
@@ -219,16 +225,20 @@ class Table:
 
 @frozen
 class Row:
-    """A job in an outbox; `time_us` orders the rows that share a key."""
+    """A job in an outbox; `time_us` orders the rows that share a key.
+
+    `written_keys` is `keys_of` the job in the table, if the relay has changed its keys.
+    """
 
     id: str
     time_us: int
     new: NewJob
+    written_keys: str = ""
 
     @property
     def keys(self) -> set[str]:
         """The hashes of the job's unique key and order key, if it has them."""
-        return split_keys(keys_of(self.new))
+        return split_keys(keys_of(self.new)) | split_keys(self.written_keys)
 
 
 def short_hash(name: bytes) -> str:
@@ -245,6 +255,22 @@ def keys_of(new: NewJob) -> str:
 def split_keys(text: str) -> set[str]:
     """Return the hashes in a text of `keys_of`."""
     return {text[:_HASH_CHARS], text[_HASH_CHARS:]} - {"", _NO_KEY}
+
+
+def _for_rows(
+    dialect: str, change: str, values: list[object], ids: Sequence[str]
+) -> list[Statement]:
+    """Return statements that change some rows, and lock no others.
+
+    For a list of IDs, InnoDB may scan the table instead of its index. It then waits for the rows of
+    open transactions, and deadlocks with other relays. So it gets one statement for each row.
+    """
+    batches = [[row_id] for row_id in ids] if dialect == "mysql" else [ids]
+    return [
+        (f"{change} WHERE id IN ({_placeholders(len(batch))})", [*values, *batch])
+        for batch in batches
+        if batch
+    ]
 
 
 def _placeholders(count: int) -> str:

@@ -76,15 +76,47 @@ def test_a_strict_outbox_takes_only_the_keys_of_the_function(tmp_path, codecs, d
     def export(user: int) -> None: ...
 
     own = Outbox(strict)
-    with Kit(strict), closing(sqlite3.connect(tmp_path / "db")) as db:
+    with Kit(strict) as kit, closing(sqlite3.connect(tmp_path / "db")) as db:
         own.create_table(db)
         with pytest.raises(Misuse, match="or declare it on the function"):
             own.add(db, export.options(**foreign).call(7))
         good = own.add(db, export.call(7))
         bad = Outbox(lax).add(db, export.options(**foreign).call(7))
         db.commit()
-        assert Relay(own, f"sqlite:///{tmp_path}/db").run_once() == 1
-        assert (own.find(good.id).queue, own.find(bad.id)) == ("default", None)
+        assert Relay(own, f"sqlite:///{tmp_path}/db").run_once() == 2
+        jobs = {status.id: status.job for status in kit.jobs()}
+        declared_job, other_job = (jobs[own.find(row.id)] for row in (good, bad))
+        assert other_job.unique in ("", declared_job.unique) or other_job.unique[:8] == "default:"
+        assert other_job.group in ("", "default:@flow.1")
+        assert other_job.limits in (declared_job.limits, ("@order.default:account.7",))
+
+
+@pytest.mark.parametrize(
+    ("order", "limit"),
+    [
+        ("order.{shop}.{code}", "@order.order.north.A1"),
+        ("order.{region}", "@order.default:order.A1"),
+        (None, "@order.default:order.A1"),
+    ],
+)
+def test_rows_of_the_previous_release_run_in_order_after_a_key_has_changed(tmp_path, order, limit):
+    old, new, seen = App(strict=True), App(strict=True), []
+
+    def deliver(shop: str, code: str, number: int, region: str = "") -> None:
+        seen.append(number)
+
+    before = old.job(order="order.{code}", unique=Unique(key="{number}"))(deliver)
+    new.job(order=order)(deliver)
+    with closing(sqlite3.connect(tmp_path / "db")) as db:
+        Outbox(old).create_table(db)
+        for number in (0, 1, 1, 2):
+            Outbox(old).add(db, before.call("north", "A1", number))
+        db.commit()
+    with Kit(new) as kit:
+        assert Relay(Outbox(new), f"sqlite:///{tmp_path}/db").run_once() == 4
+        assert {status.job.limits for status in kit.jobs()} == {(limit,)}
+        kit.run()
+    assert seen == [0, 1, 2]
 
 
 def test_a_single_run_of_the_old_release_takes_what_the_new_one_sets_aside(tmp_path, monkeypatch):
@@ -94,8 +126,8 @@ def test_a_single_run_of_the_old_release_takes_what_the_new_one_sets_aside(tmp_p
     def note(number: int) -> None:
         seen.append(number)
 
-    before = old.job(order="notes")(note)
-    new.job(order="all-notes")(note)
+    before = old.job(queue="notes", order="notes")(note)
+    new.job(order="notes")(note)
     monkeypatch.setattr(relay_module, "BATCH_ROWS", 2)
     monkeypatch.setitem(sys.modules, "old", SimpleNamespace(app=old))
     monkeypatch.setattr(commands, "load_app", lambda *_: nullcontext(old))
