@@ -23,7 +23,7 @@ MEMORY = "memory, MiB"
 FIRST_TASK = "first task: CPU time, s"
 START = "whole start: CPU time, s"
 MOST_BESIDE_CELERY = {MEMORY: 0.55, FIRST_TASK: 1.0, START: 1.0}
-_DIRECT = "coord worker start -A coord.django.checked:default -Q * -c 8"
+_DIRECT = "coord worker start -A coord.django.backends:default -Q * -c 8"
 COMMANDS = {
     "coord": f"{_DIRECT} --preload",
     "manage.py": "manage coord_worker -- --preload -c 8",

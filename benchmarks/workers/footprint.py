@@ -202,7 +202,7 @@ def measure_worker(site: Site, name: str) -> Figures:
         site.environment["DJANGO_SETTINGS_MODULE"] = "settings"
         site.run("-m", "django", "migrate")
         imports = "import django; django.setup(); from shop.tasks import mail"
-        applications = {"coord": "coord.django.checked:default --preload", "celery": "celery_app"}
+        applications = {"coord": "coord.django.backends:default --preload", "celery": "celery_app"}
     else:
         imports = "from plain import mail"
         applications = {"coord": "plain", "celery": "plain"}

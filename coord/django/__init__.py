@@ -1,11 +1,11 @@
 """A backend for Django tasks, and helpers that enqueue jobs when a transaction commits.
 
 INSTALLED_APPS += ["coord.django"]
-TASKS = {"default": {"BACKEND": "coord.django.Backend", "OPTIONS": {"enqueue": "outbox"}}}
+TASKS = {"default": {"BACKEND": "coord.django.Backend"}}
 
 backend.py implements the backend interface for `django.tasks` and `django_tasks` (framework.py).
 commits.py enqueues tasks on commit, running.py runs them, and results.py reads their results.
-During a deployment, signatures.py decides which workers accept a call.
+task_app.py declares them as job functions, with the parameters from signatures.py.
 """
 
 from coord.lazy_names import lazy_names

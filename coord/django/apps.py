@@ -1,12 +1,18 @@
 """The entry of coord in INSTALLED_APPS, which brings its commands and its page in the admin."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from importlib import import_module
 from importlib.util import find_spec
 from typing import Any
 
 from django.apps import AppConfig
+from django.conf import settings
 from django.core import checks
+from django.core.exceptions import ImproperlyConfigured
+
+from coord.django.databases import explain_missing_tables, is_migrating, prepare_sqlite
+from coord.errors import Misuse
 
 
 class CoordConfig(AppConfig):  # type: ignore[misc]
@@ -17,10 +23,29 @@ class CoordConfig(AppConfig):  # type: ignore[misc]
     verbose_name = "Jobs"
 
     def ready(self) -> None:
-        """Add the checks of the backends to `manage.py check`."""
+        """Prepare the databases, and add the checks of the backends to `manage.py check`."""
+        for backend in getattr(settings, "TASKS", {}).values():
+            if backend.get("BACKEND", "").startswith(self.name):
+                with suppress(ImproperlyConfigured):  # the backend's check reports it
+                    prepare_sqlite(backend.get("OPTIONS", {}))
         if find_spec("django.tasks"):
             import_module("django.tasks")  # Django registers those checks only during this import
         checks.register(check_deployment, deploy=True)
+        checks.register(check_tables, checks.Tags.database)
+
+
+def check_tables(databases: Sequence[str] | None = None, **_: Any) -> Iterator[Any]:
+    """Yield an error for each of these databases that lacks the table for a backend's outbox."""
+    from coord.django.backend import coord_backends
+
+    if not databases or is_migrating():
+        return
+    needed: set[str] = set()
+    for backend in coord_backends():
+        with suppress(Misuse, ImproperlyConfigured, ImportError):  # the backend's check reports it
+            needed.update(backend.outbox_databases)
+    for problem in explain_missing_tables(sorted(needed.intersection(databases))):
+        yield checks.Error(problem, id="coord.E005")
 
 
 def check_deployment(**_: Any) -> Iterator[Any]:

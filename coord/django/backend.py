@@ -1,4 +1,4 @@
-"""The backend for Django's tasks. Each task is a job function with the task's path as its name.
+"""The backend for Django's tasks. Each task is a job function, by default named by its path.
 
 If a task waits for a commit, the `task_enqueued` signal is sent at that commit. If another job
 already holds the task's unique key, the task gets that job's result, and `DuplicateJob` is not
@@ -10,8 +10,8 @@ import logging
 import threading
 import uuid
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from datetime import datetime, timedelta
-from enum import Enum
 from functools import cached_property
 from typing import Any, ClassVar
 
@@ -21,12 +21,14 @@ from django.apps import apps
 from django.conf import settings
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
-from django.db import DEFAULT_DB_ALIAS, connections, transaction
+from django.db import connections, transaction
 from django.utils.module_loading import import_string, module_has_submodule
 
 from coord.client.config.credentials import Access
 from coord.config import address_fault
 from coord.django.commits import enqueue_at_commit, is_forbidden, on_commit, open_transaction
+from coord.django.databases import databases_of, mode_of, prepare_sqlite
+from coord.django.deferred_jobs import has_order
 from coord.django.framework import (
     IS_BACKPORT,
     MAIN,
@@ -34,14 +36,13 @@ from coord.django.framework import (
     framework_of,
     frameworks,
     is_task,
-    normalize_json,
 )
 from coord.django.options import (
     DEFAULTS,
     OF_FUNCTION,
     function_options,
+    job_name_of,
     options_of,
-    partition_of,
     task_class,
     warn_of_ignored,
 )
@@ -54,10 +55,11 @@ from coord.django.results import (
     waiting_result,
 )
 from coord.django.running import job_function
-from coord.django.schedules import TaskApp, check_schedules, scheduled_tasks
+from coord.django.schedules import check_schedules, scheduled_tasks
 from coord.django.shortcut import take_shortcut
 from coord.django.signals import send, send_async
-from coord.django.signatures import is_decorated, misfit
+from coord.django.signatures import is_decorated, misfit, pack
+from coord.django.task_app import TaskApp
 from coord.errors import Misuse
 from coord.workers.app.app import App
 from coord.workers.app.django_setup import DjangoConnections
@@ -65,8 +67,7 @@ from coord.workers.app.importing import import_all
 from coord.workers.errors import BadArguments
 from coord.workers.functions.call import Call
 from coord.workers.functions.context import body_here
-from coord.workers.functions.function import Origin
-from coord.workers.functions.plain import to_plain
+from coord.workers.functions.function import JobType
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.calls.options import JobOptions
 from coord.workers.jobs.errors import UnknownJob
@@ -94,7 +95,6 @@ _OF_APP = (
     *Access.__annotations__,
 )
 _OPTIONS = (*_OF_APP, "defaults", "console_url", "enqueue", "databases", "schedules")
-_MODES = ("outbox", "on_commit", "immediate")
 _BaseTaskBackend: Any = MAIN.BaseTaskBackend
 
 log = logging.getLogger("coord.django")
@@ -111,25 +111,17 @@ class _Shared:
         for name in ("hooks", "codecs"):
             given[name] = [_instance(setting) for setting in given.get(name, ())]
         self.options = dict(options)
-        self.mode = options.get("enqueue", "outbox" if options.get("strict") else "immediate")
-        if self.mode not in _MODES:
-            raise ImproperlyConfigured(
-                f"invalid enqueue {self.mode!r}; use one of {', '.join(_MODES)}"
-            )
-        named = options.get("databases") or DEFAULT_DB_ALIAS
-        self.databases: tuple[str, ...] = (named,) if isinstance(named, str) else tuple(named)
-        if unknown := sorted(set(self.databases) - {DEFAULT_DB_ALIAS, *settings.DATABASES}):
-            raise ImproperlyConfigured(f"databases: {unknown[0]!r} is not in DATABASES")
-        followed = self.databases if self.mode == "outbox" else ()
-        self.app = TaskApp(alias, lambda: backend_of(alias), followed, **given)
+        self.mode = mode_of(options)
+        self.databases = databases_of(options)
+        prepare_sqlite(options)
+        self.app = TaskApp(alias, lambda: backend_of(alias), self.mode, self.databases, **given)
         self.app.add_hooks(DjangoConnections(self.app))
-        for database in followed:
+        for database in self.databases if self.mode == "outbox" else ():
             Outbox(self.app, database=f"django:{database}")  # which every worker then relays
         defaults = dict(options.get("defaults", {}))
         self.of_function = {name: defaults.pop(name, usual) for name, usual in OF_FUNCTION.items()}
         self.defaults = DEFAULTS.changed(defaults)
         warn_of_ignored(defaults)
-        self.tasks: dict[str, Any] = {}
         self.validated: dict[str, tuple[Any, JobOptions]] = {}
 
 
@@ -160,8 +152,8 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
 
     @property
     def tasks(self) -> Mapping[str, Any]:
-        """The tasks that have been imported, by path."""
-        return self._shared.tasks
+        """The tasks that have been imported, by the names of their jobs."""
+        return self._shared.app._tasks
 
     @property
     def outbox_databases(self) -> tuple[str, ...]:
@@ -208,25 +200,37 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         shared.validated[task.module_path] = task, options
         return options
 
+    def job_type_of(self, task: Any) -> JobType[..., Any]:
+        """Return the job function of a task, with the changes from `task.using`."""
+        options = self._options_of(task)
+        job_type = self.app.job_type(job_name_of(task)).options(queue=options.queue)
+        job_type.default_options = options
+        return job_type
+
+    def declared_call(self, task: Any, args: Any, kwargs: Any) -> Call[Any]:
+        """Return the call of a task for a stage or a schedule, with named arguments if possible."""
+        call = self._checked_call(task, args, kwargs)
+        if not call.checked:
+            return call
+        return self.job_type_of(task).call(*args, **kwargs)
+
     def call_of(self, task: Any, args: Any, kwargs: Any) -> Call[Any]:
-        """Return the call of a task's job function.
+        """Return the call of a task's job function, with packed arguments.
 
         Raises:
             InvalidTask: the task cannot run here.
             TypeError, ValueError: an argument is not JSON-serializable.
         """
         options = self._options_of(task)
-        self.app.job_type(task.module_path)._check_queue(options.queue)
+        name = job_name_of(task)
+        self.app.job_type(name)._check_queue(options.queue)
         at = options.at and _exact_unix_ms(options.at)
         using = {"priority": task.priority, "run_after_unix_ms": at}
-        using = {name: value for name, value in using.items() if value}
-        stored = {
-            "args": _storable(normalize_json(list(args))),
-            "kwargs": _storable(normalize_json(kwargs)),
-        }
-        stored |= {"using": using} if using else {}
+        stored = pack(task, args, kwargs)
+        if using := {field: value for field, value in using.items() if value}:
+            stored["using"] = using
         fits = not misfit(task, args, kwargs)  # or it would wait for a release that takes it
-        return Call(task.module_path, stored, options, Any, fits, self.app.codecs)
+        return Call(name, stored, options, Any, fits, self.app.codecs)
 
     def check_arguments(self, task: Any, args: Any, kwargs: Any) -> None:
         """With `strict`, raise BadArguments for a call that a worker would certainly refuse."""
@@ -253,7 +257,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         # A durable function records the enqueue in its journal, and so bypasses the outbox.
         is_recorded = using is None and body_here.get() is not None
         if shared.mode == "outbox" and not is_recorded:
-            if app._is_borrowed and using is None and is_forbidden(databases[0]):
+            if using is None and is_forbidden(databases[0]):
                 return self._enqueue_without_database(task, args, kwargs)
             return self.add_to_outbox(task, args, kwargs, using or databases[0])[1]
         call = self._dated_call(task, args, kwargs)
@@ -287,7 +291,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         is_outbox_mode = bool(self.outbox_databases)
         sent = call.with_headers({ROW_ID: row_id}) if is_outbox_mode else call
         pending = Outbox(app).add(connections[using], sent, row_id=row_id)
-        is_ordered = bool(call.options.order or (call.options.unique and is_outbox_mode))
+        is_ordered = has_order(call.options) or bool(call.options.unique and is_outbox_mode)
 
         def committed(job_id: JobId | None) -> None:
             self.enqueued(task, call, row_id if is_outbox_mode else job_id or row_id)
@@ -310,7 +314,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
             return await sync_to_async(self.enqueue)(task, args, kwargs)  # where the connection is
         call = self._dated_call(task, args, kwargs)
         signals = framework_of(task).signals
-        result = self._new_result(task, call, (await self.app.enqueue_async(call)).id)
+        result = self._new_result(task, call, (await self.app._enqueue_now(call)).id)
         # `asend` switches to Django's sync thread. Avoid that if the only receiver is its logger.
         receivers = [receiver[0][0] for receiver in signals.task_enqueued.receivers]
         if receivers == [id(signals.log_task_enqueued)]:
@@ -370,7 +374,9 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         ]
         # Also those of other backends, for `using(backend=...)`.
         for task in (*module_tasks, *scheduled_tasks(self.options).values()):
-            self._declare(task)
+            with suppress(Misuse):  # its own `enqueue` says why; the other tasks must still run
+                self._declare(task)
+        self._shared.app._find_task_aliases()
         return skipped
 
     def check(self, **kwargs: Any) -> Iterator[Any]:
@@ -380,12 +386,11 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         for number, name in enumerate(("coord.django", "django_tasks"), 1):
             if not apps.is_installed(name) and (number == 1 or IS_BACKPORT):
                 yield checks.Error(f"{name!r} is not in INSTALLED_APPS", id=f"coord.E00{number}")
-        outboxes: tuple[str, ...] = ()
         try:
             for address in self.app.endpoints:
                 if fault := address_fault("endpoint", address, reachable=True):
                     raise Misuse(fault)
-            if outboxes := self.outbox_databases:
+            if self.outbox_databases:
                 self._check_own_space()
             check_schedules(self.options)
         except (Misuse, ImproperlyConfigured, ImportError) as error:
@@ -395,19 +400,6 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
                 _check_queue(queue)
             except Misuse as error:
                 yield checks.Error(f"QUEUES of TASKS[{self.alias!r}]: {error}", id="coord.E004")
-        if "enqueue" not in self.options and not self.options.get("strict"):
-            yield checks.Warning(
-                f"tasks of TASKS[{self.alias!r}] can run before their transaction has committed",
-                hint='Set "enqueue" in its OPTIONS to "outbox", "on_commit" or "immediate".',
-                id="coord.W001",
-            )
-        for alias in filter(_fails_beside_a_writer, outboxes):
-            yield checks.Warning(
-                f'while the relay runs, requests can fail with "database is locked" on {alias!r}',
-                hint=f'Add to settings.py: DATABASES["{alias}"].setdefault("OPTIONS", {{}})'
-                '["transaction_mode"] = "IMMEDIATE"',
-                id="coord.W002",
-            )
 
     def _check_own_space(self) -> None:
         """Refuse the outbox if an earlier backend uses the same space on another cluster.
@@ -433,23 +425,13 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
 
     def _declare(self, task: Any) -> None:
         shared = self._shared
-        name = task.module_path
         with self._sharing:
-            known = shared.tasks.get(name)
+            known = self.tasks.get(job_name_of(task))
             if known is None or known.func is not task.func:
-                shared.tasks[name] = task
-            if shared.app._find(name) is None:
                 own = function_options(task, shared.of_function)
-                run = job_function(
-                    lambda: shared.tasks[name],
-                    self.alias,
-                    type(self),
-                    restartable=own["restartable"],
-                )
-                # Gates must know that the queue is partitioned before its first task arrives.
-                partition = partition_of(task, shared.defaults)
-                shared.app.job(name=name, queue=task.queue_name, partition=partition, **own)(run)
-                shared.app._origins[name] = Origin.of(task.func)  # for messages
+                run = job_function(task, self.alias, type(self), restartable=own["restartable"])
+                options = options_of(replace_unchecked(task, run_after=None), shared.defaults)
+                shared.app._declare_task(task, run, options, own)
 
     def _waiting(self, result_id: object) -> NewJob | None:
         """Return the job of a result whose row is in the outbox."""
@@ -489,12 +471,13 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         return waiting_result(task, self.alias, result_id, waiting, self.app.codecs)
 
     def _task(self, result_id: str, name: str) -> Any:
-        if name not in self.tasks:
+        app = self._shared.app
+        if app._task_named(name) is None:
             self.discover()  # a stored name is never imported
-        if name not in self.tasks:
+        if (task := app._task_named(name)) is None:
             missing = self._framework.exceptions.TaskResultDoesNotExist
             raise missing(f"{result_id}: {name} is not a task")
-        return self.tasks[name]
+        return task
 
 
 async def _job_id(app: App, result_id: str) -> JobId | None:
@@ -508,28 +491,9 @@ async def _job_id(app: App, result_id: str) -> JobId | None:
         return None
 
 
-def _storable(value: Any) -> Any:
-    """Replace the subclasses that Django lets pass as JSON, such as a rendered template."""
-    if type(value) is list:
-        return [_storable(element) for element in value]
-    if type(value) is dict:
-        return {key: _storable(element) for key, element in value.items()}
-    # An enum can be stored, and its value could give another unique key or order key.
-    return value if type(value) in (str, int) or isinstance(value, Enum) else to_plain(value)
-
-
 def _exact_unix_ms(at: datetime) -> float:
     """Keep microseconds as a fraction, because Django compares results by their `run_after` too."""
     return round(at.timestamp() * 1000, 3 if at.microsecond % 1000 else None)
-
-
-def _fails_beside_a_writer(alias: str) -> bool:
-    """Tell whether this is SQLite, where a transaction that has read cannot wait to write."""
-    connection = connections[alias]
-    if connection.vendor != "sqlite" or connection.is_in_memory_db():
-        return False
-    mode = connection.settings_dict["OPTIONS"].get("transaction_mode")
-    return str(mode).upper() not in ("IMMEDIATE", "EXCLUSIVE")
 
 
 def _check_queue(name: str) -> None:
@@ -568,7 +532,7 @@ def get_app(alias: str = "default") -> App:
 
 def call_of(task: Any, /, *args: Any, **kwargs: Any) -> Call[Any]:
     """Return a `Call` for a task, to use in schedules, pipelines, `enqueue_many` or `spawn`."""
-    return backend_of(task.backend)._checked_call(task, args, kwargs)
+    return backend_of(task.backend).declared_call(task, args, kwargs)
 
 
 def job_id_of(result: Any) -> JobId | None:

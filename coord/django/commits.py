@@ -4,6 +4,7 @@ from collections.abc import Callable, Sequence
 from functools import cache
 from typing import Any
 
+from django.core import mail
 from django.core.signals import request_finished
 from django.db import connections, transaction
 
@@ -32,6 +33,8 @@ def open_transaction(aliases: Sequence[str], *, skip_tests: bool = False) -> str
 
 def is_forbidden(alias: str) -> bool:
     """Whether a test may not use a database, as a `SimpleTestCase` or one without `django_db`."""
+    if not hasattr(mail, "outbox"):  # which Django's test environment sets
+        return False
     try:
         connections[alias].cursor().close()
     except (AssertionError, RuntimeError):  # of Django, and of pytest-django

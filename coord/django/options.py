@@ -1,13 +1,12 @@
 """The options of coord's jobs for Django's tasks, which have no retries or limits of their own."""
 
 import dataclasses
-import inspect
 import json
 import warnings
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from datetime import datetime, timedelta
-from functools import cache, partial
+from functools import cache
 from typing import Any, TypeVar, Unpack
 
 import attrs
@@ -15,15 +14,20 @@ from django.utils import timezone
 
 from coord.aliases import Duration, aliased
 from coord.django.framework import MAIN, Framework, is_task
+from coord.django.signatures import PACKED, arguments_for_keys
 from coord.errors import Misuse
+from coord.workers.functions.hints import signature_of
 from coord.workers.jobs.calls.option_types import OptionChanges
 from coord.workers.jobs.calls.options import (
     ARGS,
     OPTIONS,
     JobOptions,
+    Unique,
     refuse_field_names,
     resolve_options,
 )
+from coord.workers.jobs.fields.names import check_name
+from coord.workers.jobs.fields.templates import named_arguments
 from coord.workers.jobs.job import PRIORITY_DEFAULT, PRIORITY_MAX
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -32,8 +36,19 @@ _PRIORITY_STEP = 20  # of Django's -100 to 100
 _OF_DJANGO = ("queue", "priority", "delay_ms", "at")  # queue_name, priority and run_after
 _OWN = tuple(name for name in OPTIONS if name not in _OF_DJANGO)
 
-OF_FUNCTION = {"no_retry_for": (), "restartable": False, "progress_timeout": None}
+OF_FUNCTION = {
+    "no_retry_for": (),
+    "restartable": False,
+    "progress_timeout": None,
+    "plain_result": False,
+    "exclusive": False,
+}
 """The options that stay with the job function, and their defaults."""
+
+
+def _as_job_type(task: Any) -> Any:
+    """Return a task as a job function; see `job_type_of`."""
+    return task.get_backend().job_type_of(task)
 
 
 @cache
@@ -46,6 +61,7 @@ def task_class(framework: Framework) -> type[Any]:
         "TaskWithOptions",
         fields,
         bases=(framework.base.Task,),
+        namespace={"_as_job_type": _as_job_type},
         frozen=True,
         slots=True,
         kw_only=True,
@@ -59,9 +75,12 @@ TaskWithOptions = task_class(MAIN)  # Django 6.1 lets users pickle tasks, which 
 
 def job_options(
     *,
+    name: str | None = None,
     no_retry_for: Iterable[type[BaseException]] | None = None,
     restartable: bool | None = None,
     progress_timeout: Duration | None = None,
+    plain_result: bool | None = None,
+    exclusive: bool | None = None,
     **options: Unpack[OptionChanges],
 ) -> Callable[[F], F]:
     """Set coord's job options on a Django task. Put this decorator below `@task`.
@@ -69,10 +88,12 @@ def job_options(
     You can use it with any Django version and any task backend.
 
     Args:
+        name: the name of the task's jobs, which stays when the task moves; by default its path.
         no_retry_for: exception types after which the task is not retried.
         restartable: if the worker shuts down during a task that has one attempt, run the task again
             instead of failing it.
         progress_timeout: stop an attempt that reports no progress for this long; see `App.job`.
+        plain_result, exclusive: see `App.job`.
         options: see JobOptions.
 
     Raises:
@@ -81,18 +102,21 @@ def job_options(
     refuse_field_names(options)
     DEFAULTS.changed(options)
     warn_of_ignored(options)
+    own = {
+        "job_name": name if name is None else check_name("job", name),
+        "no_retry_for": no_retry_for,
+        "restartable": restartable,
+        "progress_timeout": progress_timeout,
+        "plain_result": plain_result,
+        "exclusive": exclusive,
+    }
 
     def note(function: F) -> F:
         if is_task(function):
             raise Misuse("write @job_options below @task")
         noted = vars(function)
-        own = {
-            "no_retry_for": no_retry_for,
-            "restartable": restartable,
-            "progress_timeout": progress_timeout,
-        }
         noted["job_options"] = noted.get("job_options", {}) | resolve_options(options)
-        noted.update({name: value for name, value in own.items() if value is not None})
+        noted.update({option: value for option, value in own.items() if value is not None})
         return function
 
     return note
@@ -119,18 +143,26 @@ def options_of(task: Any, defaults: JobOptions) -> JobOptions:
     changes |= {"queue": task.queue_name, "priority": min(max(priority, 0), PRIORITY_MAX)}
     if task.run_after is not None:
         changes |= {"at": _moment(task.run_after), "delay_ms": 0}
-    if (unique := changes.get("unique", defaults.unique)) and unique.key == ARGS:
-        # In a wider scope, the same position can have different names.
-        key = partial(_bound_arguments, task) if unique.scope == "job" else _arguments
-        changes["unique"] = attrs.evolve(unique, key=key)
+    unique = changes.get("unique", defaults.unique)
+    if unique and (unique.key == ARGS or callable(unique.key)):
+        changes["unique"] = attrs.evolve(unique, key=_UniqueKey(task, unique))
     return defaults.changed(changes)
 
 
-def partition_of(task: Any, defaults: JobOptions) -> str:
-    """Return the partition template of a task, without validating its other options."""
-    below: str = getattr(task.func, "job_options", {}).get("partition", defaults.partition)
-    own: str | None = getattr(task, "partition", None)
-    return below if own is None else own
+def job_name_of(task: Any) -> str:
+    """Return the name under which the jobs of a task are stored."""
+    name: str = getattr(task.func, "job_name", None) or task.module_path
+    return name
+
+
+def needs_packing(options: JobOptions) -> bool:
+    """Tell whether a task's keys depend on how its arguments are passed, as `{args[0]}` does."""
+    templates = [*options.limits, options.partition, options.order.key if options.order else ""]
+    key = options.unique.key if options.unique else ""
+    if isinstance(key, _UniqueKey) and key.needs_packing:
+        return True
+    templates += [key] if isinstance(key, str) else []
+    return any(not named_arguments(template).isdisjoint(PACKED) for template in templates)
 
 
 def function_options(task: Any, defaults: dict[str, Any]) -> dict[str, Any]:
@@ -147,17 +179,36 @@ def _moment(run_after: datetime | timedelta) -> datetime:
     return aware
 
 
-def _bound_arguments(
-    task: Any, args: list[Any], kwargs: dict[str, Any], using: object = None
-) -> str:
-    """Return the same key whether an argument is given by position or by name."""
-    context = [None] if task.takes_context else []
-    with suppress(TypeError):  # a decorator changes the signature, or the task will fail with this
-        bound = inspect.signature(task.func).bind(*context, *args, **kwargs)
-        args = list(bound.args[len(context) :])
-        kwargs = bound.kwargs
-    return _arguments(args, kwargs)
+@attrs.frozen(repr=False)
+class _UniqueKey:
+    """A key of all arguments, or a key function, for arguments in either stored form."""
 
+    _task: Any = attrs.field(eq=False)
+    _unique: Unique
 
-def _arguments(args: list[Any], kwargs: dict[str, Any], using: object = None) -> str:
-    return json.dumps([args, kwargs], sort_keys=True)
+    def __repr__(self) -> str:
+        return repr(self._unique.key)
+
+    @property
+    def needs_packing(self) -> bool:
+        """Whether the key depends on how the arguments are passed."""
+        if not callable(key := self._unique.key):
+            return self._unique.scope != "job"  # other tasks have other names for a position
+        parameters = signature_of(key).parameters.values()
+        return any(each.name in PACKED and each.kind != each.VAR_KEYWORD for each in parameters)
+
+    def __call__(self, /, **arguments: Any) -> str:
+        task = self._task
+        if not {"args", "kwargs"} <= arguments.keys():
+            arguments = arguments_for_keys(task, arguments)
+        args = arguments.pop("args")
+        kwargs = arguments.pop("kwargs")
+        if callable(key := self._unique.key):
+            return key(args=args, kwargs=kwargs) if self.needs_packing else key(**arguments)
+        if not self.needs_packing:  # the same key by position and by name
+            context = [None] if task.takes_context else []
+            with suppress(TypeError):  # a decorator changes the signature, or the task will fail
+                bound = signature_of(task.func).bind(*context, *args, **kwargs)
+                args = list(bound.args[len(context) :])
+                kwargs = bound.kwargs
+        return json.dumps([args, kwargs], sort_keys=True)

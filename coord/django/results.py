@@ -16,6 +16,7 @@ from django.utils import timezone
 from msgspec.structs import replace
 
 from coord.django.framework import framework_of
+from coord.django.signatures import split_arguments
 from coord.workers.codecs.chain import Codecs
 from coord.workers.formatting.job_text import attempts_of
 from coord.workers.functions.handle import result_of
@@ -46,8 +47,7 @@ def new_result(
     task: Any, alias: str, job_id: str, stored: Mapping[str, Any], created_unix_ms: float
 ) -> Any:
     """Return the result of a task that has not been started, from the arguments of its job."""
-    args = stored.get("args")
-    kwargs = stored.get("kwargs")
+    args, kwargs = split_arguments(task, stored)
     base = framework_of(task).base
     return base.TaskResult(
         task=task,
@@ -57,18 +57,19 @@ def new_result(
         started_at=None,
         finished_at=None,
         last_attempted_at=None,
-        # An ending keeps only a note in place of large ones.
-        args=args if isinstance(args, list) else [],
-        kwargs=kwargs if isinstance(kwargs, dict) else {},
+        args=args,
+        kwargs=kwargs,
         backend=alias,
         errors=[],
         worker_ids=[],
     )
 
 
-def as_enqueued(task: Any, alias: str, queue: str, using: Mapping[str, Any] | None) -> Any:
+def as_enqueued(task: Any, alias: str, queue: str, stored: Mapping[str, Any]) -> Any:
     """Return a declared task with the changes that it was enqueued with."""
-    at, priority = ((using or {}).get(name, 0) for name in ("run_after_unix_ms", "priority"))
+    using = stored.get("using") or {}
+    at = using.get("run_after_unix_ms", 0)
+    priority = using.get("priority", 0 if "args" in stored else task.priority)
     changes = {"backend": alias, "queue_name": queue, "priority": priority, "run_after": moment(at)}
     if all(getattr(task, name) == value for name, value in changes.items()):
         return task
@@ -109,7 +110,7 @@ def waiting_result(
     """Return the result for a row of the outbox."""
     job = new.job
     stored: dict[str, Any] = codecs.decode_args(job.name, job.args) if codecs else job.args
-    task = as_enqueued(task, alias, new.queue, stored.get("using"))
+    task = as_enqueued(task, alias, new.queue, stored)
     return new_result(task, alias, result_id, stored, job.created_unix_ms)
 
 
@@ -151,7 +152,7 @@ def result_for(status: JobStatus, task: Any, alias: str, codecs: Codecs | None) 
     if codecs is not None:
         stored = codecs.decode_args(status.name, stored)
         ended = tuple(_decoded(attempt, status.name, codecs) for attempt in ended)
-    task = as_enqueued(task, alias, status.id.queue, stored.get("using"))
+    task = as_enqueued(task, alias, status.id.queue, stored)
     result = new_result(task, alias, status.id, stored, status.created_unix_ms)
     add_attempts(result, ended, status.attempt, status.worker)
     set_status(result, _STATUS.get(status.state, "READY"))

@@ -6,9 +6,7 @@ import socket
 import time
 import traceback
 from collections.abc import Callable
-from typing import Annotated, Any
-
-import msgspec
+from typing import Any
 
 from coord.django.framework import framework_of, normalize_json
 from coord.django.results import (
@@ -20,23 +18,17 @@ from coord.django.results import (
     set_status,
 )
 from coord.django.signals import send, send_async
-from coord.django.signatures import misfit, parameters_text, was_refused
+from coord.django.signatures import was_refused
 from coord.workers.functions.context import Context, Misfit, Snooze
 from coord.workers.jobs.fields.headers import ROW_ID
 
-_Stored = dict[str, Any]
 
+def job_function(task: Any, alias: str, sender: type, *, restartable: bool) -> Callable[..., Any]:
+    """Return the function that runs a task with the stored arguments of a job."""
+    signals = framework_of(task).signals
 
-def job_function(
-    task: Callable[[], Any], alias: str, sender: type, *, restartable: bool
-) -> Callable[..., Any]:
-    """Return the function that runs a task, which may be declared again in the meantime."""
-    signals = framework_of(task()).signals
-
-    def run(
-        context: Context, args: list[Any], kwargs: _Stored, using: _Stored | None = None
-    ) -> Any:
-        result = _started(task(), alias, context, {"args": args, "kwargs": kwargs}, using)
+    def run(context: Context, /, **stored: Any) -> Any:
+        result = _started(task, alias, context, stored)
         send(signals.task_started, sender, result)
         try:
             value = normalize_json(_call(result))
@@ -48,10 +40,8 @@ def job_function(
         send(signals.task_finished, sender, result)
         return value
 
-    async def run_async(
-        context: Context, args: list[Any], kwargs: _Stored, using: _Stored | None = None
-    ) -> Any:
-        result = _started(task(), alias, context, {"args": args, "kwargs": kwargs}, using)
+    async def run_async(context: Context, /, **stored: Any) -> Any:
+        result = _started(task, alias, context, stored)
         await send_async(signals.task_started, sender, result)
         try:
             value = normalize_json(await _call(result))
@@ -63,19 +53,11 @@ def job_function(
         await send_async(signals.task_finished, sender, result)
         return value
 
-    function = run_async if inspect.iscoroutinefunction(task().func) else run
-    # Workers tell releases apart by a hash of these types, and offer a refused call to other ones.
-    takes = msgspec.Meta(description=parameters_text(task()))
-    function.__annotations__["kwargs"] = Annotated[_Stored, takes]
-    return function
+    return run_async if inspect.iscoroutinefunction(task.func) else run
 
 
-def _started(
-    task: Any, alias: str, context: Context, stored: _Stored, using: _Stored | None
-) -> Any:
-    if why := misfit(task, stored["args"], stored["kwargs"], below_decorators=False):
-        raise Misfit(f"{task.module_path}: {why}")
-    task = as_enqueued(task, alias, context.queue, using)
+def _started(task: Any, alias: str, context: Context, stored: dict[str, Any]) -> Any:
+    task = as_enqueued(task, alias, context.queue, stored)
     job = context.job
     result = new_result(
         task, alias, job.headers.get(ROW_ID, context.id), stored, job.created_unix_ms

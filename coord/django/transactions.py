@@ -9,6 +9,7 @@ from django.db import DEFAULT_DB_ALIAS, connections, migrations, transaction
 
 from coord.django import framework
 from coord.django.backend import Backend, coord_backends
+from coord.django.deferred_jobs import has_order
 from coord.django.rollbacks import unless_undone
 from coord.django.shortcut import take_shortcut
 from coord.errors import ErrorCode, Misuse
@@ -69,7 +70,7 @@ def enqueue_in_transaction(
         call = task.call(*args, **kwargs)
         _warn_if_no_relay_is_known(app, task.name, using)
         pending = Outbox(app).add(connections[using], call)
-        if call.options.order is None:
+        if not has_order(call.options):
             take_shortcut(app, pending.id, using)
         return pending
     if isinstance(backend := task.get_backend(), Backend):

@@ -1,5 +1,6 @@
 """The Django project beside this file: its own cases, and real workers."""
 
+import sys
 import textwrap
 from contextlib import closing
 from pathlib import Path
@@ -15,6 +16,41 @@ SITE = Path(__file__).with_name("django_site")
 def test_the_backend_passes_its_cases(manage, tmp_path):
     manage("test", "shop.cases")
     assert "Ran 59 tests" in (tmp_path / "log").read_text()
+
+
+def test_a_task_is_a_job_like_any_other(manage, tmp_path):
+    manage("test", "shop.task_cases")
+    assert "Ran 19 tests" in (tmp_path / "log").read_text()
+
+
+def test_a_worker_starts_only_after_the_migration(start, manage, tmp_path):
+    script = str(SITE / "manage.py")
+    app = "coord.django.backends:default"
+    worker = ("-m", "coord.cli", "worker", "start", "-A", app, "-c1", "--until-empty")
+    site = {"cwd": SITE, "DJANGO_SETTINGS_MODULE": "shop.settings", "ENQUEUE": "outbox"}
+    for command in (worker, (script, "check", "--database", "default")):
+        assert start(*command, **site).wait() != 0
+        assert "run `python manage.py migrate`" in (tmp_path / "log").read_text()
+        (tmp_path / "log").unlink()
+    manage("migrate", ENQUEUE="outbox")
+    assert start(*worker, **site).wait() == 0, (tmp_path / "log").read_text()
+
+
+@pytest.mark.skipif(sys.version_info < (3, 14), reason="this machine evaluates annotations early")
+def test_a_task_may_have_an_annotation_that_only_type_checkers_know(manage, tmp_path):
+    source = """
+        from coord.django import get_app, job_options
+        from coord.django.framework import MAIN
+        from coord.workers import Kit, Unique
+        @MAIN.root.task
+        @job_options(unique=Unique())
+        def total(cents: Sequence[int]) -> Money:
+            return sum(cents)
+        with Kit(get_app()):
+            assert get_app().handle(total.enqueue([1, 2]).id).result() == 3
+    """
+    (tmp_path / "typed.py").write_text(textwrap.dedent(source))
+    manage("shell", "-c", "import sys; sys.path += ['.']; import typed")
 
 
 def test_declaring_a_task_opens_no_socket_even_before_django_is_set_up(start, tmp_path):
@@ -129,7 +165,7 @@ def test_the_checks_run_even_if_nothing_has_imported_a_task(start, tmp_path):
         from django.conf import settings
         from django.core.management import execute_from_command_line
         backport = [] if find_spec("django.tasks") else ["django_tasks"]
-        backend = {"BACKEND": "coord.django.Backend", "OPTIONS": {"enqueue": "outbox"}}
+        backend = {"BACKEND": "coord.django.Backend", "QUEUES": ["a b"]}
         settings.configure(
             INSTALLED_APPS=["coord.django", *backport],
             DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.db"}},
@@ -137,5 +173,5 @@ def test_the_checks_run_even_if_nothing_has_imported_a_task(start, tmp_path):
         )
         execute_from_command_line(["manage.py", "check"])
     """
-    assert start("-c", textwrap.dedent(script)).wait() == 0, (tmp_path / "log").read_text()
-    assert (tmp_path / "log").read_text().count("coord.W002") == 1
+    assert start("-c", textwrap.dedent(script)).wait() == 1
+    assert (tmp_path / "log").read_text().count("coord.E004") == 1

@@ -8,6 +8,7 @@ import os
 import sys
 from collections.abc import (
     AsyncIterator,
+    Collection,
     Coroutine,
     Iterable,
     Iterator,
@@ -356,6 +357,15 @@ class AppBase:
     def _arguments_for_keys(self, name: str, args: dict[str, object]) -> dict[str, object]:
         """Return the stored arguments of a function as its templates and keys use them."""
         return args
+
+    def _check_waiting_call(
+        self, name: str, args: dict[str, object], unseen: Collection[str], *, was_checked: bool
+    ) -> None:
+        """Raise BadArguments if a worker would refuse a stored call; see `Signature.check`."""
+        self._jobs[name].signature.check(args, unseen)
+
+    def _check_worker_start(self) -> None:
+        """Raise AppNotFound if a framework's checks find that no worker should start."""
 
     def _connect(self) -> AbstractAsyncContextManager[JobClient]:
         """Return a client context for the cluster, or an in-memory store in Django tests."""

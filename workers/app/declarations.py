@@ -16,8 +16,14 @@ from attrs import evolve, frozen
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app import limit_names, unmatched_names
 from coord.workers.app.project import find_calling_modules
-from coord.workers.app.schedules import Schedules, apply_declared_settings, check_unique_key
+from coord.workers.app.schedules import (
+    Schedules,
+    apply_declared_settings,
+    call_or_pipeline_of,
+    check_unique_key,
+)
 from coord.workers.functions.call import Call
+from coord.workers.functions.foreign_tasks import is_job_function
 from coord.workers.functions.function import JobType
 from coord.workers.functions.lazy import lazy
 from coord.workers.pipelines.spec import Pipeline
@@ -35,6 +41,7 @@ if TYPE_CHECKING:
     from coord.workers.reconcile.plan import Change
 
 J = TypeVar("J", bound=JobType[..., Any])
+_DECORATING: Any = object()  # not None, which the mistaken `task.call(...)` of Django may return
 
 
 @frozen
@@ -74,7 +81,7 @@ class Declarations(Schedules):
     def periodic(
         self,
         when: When,
-        call: Call[Any] | JobType[..., Any] | Pipeline | None = None,
+        call: Call[Any] | JobType[..., Any] | Pipeline = _DECORATING,
         *,
         name: str = "",
         zone: str | ZoneInfo = "UTC",
@@ -88,7 +95,7 @@ class Declarations(Schedules):
 
         Args:
             when: a cron line, an interval such as "6h" or a timedelta, or a rule.
-            call: a job with its arguments, or a pipeline; None to decorate a job function.
+            call: a job with its arguments, or a pipeline. Omit it to decorate a job function.
             name: the name of the schedule; by default, the name of the function or pipeline.
             zone: the time zone of the rule.
             settings: as for `schedule`, such as `overlap`.
@@ -104,12 +111,12 @@ class Declarations(Schedules):
         check_rule(rule)
 
         def declare(target: Any) -> Any:
-            call_or_pipeline = target.call() if isinstance(target, JobType) else target
-            if not isinstance(call_or_pipeline, Call | Pipeline):
+            if callable(target) and not is_job_function(target):
                 detail = (
                     f"app.periodic: {target!r:.100} is not a job; put @app.job below @app.periodic"
                 )
                 raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            call_or_pipeline = call_or_pipeline_of(target)
             schedule_name = name or call_or_pipeline.name
             if isinstance(call_or_pipeline, Pipeline):
                 schedule = Schedule.of_pipeline(schedule_name, call_or_pipeline, rule)
@@ -124,7 +131,7 @@ class Declarations(Schedules):
             )
             return target
 
-        if call is None:
+        if call is _DECORATING:
             return declare
         declare(call)
         return None

@@ -32,6 +32,7 @@ from coord.workers.app.job_lookup import resolve_id
 from coord.workers.codecs.chain import run_without_blocking
 from coord.workers.functions.call import Call, Sending, apply_enqueue_hooks, new_jobs
 from coord.workers.functions.context import DurableContext, body_here, refuse_in_body
+from coord.workers.functions.foreign_tasks import refuse_non_calls
 from coord.workers.functions.handle import (
     AsyncJobHandle,
     JobHandle,
@@ -99,6 +100,14 @@ class Producer(AppBase):
                 policy "keep".
         """
         _check_call(call)
+        if body_here.get() is None and (
+            later := await self._enqueue_with_transaction_async([call])
+        ):
+            return later[0]
+        return await self._enqueue_now(call)
+
+    async def _enqueue_now(self, call: Call[R]) -> AsyncJobHandle[R]:
+        """Enqueue a call, whether or not a database transaction is open."""
         if body_here.get() is not None:
             return (await self.enqueue_many_async([call]))[0]
         if not (hooks := self.hooks):
@@ -127,8 +136,8 @@ class Producer(AppBase):
         if body_here.get() is not None:
             return self.enqueue_many([call])[0]
         self._warn_in_a_loop("enqueue")
-        self._warn_in_a_transaction([call])
-        return self._make_blocking_handle(self.wait(self.enqueue_async(call)))
+        later = self._enqueue_with_transaction([call])
+        return self._make_blocking_handle(later[0] if later else self.wait(self._enqueue_now(call)))
 
     async def enqueue_many_async(self, calls: Iterable[Call[Any]]) -> list[AsyncJobHandle[Any]]:
         """Enqueue calls in order, about a thousand per transaction.
@@ -146,7 +155,14 @@ class Producer(AppBase):
             return self._children(
                 await body._enqueue_recorded_async(self._new_jobs(hooked_calls)), hooked_calls
             )
-        sending = Sending(list(calls), is_batch=True)
+        calls = list(calls)
+        refuse_non_calls(calls)
+        later = await self._enqueue_with_transaction_async(calls)
+        return later or await self._enqueue_many_now(calls)
+
+    async def _enqueue_many_now(self, calls: Sequence[Call[Any]]) -> list[AsyncJobHandle[Any]]:
+        """Enqueue calls, whether or not a database transaction is open."""
+        sending = Sending(calls, is_batch=True)
         with sending.within(self.hooks) as sent_calls:
             store = await self.store()
             sending.ids = await store.enqueue_many(await self._new_jobs_async(sent_calls))
@@ -173,11 +189,9 @@ class Producer(AppBase):
             return [self._make_blocking_handle(handle) for handle in children]
         self._warn_in_a_loop("enqueue_many")
         calls = list(calls)
-        self._warn_in_a_transaction(calls)
-        return [
-            self._make_blocking_handle(handle)
-            for handle in self.wait(self.enqueue_many_async(calls))
-        ]
+        refuse_non_calls(calls)
+        handles = self._enqueue_with_transaction(calls) or self.wait(self._enqueue_many_now(calls))
+        return [self._make_blocking_handle(handle) for handle in handles]
 
     async def signal_or_start_async(
         self,
@@ -283,7 +297,7 @@ class Producer(AppBase):
                 for job_result in build_job_results(all_handles, outcomes):
                     yield job_result
             return
-        store = await self.store()
+        store = await self._store_with_jobs(all_handles)
         batches = collected(
             store, all_handles, timeout_s=timeout_s, as_ended=as_ended, progress=progress
         )
@@ -323,7 +337,7 @@ class Producer(AppBase):
             for outcomes in body._endings_recorded(ids, timeout_s, as_ended=as_ended):
                 yield from build_job_results(all_handles, outcomes)
             return
-        store = self.wait(self.store())
+        store = self.wait(self._store_with_jobs(all_handles))
         batches = collected(
             store, all_handles, timeout_s=timeout_s, as_ended=as_ended, progress=progress
         )
@@ -486,8 +500,27 @@ class Producer(AppBase):
                 "%s() blocks the event loop while it waits; await %s_async()", method, method
             )
 
-    def _warn_in_a_transaction(self, calls: Sequence[Call[Any]]) -> None:
-        """Warn of calls made in a database transaction. Only subclasses can detect one."""
+    def _enqueue_with_transaction(self, calls: Sequence[Call[Any]]) -> list[AsyncJobHandle[Any]]:
+        """Attach calls to an open database transaction, and return their handles; [] without one.
+
+        Only the application of a web framework can detect a transaction.
+        """
+        return []
+
+    async def _enqueue_with_transaction_async(
+        self, calls: Sequence[Call[Any]]
+    ) -> list[AsyncJobHandle[Any]]:
+        """Like `_enqueue_with_transaction`, on an event loop."""
+        return []
+
+    async def _store_with_jobs(self, handles: Iterable[Any]) -> "JobStore":
+        """Return the job store, after giving each handle from a transaction the ID of its job."""
+        for handle in handles:
+            if not isinstance(handle.id, JobId):
+                async_handle = handle._handle if isinstance(handle, JobHandle) else handle
+                await async_handle._get_store()
+                handle.id = async_handle.id
+        return await self.store()
 
     def _find_calling_body(self) -> DurableContext | None:
         """Return the durable function whose body is calling, if there is one."""

@@ -11,6 +11,7 @@ from coord.errors import ErrorCode, Misuse
 from coord.workers.app.stores import Stores
 from coord.workers.functions.call import Call, apply_enqueue_hooks
 from coord.workers.functions.context import refuse_in_body
+from coord.workers.functions.foreign_tasks import is_job_function, job_type_of, refuse_non_calls
 from coord.workers.functions.function import JobType
 from coord.workers.functions.hooks import Hooks
 from coord.workers.jobs.fields.headers import TRACE_HEADERS
@@ -75,7 +76,7 @@ class Schedules(Stores):
 
         refuse_in_body("app.schedule()")
         manifests = await self._manifests()
-        call_or_pipeline = call.call() if isinstance(call, JobType) else call
+        call_or_pipeline = call_or_pipeline_of(call)
         definition = self._definition(
             manifests,
             name,
@@ -234,6 +235,15 @@ class Schedules(Stores):
         from coord.workers.functions.catalog import Application, Catalog
 
         return ManifestStore(await self.store(), Catalog(cast("Application", self)))
+
+
+def call_or_pipeline_of(target: object) -> Call[Any] | Pipeline:
+    """Return what a schedule starts; raise Misuse unless it is a job, a call or a pipeline."""
+    if is_job_function(target):
+        return job_type_of(target).call()
+    if not isinstance(target, Pipeline):
+        refuse_non_calls([target])
+    return cast("Call[Any] | Pipeline", target)
 
 
 def apply_declared_settings(

@@ -14,6 +14,7 @@ from coord.workers.flows.identity import READ
 from coord.workers.flows.source import callers, calling_frame
 from coord.workers.flows.step_options import StepOptions, with_declared_options
 from coord.workers.functions.context import DurableContext
+from coord.workers.functions.foreign_tasks import is_job_function, job_type_of
 from coord.workers.functions.function import JobType
 from coord.workers.functions.hints import Hints, signature_of
 from coord.workers.functions.qualified_names import qualified_name
@@ -38,6 +39,8 @@ class Step:
     _is_bare: bool = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
+        if is_job_function(self.function):
+            self.function = job_type_of(self.function)
         self._is_bare = _is_bare(self.function)
         if not self._is_bare and (job := self.job_type):
             self.options = with_declared_options(

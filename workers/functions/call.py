@@ -50,6 +50,26 @@ class SetArguments(NotedArguments):
     """The arguments from which 0.7.0 made its keys."""
 
 
+class PackedArguments(dict[str, object]):
+    """Arguments that are stored in another framework's form, such as `args` and `kwargs`."""
+
+    def __init__(
+        self,
+        stored: Mapping[str, object],
+        name_all: Callable[[dict[str, object]], dict[str, object]],
+    ) -> None:
+        super().__init__(stored)
+        self.name_all = name_all
+        """Converts the stored form to the names that templates and unique keys use."""
+
+
+def for_keys(args: dict[str, object]) -> dict[str, object]:
+    """Return the arguments of a call as its templates and its unique key use them."""
+    if type(args) is PackedArguments:
+        return args.name_all(args)
+    return args.for_keys if type(args) is SetArguments else args
+
+
 def new_job(
     name: str,
     options: JobOptions,
@@ -88,6 +108,7 @@ def _make_job_builder(
     unique = options.unique
     limits = with_order(options.limits, options.order)
     has_templates = "{" in "".join(limits)
+    has_keys = has_templates or unique or options.partition
     job = replace(
         options.job_template,
         name=name,
@@ -121,7 +142,7 @@ def _make_job_builder(
 
     def build(call_args: dict[str, object]) -> NewJob:
         stored_args = call_args if type(call_args) is dict else dict(call_args)
-        args = call_args.for_keys if type(call_args) is SetArguments else stored_args
+        args = for_keys(call_args) if has_keys else stored_args
         call_job = replace(
             job, args=stored_args if codecs is None else codecs.encode_args(name, stored_args)
         )
@@ -294,7 +315,9 @@ def _add_type_notes(job: Job, notes: Mapping[str, str], codecs: Codecs | None) -
 
 
 def keep_notes(old_args: Mapping[str, object], new_args: dict[str, object]) -> dict[str, object]:
-    """Return new arguments with the type notes of the old ones that they still have."""
+    """Return new arguments with the form of the old ones, and the type notes that still apply."""
+    if type(old_args) is PackedArguments:
+        return PackedArguments(new_args, old_args.name_all)
     notes = {name: note for name, note in notes_of(old_args).items() if name in new_args}
     return with_argument_notes(new_args, notes)
 

@@ -29,15 +29,21 @@ FlowClass = Callable[[str], type[DurableContext]]
 """Returns the class for the hint "Flow" or "AsyncFlow", if only type checkers import it."""
 
 
-def signature_of(function: Callable[..., object]) -> inspect.Signature:
+def signature_of(
+    function: Callable[..., object], *, follow_wrapped: bool = True
+) -> inspect.Signature:
     """Return the signature of a function; names in its hints need not exist yet.
 
     Raises:
         ValueError, TypeError: the function has no signature.
     """
     if sys.version_info >= (3, 14):
-        return inspect.signature(function, annotation_format=annotationlib.Format.FORWARDREF)
-    return inspect.signature(function)
+        return inspect.signature(
+            function,
+            follow_wrapped=follow_wrapped,
+            annotation_format=annotationlib.Format.FORWARDREF,
+        )
+    return inspect.signature(function, follow_wrapped=follow_wrapped)
 
 
 class Hints:

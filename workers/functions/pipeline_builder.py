@@ -12,6 +12,7 @@ from coord.aliases import Duration, milliseconds
 from coord.errors import ErrorCode, Misuse
 from coord.workers.errors import BadArguments
 from coord.workers.functions.call import Call
+from coord.workers.functions.foreign_tasks import ForeignTask, job_type_of, refuse_non_calls
 from coord.workers.functions.function import JobType
 from coord.workers.functions.placeholder import Placeholder, refuse_nested
 from coord.workers.functions.stages import listed, template_with
@@ -104,7 +105,7 @@ class PipelineBuilder:
         self._declared: list[str] = []
 
     def stage(
-        self, job: JobType[P, R], name: str = "", **options: Unpack[StageOptions]
+        self, job: JobType[P, R] | ForeignTask[P, R], name: str = "", **options: Unpack[StageOptions]
     ) -> Callable[P, Output[R]]:
         """Return a function that takes the arguments of `job`, and adds a stage with that job.
 
@@ -112,25 +113,26 @@ class PipelineBuilder:
         name is already in use.
 
         Args:
-            job: the job function, with its options.
+            job: the job function with its options, or a Django task.
             name: the name of the stage; by default, the function's name.
             options: see `Stage`.
         """
-        name = name or job.name.rpartition(".")[2]
+        job_type = job_type_of(job)
+        name = name or job_type.name.rpartition(".")[2]
         self._declared.append(name)
 
         def add(*args: P.args, **kwargs: P.kwargs) -> Output[R]:
             arguments = (*args, *kwargs.values())
             refuse_nested(
-                job.name,
+                job_type.name,
                 [argument for argument in arguments if not isinstance(argument, _STAGE_REFERENCES)],
                 Output,
             )
             if any(isinstance(argument, _STAGE_REFERENCES) for argument in arguments):
                 return self._add_stage(
-                    name, self._build_source_fields(job, _bind_by_name(job, args, kwargs)), options
+                    name, self._build_source_fields(job_type, _bind_by_name(job_type, args, kwargs)), options
                 )
-            return self._add_stage(name, {"jobs": listed(job.call(*args, **kwargs))}, options)
+            return self._add_stage(name, {"jobs": listed(job_type.call(*args, **kwargs))}, options)
 
         return add
 
@@ -143,6 +145,7 @@ class PipelineBuilder:
             Misuse: the name is taken, or a call has a delay or a placeholder.
         """
         calls = tuple(calls)
+        refuse_non_calls(calls)
         for call in calls:
             refuse_nested(call.name, call.args, Output)
         return self._add_stage(name, {"jobs": listed(*calls)}, options)

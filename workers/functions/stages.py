@@ -19,7 +19,8 @@ from coord.errors import ErrorCode, Misuse
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.type_notes import seal_note
 from coord.workers.functions.call import Call as AppCall
-from coord.workers.functions.call import keep_notes, unique_hash
+from coord.workers.functions.call import PackedArguments, for_keys, keep_notes, unique_hash
+from coord.workers.functions.foreign_tasks import job_type_of, refuse_non_calls
 from coord.workers.functions.function import JobType
 from coord.workers.functions.hooks import Hooks, select_enqueue_hooks
 from coord.workers.gates.conditions import Arrived
@@ -52,6 +53,7 @@ def listed(*calls: AppCall[Any]) -> tuple[JobTemplate, ...]:
     Raises:
         Misuse: a job has a delay or a start time; delay the stage instead.
     """
+    refuse_non_calls(calls)
     for call in calls:
         _warn_if_unique(call.name, call.options)
     templates = (
@@ -79,7 +81,7 @@ def template(job: JobType[..., Any], **args: object) -> JobTemplate:
     Raises:
         Misuse: see `listed`. The `Stage` that gets the job checks all its arguments.
     """
-    return template_with(job, args)
+    return template_with(job_type_of(job), args)
 
 
 def template_with(job: JobType[..., Any], args: dict[str, object]) -> JobTemplate:
@@ -126,7 +128,8 @@ def arrival_of(call: AppCall[Any]) -> Arrived:
             " call of the function"
         )
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
-    return Arrived(queue, call.name, unique_hash(call.name, queue, unique, call.args, call.codecs))
+    args = for_keys(call.args) if type(call.args) is PackedArguments else call.args
+    return Arrived(queue, call.name, unique_hash(call.name, queue, unique, args, call.codecs))
 
 
 def with_hooks(pipeline: Pipeline, hooks: Sequence[Hooks]) -> Pipeline:
@@ -228,12 +231,13 @@ def stage_call(
     job = replace(
         options.job_template, name=name, args=dict(args), limits=(), latest_wins=options.latest_wins
     )
+    named = for_keys(args) if type(args) is PackedArguments else args
     call = JobTemplate.of(options.queue, options.priority, job)
     call = replace(
         call, limits=options.limits, order=options.order, expires_after_ms=options.expires_after_ms
     )
-    call = replace(call, partition=name_or_template(name, options.partition, args))
+    call = replace(call, partition=name_or_template(name, options.partition, named))
     if options.retry_for_ms != (declared.retry_for_ms if declared else 0):
         call = replace(call, retry_for_ms=options.retry_for_ms)
     call = with_notes(call, notes_of(args))
-    return call.with_all_limits(fill_known_limits(name, call.all_limits, args))
+    return call.with_all_limits(fill_known_limits(name, call.all_limits, named))

@@ -16,6 +16,7 @@ from coord.client.config.connection import unpack_connection
 from coord.client.config.credentials import Access, set_variables
 from coord.client.config.settings import ENDPOINTS_VARIABLE, endpoints_from
 from coord.django.backend import Backend, backend_of
+from coord.django.worker_checks import CHECKED
 from coord.errors import CoordError
 from coord.workers.app.django_setup import LAUNCH
 
@@ -114,7 +115,7 @@ class ProcessCommand(BackendCommand):
             ]
         path = [os.path.abspath(folder) for folder in sys.path]
         launch = {"path": path, "argv": argv, "folder": os.getcwd()}
-        environment = os.environ | {LAUNCH: json.dumps(launch)}
+        environment = os.environ | {LAUNCH: json.dumps(launch), CHECKED: "1"}
         given: Any = {name: backend.options.get(name) or None for name in Access.__annotations__}
         named, access = unpack_connection(
             backend.options.get("endpoints") or None, given, os.environ

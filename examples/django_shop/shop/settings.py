@@ -15,7 +15,6 @@ TASKS = {
         "BACKEND": "coord.django.Backend",
         "QUEUES": [],  # any queue; Django's default is only "default"
         "OPTIONS": {
-            "strict": True,
             "space": "django-shop/",
             "hooks": ["coord.integrations.opentelemetry.OpenTelemetry"],
         },

@@ -15,6 +15,7 @@ from pathlib import Path
 from unittest import mock
 
 import django
+from django.apps import apps
 from django.conf import settings
 from django.contrib.auth.models import Permission, User
 from django.core import checks
@@ -36,6 +37,7 @@ from coord.django import (
     job_options,
 )  # fmt: skip
 from coord.django.commits import enqueue_at_commit
+from coord.django.databases import mode_of
 from coord.django.framework import IS_BACKPORT, MAIN
 from coord.django.models import OutboxRow
 from coord.django.signatures import misfit
@@ -341,7 +343,7 @@ class Settings(SimpleTestCase):
 
         assert found() == []
         with with_tasks(QUEUES=["a b"], OPTIONS={"endpoints": "tcp://host:port"}):
-            assert sorted(found()) == ["coord.E003", "coord.E004", "coord.W001"], found()
+            assert sorted(found()) == ["coord.E003", "coord.E004"], found()
         with with_tasks(OPTIONS={"strict": True}):
             assert found() == []
         for wrong in (
@@ -366,16 +368,20 @@ class Settings(SimpleTestCase):
         with with_options(enqueue="outbox"):
             assert not is_named(True)
 
-    def test_the_checks_name_the_line_that_sqlite_needs_alongside_the_relay(self):
-        own = {"NAME": "site.db", "OPTIONS": {}}
-        with (
-            with_options(enqueue="outbox"),
-            mock.patch.dict(connections["default"].settings_dict, own),
-        ):
-            (warning,) = root.default_task_backend.check()
-            assert warning.id == "coord.W002"
-            exec(warning.hint.partition(": ")[2], {"DATABASES": {"default": own}})
-            assert list(root.default_task_backend.check()) == []
+    def test_sqlite_waits_for_the_relay_unless_the_project_has_chosen_a_mode(self):
+        for given, mode in (({}, "IMMEDIATE"), ({"transaction_mode": "DEFERRED"}, "DEFERRED")):
+            own = {"NAME": "site.db", "OPTIONS": given}
+            with with_tasks(OPTIONS={}), mock.patch.dict(connections["default"].settings_dict, own):
+                apps.get_app_config("coord").ready()
+            assert given == {"transaction_mode": mode}
+
+    def test_the_default_is_the_safest_mode_that_the_database_allows(self):
+        assert mode_of({}) == "outbox"
+        with mock.patch.object(connections["default"], "vendor", "oracle"):
+            assert mode_of({}) == "on_commit"
+        dummy = {"default": {"ENGINE": "django.db.backends.dummy"}}
+        with mock.patch.dict(connections.settings, dummy, clear=True):
+            assert mode_of({}) == "immediate"
 
 
 class Transactions(InKit, TransactionTestCase):
@@ -648,21 +654,6 @@ class StrictInKit(TestCase):
                     order.enqueue().result()
                 assert tasks.ran == []
 
-    def test_a_job_that_ignores_the_transaction_is_reported_once(self):
-        @get_app().job
-        def charge(order: int): ...
-
-        with Kit(get_app()):
-            with self.assertNoLogs("coord.django"):
-                charge.enqueue(1)
-                with transaction.atomic():
-                    enqueue_in_transaction(charge, 2)
-                    tasks.echo.enqueue()
-            with self.assertLogs("coord.django") as logs, transaction.atomic():
-                get_app().enqueue_many(charge.call(n) for n in (3, 4))
-                charge.enqueue(5)
-        assert ["job charge is enqueued within" in each for each in logs.output] == [True]
-
     def test_an_app_in_another_space_works_with_one_warning(self):
         billing = App(space="billing/")
         charge = billing.job(name="charge")(lambda order: order)
@@ -756,8 +747,10 @@ class OpenTransactions(TransactionTestCase):
             def order(flow: Flow):
                 flow.step(write)
 
-            with Kit(get_app()), transaction.atomic():
-                order.enqueue().result()
+            with Kit(get_app()):
+                handle = order.enqueue()
+                with transaction.atomic():
+                    handle.result()
         assert User.objects.count() == 1
 
 

@@ -1,0 +1,46 @@
+"""Accepts the tasks of another framework, which is Django, in place of job functions."""
+
+from collections.abc import Callable, Iterable
+from typing import Any, ParamSpec, Protocol, TypeVar, cast
+
+from coord.errors import ErrorCode, Misuse
+from coord.workers.functions.call import Call
+from coord.workers.functions.function import JobType
+
+P = ParamSpec("P")
+R_co = TypeVar("R_co", covariant=True)
+_DJANGO_ADVICE = "For a Django task, write call_of(task, ...), because task.call(...) runs it"
+
+
+class ForeignTask(Protocol[P, R_co]):
+    """A task of Django, as type checkers see it."""
+
+    @property
+    def func(self) -> Callable[P, R_co]:
+        """The task's function."""
+        ...
+
+
+def is_job_function(candidate: object) -> bool:
+    """Tell whether this is a job function, or a task of coord's Django backend."""
+    return isinstance(candidate, JobType) or hasattr(type(candidate), "_as_job_type")
+
+
+def job_type_of(job: object) -> JobType[..., Any]:
+    """Return a job function itself, or the job function of a task.
+
+    Raises:
+        Misuse: it is neither.
+    """
+    if not is_job_function(job):
+        detail = f"{job!r:.100} is not a job function, or a task of coord's Django backend"
+        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+    return job if isinstance(job, JobType) else cast("Any", job)._as_job_type()
+
+
+def refuse_non_calls(calls: Iterable[object]) -> None:
+    """Raise Misuse unless each value is a `Call`."""
+    for call in calls:
+        if not isinstance(call, Call):
+            detail = f"expected a call, such as job.call(...), but got {call!r:.100}"
+            raise Misuse(f"{detail}. {_DJANGO_ADVICE}", ErrorCode.INVALID_OPTION)
