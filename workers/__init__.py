@@ -102,6 +102,7 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.steward.steward": "Steward",
         "coord.workers.steward.chore": "Tenure",
         "coord.workers.testing.kit": "AsyncKit Kit",
+        "coord.workers.testing.unit_context": "make_context",
         "coord.workers.testing.kit_failures": "UnnoticedFailure",
         "coord.workers.testing.kit_flows": "NotDeterministic",
         "coord.workers.testing.kit_world": "StillRunning Stuck",

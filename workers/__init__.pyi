@@ -169,6 +169,7 @@ from coord.workers.testing.kit_flows import NotDeterministic as NotDeterministic
 from coord.workers.testing.kit_world import StillRunning as StillRunning
 from coord.workers.testing.kit_world import Stuck as Stuck
 from coord.workers.testing.running_worker import working as working
+from coord.workers.testing.unit_context import make_context as make_context
 from coord.workers.timetable.calendar import Calendar as Calendar
 from coord.workers.worker.settings import PoolSettings as PoolSettings
 from coord.workers.worker.settings import WorkerSettings as WorkerSettings

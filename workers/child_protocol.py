@@ -323,6 +323,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
         is_requested: whether the job has raised `Retry`.
         uses_index: whether the process has called `process_index` by now.
         is_bug: whether the error indicates a bug, so that waiting does not help.
+        error_class: the path of the exception's class, if its function reports that.
         is_deliberate: whether the application has failed on purpose; see `flows.replay.failures`.
     """
 
@@ -345,6 +346,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
     uses_index: bool = False
     is_bug: bool = False
     is_deliberate: bool = False
+    error_class: str = ""
 
 
 class Snoozed(msgspec.Struct, frozen=True, array_like=True, tag=15):

@@ -127,6 +127,7 @@ class WorkerCommand(Enum):
     DRAIN = "drain"  #: claim no more jobs, let running ones finish, then exit
     STOP = "stop"  #: the same within its grace time
     STACKS = "stacks"  #: write the stacks of the jobs' threads
+    RELOAD = "reload"  #: switch to the code on disk, and write the result
 
 
 async def current_job(

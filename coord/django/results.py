@@ -132,16 +132,22 @@ def add_attempts(result: Any, ended: Sequence[Attempt], count: int, worker: str)
 def error_of(task: Any, failure: cause_codes.HasCause) -> Any:
     """Return the cause of a failed attempt as a TaskError."""
     cause = failure.cause
-    named = (
-        _CLASS.match(headline(cause[cause.find("Traceback") :])) if "Traceback" in cause else None
-    )
-    has_bad_arguments = cause_codes.code_of(failure) == cause_codes.BAD_ARGUMENTS
-    unnamed = "TypeError" if has_bad_arguments else _NO_EXCEPTION
-    path = unnamed if named is None else named[1]
+    path = getattr(failure, "_error_class", "") or _read_unrecorded_class(cause)
+    has_traceback = bool(path)
+    if not path:
+        has_bad_arguments = cause_codes.code_of(failure) == cause_codes.BAD_ARGUMENTS
+        path = "TypeError" if has_bad_arguments else _NO_EXCEPTION
     return framework_of(task).base.TaskError(
         exception_class_path=path if "." in path else f"builtins.{path}",
-        traceback=cause if named is None else cause.rstrip("\n") + "\n",
+        traceback=cause.rstrip("\n") + "\n" if has_traceback else cause,
     )
+
+
+def _read_unrecorded_class(cause: str) -> str:
+    """Return the class in a traceback that 0.11.0 has stored, or that was raised outside a task."""
+    start = cause.find("Traceback")
+    named = _CLASS.match(headline(cause[start:])) if start >= 0 else None
+    return named[1] if named else ""
 
 
 def result_for(status: JobStatus, task: Any, alias: str, codecs: Codecs | None) -> Any:

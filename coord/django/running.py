@@ -6,7 +6,7 @@ import socket
 import time
 import traceback
 from collections.abc import Callable
-from typing import Any
+from typing import Any, cast
 
 from coord.django.framework import framework_of, normalize_json
 from coord.django.results import (
@@ -19,6 +19,7 @@ from coord.django.results import (
 )
 from coord.django.signals import send, send_async
 from coord.django.signatures import was_refused
+from coord.workers.child.job_context import JobContext
 from coord.workers.functions.context import Context, Misfit, Snooze
 from coord.workers.jobs.fields.headers import ROW_ID
 
@@ -84,6 +85,7 @@ def _failed(result: Any, context: Context, error: BaseException, *, restartable:
     is_cut_off = runs_once and bool(context.stopping) and not isinstance(error, Snooze)
     if is_cut_off or context.is_failure(error):
         path = f"{type(error).__module__}.{type(error).__qualname__}"
+        cast("JobContext", context._running).error_class = path
         text = "".join(traceback.format_exception(error))
         kind = framework_of(result.task).base.TaskError
         result.errors.append(kind(exception_class_path=path, traceback=text))

@@ -22,7 +22,12 @@ from coord.django.signatures import (
     explain_misfit,
     parameters_text,
 )
-from coord.django.worker_checks import CHECKED, check_outbox_tables, run_system_checks
+from coord.django.worker_checks import (
+    CHECKED,
+    check_outbox_tables,
+    log_each_failure_once,
+    run_system_checks,
+)
 from coord.errors import Misuse, Refused
 from coord.workers.app.app import App
 from coord.workers.declarations.releases import digest_of
@@ -54,8 +59,7 @@ class _TaskRunnable(Runnable):
         # Workers tell releases apart by this hash, and offer a refused call to other releases.
         types = hashlib.sha256(parameters_text(self.task).encode()).hexdigest()[: len(named.types)]
         names = tuple(dict.fromkeys((*named.required, *named.optional, *PACKED)))
-        published = replace(named, required=(), optional=names, types=types)
-        return replace(published, options="", shapes="", schema="") if self.is_alias else published
+        return replace(named, required=(), optional=names, types=types, is_alias=self.is_alias)
 
 
 class TaskApp(App):
@@ -187,10 +191,11 @@ class TaskApp(App):
         handles: list[Any] = await sync_to_async(self._enqueue_with_transaction)(calls)
         return handles
 
-    def _check_worker_start(self) -> None:
+    def _prepare_for_worker(self) -> None:
         if not os.environ.pop(CHECKED, ""):
             run_system_checks()
         check_outbox_tables(self._databases if self._mode == "outbox" else ())
+        log_each_failure_once()
 
     # --- declarations -----------------------------------------------------------------------
 

@@ -1,5 +1,6 @@
-"""The checks that a worker makes before it runs the tasks of a release."""
+"""What a worker checks and prepares before it runs the tasks of a release."""
 
+import logging
 import sys
 from collections.abc import Sequence
 from functools import cache
@@ -38,3 +39,10 @@ def check_outbox_tables(aliases: Sequence[str]) -> None:
                 connection.close_pool()  # its threads would not survive a fork
     if problems:
         raise make_not_found_error(f"{CHECKS_FAILED}: {problems[0]}")
+
+
+def log_each_failure_once() -> None:
+    """Keep Django's console handler, active under DEBUG, from repeating the worker's log."""
+    for handler in logging.getLogger("django").handlers:
+        if handler.name == "console":
+            handler.addFilter(lambda record: record.name != "django.tasks")

@@ -20,7 +20,7 @@ def test_the_backend_passes_its_cases(manage, tmp_path):
 
 def test_a_task_is_a_job_like_any_other(manage, tmp_path):
     manage("test", "shop.task_cases")
-    assert "Ran 19 tests" in (tmp_path / "log").read_text()
+    assert "Ran 20 tests" in (tmp_path / "log").read_text()
 
 
 def test_a_worker_starts_only_after_the_migration(start, manage, tmp_path):
@@ -101,6 +101,7 @@ def test_a_worker_runs_what_is_there_and_another_process_reads_the_results(manag
     manage("coord_worker", "--until-empty", "--", "--slots", "1")
     manage("shell", "-c", textwrap.dedent(read))
     assert "21 done, 1 dead" in (tmp_path / "log").read_text()
+    assert (tmp_path / "log").read_text().count("in fail\n") == 1  # its traceback
 
 
 def test_a_hung_task_continues_from_its_checkpoint(manage, tmp_path):

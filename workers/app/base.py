@@ -364,8 +364,8 @@ class AppBase:
         """Raise BadArguments if a worker would refuse a stored call; see `Signature.check`."""
         self._jobs[name].signature.check(args, unseen)
 
-    def _check_worker_start(self) -> None:
-        """Raise AppNotFound if a framework's checks find that no worker should start."""
+    def _prepare_for_worker(self) -> None:
+        """Prepare a framework in a worker's process; raise AppNotFound if its checks fail."""
 
     def _connect(self) -> AbstractAsyncContextManager[JobClient]:
         """Return a client context for the cluster, or an in-memory store in Django tests."""

@@ -193,7 +193,7 @@ def _load_app_or_exit(app: str, include: str, channel: Channel) -> App:
     sys.path.insert(0, "")  # like `python -m`, so that applications in the current folder are found
     try:
         loaded = load_app(app, filter(None, include.split(",")))
-        loaded._check_worker_start()
+        loaded._prepare_for_worker()
         return loaded
     except Exception as error:  # noqa: BLE001 - importing user code may raise anything
         _exit_not_loaded(channel, *import_failure(error), is_import_error=True)

@@ -301,6 +301,7 @@ class Execution:
             is_lost,
             reported_by=frozenset(self.context.reported_by),
             uses_index=process_index_was_read.is_set(),
+            error_class=sendable(self.context.error_class),
         )
 
     def put_off(self, after_ms: int) -> Snoozed:

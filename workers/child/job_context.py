@@ -196,6 +196,7 @@ class JobContext:
         pipe: set by runners that have no other thread to receive answers.
         job, claim_token, is_called_off, is_resumed, result_note, has_read_key: see Running.
         data_version: the hash of its calls of `ctx.data_version`; empty without any.
+        error_class: the path of the class of its exception; set by a framework that needs it.
         is_overdue: whether it was interrupted at its total limit.
         no_retry_for: exception types after which the job is not retried.
     """
@@ -208,6 +209,7 @@ class JobContext:
     data_version = b""
     has_read_key = False
     result_note = ""
+    error_class = ""
     no_retry_for: tuple[type[BaseException], ...] = ()
 
     def __init__(

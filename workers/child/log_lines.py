@@ -14,6 +14,7 @@ from coord.workers.child_protocol import sendable
 
 Fields = Mapping[str, object]
 _LINE_BYTES_MAX = 64 * 1024  # a longer line is passed on in parts
+_TASK_LOGGERS = ("django.tasks", "django_tasks")
 _PLAIN = logging.Formatter("%(levelname)s %(name)s: %(message)s")
 _json = msgspec.json.Encoder(enc_hook=str)
 
@@ -65,6 +66,8 @@ class JobLogHandler(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         """Write a record to the attempt's log and, with the job's fields, to the worker's."""
+        if record.name in _TASK_LOGGERS:  # the worker logs each attempt, and stores its traceback
+            return
         try:
             plain = sendable(self.format(record))
             formatted = self._format_json(record) if self._as_json else self._format_text(plain)

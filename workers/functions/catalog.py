@@ -91,7 +91,14 @@ class _Declaration:
     def check(self, name: str, args: Mapping[str, object], unseen: Collection[str]) -> None:
         """Raise BadArguments unless the arguments match the signature and published schema."""
         self.signature.check(args, unseen)
-        schemas = msgspec.json.decode(self.published_schema or "{}").get("properties", {})
+        schema = msgspec.json.decode(self.published_schema or "{}")
+        # Only its schema says which names a Django task requires, unless they are packed.
+        given = {*args, *unseen}
+        if given.isdisjoint(("args", "kwargs")) and (
+            missing := {*schema.get("required", ())} - given
+        ):
+            raise BadArguments(f"{name}: missing a required argument: {min(missing)!r}")
+        schemas = schema.get("properties", {})
         for arg, value in args.items():
             if has_sent_objects(notes_of(args).get(arg, "")):  # a schema describes only input
                 continue

@@ -105,7 +105,10 @@ class PipelineBuilder:
         self._declared: list[str] = []
 
     def stage(
-        self, job: JobType[P, R] | ForeignTask[P, R], name: str = "", **options: Unpack[StageOptions]
+        self,
+        job: JobType[P, R] | ForeignTask[P, R],
+        name: str = "",
+        **options: Unpack[StageOptions],
     ) -> Callable[P, Output[R]]:
         """Return a function that takes the arguments of `job`, and adds a stage with that job.
 
@@ -130,7 +133,9 @@ class PipelineBuilder:
             )
             if any(isinstance(argument, _STAGE_REFERENCES) for argument in arguments):
                 return self._add_stage(
-                    name, self._build_source_fields(job_type, _bind_by_name(job_type, args, kwargs)), options
+                    name,
+                    self._build_source_fields(job_type, _bind_by_name(job_type, args, kwargs)),
+                    options,
                 )
             return self._add_stage(name, {"jobs": listed(job_type.call(*args, **kwargs))}, options)
 

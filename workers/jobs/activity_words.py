@@ -25,6 +25,7 @@ ACTION_WORDS = {
     "redo": "Repeated steps of",
     "reject": "Rejected",
     "remove": "Removed",
+    "reload": "Reloaded",
     "resize": "Changed the slots of",
     "resolve": "Resolved the suspended",
     "resolve_all": "Resolved all jobs that were suspended like",

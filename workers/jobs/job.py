@@ -194,6 +194,7 @@ class Attempt(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     ended_unix_ms: int = 0
     log: str = ""
     cause_code: str = ""
+    _error_class: Annotated[str, Since(8, is_optional=True)] = ""  # the path, for a Django task
 
 
 class JournalLine(msgspec.Struct, frozen=True, omit_defaults=True):

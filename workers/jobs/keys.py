@@ -94,6 +94,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     rule/queue/ROLE/Q          a role (in hex) is restricted to Q, which runs only its own functions
     order/NAME                 an order to a live worker
     stacks/NAME                the stacks of its jobs, written on request under its lease
+    stacks/NAME/reload         the result of its last `coord worker reload`, under its lease
     application/MODULE         the job functions of its last worker; see `functions`
     declared/KIND/NAME         a schedule, gate or limit as last declared; see `reconcile`
     import-failure/HASH             a worker that could not start         value: ImportFailure
@@ -668,6 +669,10 @@ class Places:
     def order(self, worker: str) -> bytes:
         """Return the key for commands sent to a worker."""
         return self.space + b"order/" + worker.encode()
+
+    def reload_result(self, worker: str) -> bytes:
+        """Return the key where a worker answers the command to reload."""
+        return self.stacks(worker) + b"/reload"
 
     def stacks(self, worker: str) -> bytes:
         """Return the key where a worker writes the stacks of its jobs."""

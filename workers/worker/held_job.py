@@ -531,6 +531,8 @@ def decide_next_step(
             else cause_codes.OTHER
         )
         attempt = _build_failed_attempt(held, cause, worker, now_unix_ms, outcome.log, code)
+        if outcome.error_class:
+            attempt = msgspec.structs.replace(attempt, _error_class=outcome.error_class)
         if not held.stop.is_overdue and (
             not outcome.again or held.attempt >= held.job.attempts_max
         ):

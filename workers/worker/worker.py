@@ -364,11 +364,17 @@ class Worker:
         """Return the result of `work`, or None if the worker is told to stop first."""
         return await unless(self.shutdown.at_least(self._ending_urgency), work, None)
 
+    def _on_reload(self) -> None:
+        """Handle the command to reload. `coord worker start` overrides this."""
+        log.warning("this worker runs within a program, and cannot reload its code")
+
     def _execute_command(self, command: WorkerCommand) -> None:
         if command is WorkerCommand.DRAIN:
             self.shutdown.request(Urgency.DRAIN)
         elif command is WorkerCommand.STOP:
             self.shutdown.request(Urgency.STOP)
+        elif command is WorkerCommand.RELOAD:
+            self._on_reload()
         elif self._session is not None:
             self._session.publish_stacks()
 

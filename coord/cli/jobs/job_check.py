@@ -1,4 +1,4 @@
-"""`coord job check`: what a release would do with the durable jobs that have not finished."""
+"""`coord job check`: what a release would do with the work that is waiting."""
 
 import logging
 import os
@@ -15,7 +15,6 @@ from coord.cli.exits import ExitCode
 from coord.cli.jobs.parts.application import named_app
 from coord.cli.jobs.parts.job_store import with_job_store
 from coord.cli.output import Format, print_json, print_table, write_out
-from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 
@@ -24,7 +23,7 @@ SAMPLES = 3
 
 
 class Group(msgspec.Struct):
-    """The jobs of one function with the same forecast; `note` is that of the first sample.
+    """The work of one function and `kind` with the same forecast; `note` is the first sample's.
 
     With `are_dead`, the forecast is for their retry. `coord job resolve` accepts the `choices`.
     """
@@ -34,6 +33,7 @@ class Group(msgspec.Struct):
     cause: str
     note: str
     are_dead: bool = False
+    kind: str = "job"
     count: int = 0
     samples: list[str] = []
     choices: list[str] = []
@@ -41,28 +41,30 @@ class Group(msgspec.Struct):
 
 @click.command(name="check")
 @click.argument("queue", required=False)
-@click.option("--name", help="Only jobs of this function.")
+@click.option("--name", help="Only the work of this function.")
 @click.option("--ids", is_flag=True, help="Print only the ids of the jobs that would not continue.")
 @write_out()
 @with_job_store
 async def check(
     store: JobStore, form: Format, queue: str | None, name: str | None, ids: bool
 ) -> None:
-    """Check new code against unfinished durable jobs.
+    """Check that new code can run the waiting work.
 
-    Replays the jobs against the code given with -A. Run this before you deploy.
+    Checks jobs, retries, schedules, pipeline stages and outbox rows against the functions and
+    signatures of the code given with -A, and replays durable jobs. Run this before you deploy.
+    Schedules that the application itself declares are skipped, because the release replaces them.
 
-    Checks QUEUE, or all queues. No steps run, and nothing is written. The code outside steps does
-    run, so use the same settings as the new workers.
+    Checks QUEUE, or all queues. No jobs or steps run, and nothing is written. The code outside
+    steps does run, so use the same settings as the new workers.
 
-    The command reports whether each job would continue, be suspended, fail with an exception, or be
-    stranded. Stranded means that no function in the new code accepts the job.
+    The command counts, by function, the work that would be suspended, fail with an exception, or be
+    stranded. Stranded means that no function in the new code accepts it.
 
     If the code needs the result of a call that you have resolved as new, the check uses None. A job
     counts as suspended if no wait can read one of its stored signals, or if cancelling it could not
-    run its undos. Dead jobs are checked as if you had retried them.
+    run its undos. Dead durable jobs are checked as if you had retried them.
 
-    The exit code is 0 if all jobs would continue, and 1 otherwise. A dead job that would fail again
+    The exit code is 0 if all work would continue, and 1 otherwise. A dead job that would fail again
     does not affect the exit code.
 
     \b
@@ -70,31 +72,48 @@ async def check(
         coord job check -A shop.jobs
         coord job check orders -A shop.jobs -w json
     """
-    from coord.workers.flows.check import check_jobs  # only here, as it imports the whole replay
+    # Only here, as they import the whole replay.
+    from coord.cli.jobs.waiting_work import Work, check_future_jobs, check_plain_jobs
+    from coord.workers.flows.check import Forecast, check_jobs
 
     if (loaded := named_app()) is None:
         raise click.UsageError("name the code to check with -A MODULE, or in COORD_APP")
-
-    def is_wanted(status: JobStatus) -> bool:
-        return queue in (None, status.id.queue) and name in (None, status.name)
-
-    groups: dict[tuple[str, str, str, bool], Group] = {}
+    app = loaded.app
+    groups: dict[tuple[object, ...], Group] = {}
     counts = Counter(continues=0)
     out = sys.stdout
+
+    def is_wanted(its_queue: str, function: str) -> bool:
+        return queue in (None, its_queue) and name in (None, function)
+
+    def count(work: Work, forecast: Forecast | None = None, *, is_dead: bool = False) -> None:
+        forecast = forecast or Forecast("stranded" if work.obstacle else "continues", work.obstacle)
+        outcome = "dead" if is_dead and forecast.outcome == "fails" else forecast.outcome
+        counts[outcome] += 1
+        show(_summary(counts))
+        if outcome not in ("continues", "dead"):
+            key = outcome, work.function, forecast.cause
+            group = groups.setdefault(
+                (*key, is_dead, work.kind), Group(*key, forecast.note, is_dead, work.kind)
+            )
+            group.count += 1
+            group.choices = forecast.choices
+            group.samples += [str(work.id)] if group.count <= SAMPLES else []
+            if ids and work.kind == "job":
+                click.echo(str(work.id), out)
+
     with _progress() as show, silence_output():
-        async for status, forecast in check_jobs(store.job_space, loaded.app._find, is_wanted):
-            is_dead = status.state is State.DEAD
-            outcome = "dead" if is_dead and forecast.outcome == "fails" else forecast.outcome
-            counts[outcome] += 1
-            show(_summary(counts))
-            if outcome not in ("continues", "dead"):
-                key = outcome, status.name, forecast.cause
-                group = groups.setdefault((*key, is_dead), Group(*key, forecast.note, is_dead))
-                group.count += 1
-                group.choices = forecast.choices
-                group.samples += [str(status.id)] if group.count <= SAMPLES else []
-                if ids:
-                    click.echo(str(status.id), out)
+        async for work in check_future_jobs(store, app, is_wanted):  # first: these become jobs
+            count(work)
+        replayed = set()
+        async for status, forecast in check_jobs(
+            store.job_space, app._find, lambda job: is_wanted(job.id.queue, job.name)
+        ):
+            replayed.add(status.id)
+            job = Work("job", status.id, status.name, forecast.cause)
+            count(job, forecast, is_dead=status.state is State.DEAD)
+        async for work in check_plain_jobs(store, app, is_wanted, replayed):
+            count(work)
     if not ids:
         largest_first = sorted(groups.values(), key=lambda group: -group.count)
         _print(largest_first, counts, form)
@@ -135,6 +154,8 @@ def _print(groups: list[Group], counts: Counter[str], form: Format) -> None:
 
 
 def _outcome(group: Group) -> str:
+    if group.kind != "job":
+        return f"{group.outcome} {group.kind}{'s' if group.count > 1 else ''}"
     return f"{group.outcome} if retried" if group.are_dead else group.outcome
 
 

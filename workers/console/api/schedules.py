@@ -531,8 +531,13 @@ async def show_signature(request: Request, job: str = "") -> dict[str, Any]:
     """Return the names of all known functions, and the JSON Schema and queue of `job`."""
     catalog = await read_request_catalog(request)
     app = request.app.state.application
-    names = {name for release in catalog.published for name in release.functions}
-    names.update(app.names if app else ())
+    names = {
+        name
+        for release in catalog.published
+        for name, parameters in release.functions.items()
+        if not parameters.is_alias
+    }
+    names.update(app.queues if app else ())
     signature = catalog.signature(job)
     options = catalog.options(job)
     return {

@@ -40,6 +40,7 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
         unprotected: the protections that are off in its application; 0.4.0 names none.
         schema: its arguments as JSON Schema; "" if unknown. See `coord.workers.functions.schemas`.
         queues: the queues or patterns from which it runs; () for all, or if unknown.
+        is_alias: whether this is another path of a Django task, which forms do not offer.
     """
 
     required: tuple[str, ...] = ()
@@ -56,6 +57,7 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
     unprotected: tuple[str, ...] = ()
     schema: str = ""
     queues: tuple[str, ...] = ()
+    is_alias: bool = False
 
     def fault(self, args: Collection[str]) -> str:
         """Explain why the function cannot take arguments with these names; "" if it can."""

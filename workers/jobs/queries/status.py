@@ -171,6 +171,7 @@ def attempts_of(found: JobStatus) -> tuple[Attempt, ...]:
         ended_unix_ms=outcome.ended_unix_ms,
         log=outcome.log,
         cause_code=outcome.cause_code,
+        _error_class=found.job.history[-1]._error_class if found.job and found.job.history else "",
     )
     return (*outcome.history, last_attempt)
 

@@ -8,6 +8,7 @@ import os
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import cached_property
 
 import msgspec
 import structlog
@@ -54,6 +55,14 @@ class TaggedWorker(Worker):
     _imports_chores_first = False  # the command decides that
     release_tags: tuple[str, ...] = ()
     release_warnings: tuple[str, ...] = ()
+
+    @cached_property
+    def asked_to_reload(self) -> asyncio.Event:
+        """Set by `coord worker reload`."""
+        return asyncio.Event()
+
+    def _on_reload(self) -> None:
+        self.asked_to_reload.set()
 
     @property
     def lease(self) -> int:
@@ -105,6 +114,7 @@ class DeclarationKeeper:
         self._failed: tuple[int, int] | None = None
         """What was stored when storing failed; None if it has not."""
         self._level = FormatLevel(client, places)
+        self._was_reloaded = False
         self._was_level_low = False
         """Whether the last attempt to store began below the newest format level."""
         self._roles_revision = 0
@@ -124,7 +134,7 @@ class DeclarationKeeper:
             is_unstored = (
                 self._held_up_s is not None or self._failed is not None or self._was_level_low
             )
-            if follows_reloads or self._release is None or is_unstored:
+            if follows_reloads or self._was_reloaded or self._release is None or is_unstored:
                 await until_answered(self._step, self._note_outage)
 
     async def leave(self) -> None:
@@ -150,6 +160,7 @@ class DeclarationKeeper:
         Raises:
             CoordError: the cluster has not answered. `run` then returns to the running release.
         """
+        self._was_reloaded = True
         if not (self._options and application.digest):
             return
         async with self._lock:

@@ -1,12 +1,12 @@
-"""`systemctl reload`: a running worker switches to the release that is on disk.
+"""Reloads: a running worker switches to the release that is on disk.
 
 Unlike a restart, this leaves no time without a worker. The worker starts one new child, and retires
 the old ones only when that child is ready. Running jobs finish in the old children. If the
 application has an `around_process` hook, one old child exits first; see `ChildPool.reload`.
 
-The command sends its current folder to an abstract Unix socket of the worker (Linux), and receives
-the result. Each is a line of JSON. Only root and the worker's user may ask. HUP also starts a
-reload, but then only the log has the result.
+`systemctl reload` sends its current folder to an abstract Unix socket of the worker (Linux), and
+receives the result. Each is a line of JSON. Only root and the worker's user may ask. `coord worker
+reload` asks through the cluster. HUP also starts a reload, but then only the log has the result.
 """
 
 import asyncio
@@ -71,12 +71,18 @@ def request_reload(pid: int) -> None:
             "the worker has not answered: it is stopping, runs as another user, or has begun a "
             "later reload. See its log"
         )
+    report_result(answer)
+
+
+def report_result(answer: bytes, worker: str = "the worker") -> bool:
+    """Tell whether a worker's answer says that it has reloaded; errors as for `request_reload`."""
     result = Result(*json.loads(answer))
     if result.cause:
         error_type = NotDone if result.is_temporary else click.UsageError
-        raise error_type(f"{_KEPT}: {result.cause}")
+        raise error_type(f"{worker} keeps its release: {result.cause}")
     if result.is_postponed:
         click.echo(_POSTPONED, err=True)
+    return not result.is_postponed
 
 
 class Reloader:
@@ -96,23 +102,60 @@ class Reloader:
         self._tasks: set[asyncio.Task[Result]] = set()
 
     @asynccontextmanager
-    async def listening(self) -> AsyncIterator[None]:
-        """Accept HUP and `request_reload` within this block."""
-        asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, self.start)
+    async def listening(
+        self, *, is_service: bool = True, stop: Callable[[], None] = lambda: None
+    ) -> AsyncIterator[None]:
+        """Accept HUP, and for a service also `request_reload`, within this block.
+
+        `stop` is called instead if HUP means that the worker's terminal has closed.
+        """
+        if hangup := getattr(signal, "SIGHUP", None):
+            needs_terminal = _has_terminal() and signal.getsignal(hangup) != signal.SIG_IGN
+
+            def on_hangup() -> None:
+                if needs_terminal and not _has_terminal():
+                    stop()
+                else:
+                    self.start()
+
+            asyncio.get_running_loop().add_signal_handler(hangup, on_hangup)
         with ExitStack() as stack:
-            listener = stack.enter_context(socket.socket(socket.AF_UNIX))
-            try:
-                listener.bind(_address(os.getpid()))
-            except OSError as error:
-                log.warning("cannot listen for reloads; only HUP starts one", cause=str(error))
-            else:
-                server = await asyncio.start_unix_server(self._answer, sock=listener)
-                stack.callback(server.close)
+            if is_service:
+                await self._listen_on_socket(stack)
             try:
                 yield
             finally:
                 self._cancel()
                 await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    async def _listen_on_socket(self, stack: ExitStack) -> None:
+        listener = stack.enter_context(socket.socket(socket.AF_UNIX))
+        try:
+            listener.bind(_address(os.getpid()))
+        except OSError as error:
+            log.warning("cannot listen for reloads; only HUP starts one", cause=str(error))
+        else:
+            server = await asyncio.start_unix_server(self._answer, sock=listener)
+            stack.callback(server.close)
+
+    async def obey(
+        self, asked: asyncio.Event, answer: Callable[[bytes], Awaitable[object]]
+    ) -> None:
+        """Reload each time `asked` is set, and pass the result to `answer`."""
+        while await asked.wait():
+            asked.clear()
+            has_answer = asyncio.Event()
+            task = self.start(postponed=has_answer)
+            task.add_done_callback(lambda _, event=has_answer: event.set())  # type: ignore[misc]
+            await has_answer.wait()
+            if task.cancelled():
+                result = Result("a later reload has replaced this one", is_temporary=True)
+            else:
+                result = task.result() if task.done() else Result(is_postponed=True)
+            try:
+                await answer(_line(result))
+            except CoordError as error:
+                log.warning("cannot report the result of the reload", cause=str(error))
 
     def start(self, postponed: asyncio.Event | None = None) -> asyncio.Task[Result]:
         """Start a reload; `postponed` is set if it has to wait for a long job."""
@@ -174,6 +217,14 @@ class Reloader:
             raise
         finally:
             os.close(previous)
+
+
+def _has_terminal() -> bool:
+    try:
+        os.close(os.open("/dev/tty", os.O_RDONLY))
+    except OSError:
+        return False
+    return True
 
 
 def _address(pid: int) -> str:

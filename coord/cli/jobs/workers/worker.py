@@ -1,4 +1,4 @@
-"""`coord worker`: run, list, inspect, drain and stop workers."""
+"""`coord worker`: run, list, inspect, reload, drain and stop workers."""
 
 import asyncio
 from collections.abc import Sequence
@@ -11,7 +11,7 @@ from coord.cli.arguments import SECONDS
 from coord.cli.jobs.parts.job_store import with_job_store
 from coord.cli.lazy_commands import LazyCommands
 from coord.cli.output import Format, print_json, print_table, write_out
-from coord.errors import CoordError, ErrorCode, NotDone, Unavailable
+from coord.errors import CoordError, ErrorCode, MaybeDone, NotDone, Unavailable
 from coord.recipes.parts.interfaces import KeyStore, next_batch, only
 from coord.recipes.parts.waits import until_gone
 from coord.workers.formatting.job_text import when
@@ -88,7 +88,9 @@ async def show(store: JobStore, form: Format, name: str, stacks: bool) -> None:
         coord worker show box-4711 --stacks
     """
     [entry] = await _find(store.client, store.places, name)
-    dump = await _stacks(store.client, store.places, name) if stacks else ""
+    key = store.places.stacks(name)
+    answer = await _ask(store, name, WorkerCommand.STACKS, key) if stacks else b""
+    dump = answer.decode(errors="replace")
     if form is Format.JSON:
         print_json({**_json(entry), **({"stacks": dump} if stacks else {})})
         return
@@ -142,6 +144,42 @@ stop = worker.command(
         coord worker stop box-4711
     """,
 )(_make_order_command(WorkerCommand.STOP))
+
+
+@worker.command(name="reload")
+@click.argument("names", nargs=-1, required=True)
+@click.option(
+    "--wait",
+    "wait_ms",
+    type=SECONDS,
+    default="120",
+    show_default=True,
+    help="Wait up to this many seconds for each worker's result.",
+)
+@with_job_store
+async def reload(store: JobStore, names: Sequence[str], wait_ms: int) -> None:
+    """Switch workers to the code on their disks.
+
+    The workers reload one after the other, as after SIGHUP. Running jobs finish with the old code.
+    If the new code does not start, that worker keeps its release, and the command fails.
+
+    \b
+    Example:
+        coord worker reload box-4711
+    """
+    from coord.cli.jobs.workers.new_release import report_result  # slow to import
+
+    for name in names:
+        key = store.places.reload_result(name)
+        try:
+            async with asyncio.timeout(wait_ms / 1000):
+                answer = await _ask(store, name, WorkerCommand.RELOAD, key)
+        except TimeoutError:
+            detail = f"worker {name} has not answered within {wait_ms / 1000:g} s; see its log"
+            raise MaybeDone(detail, ErrorCode.TIMED_OUT) from None
+        await store.activity.record("reload", "worker", name)
+        if report_result(answer, f"worker {name}"):
+            click.echo(f"{name}: reloaded")
 
 
 @worker.command(name="resize")
@@ -200,15 +238,14 @@ async def _find(client: KeyStore, places: Places, name: str) -> list[WorkerFunct
     return await read_worker_functions(client, places, [entry])
 
 
-async def _stacks(client: KeyStore, places: Places, name: str) -> str:
-    """Ask a worker for its children's stack traces, and wait for the answer."""
-    revision = await send_command(client, places, name, WorkerCommand.STACKS)
+async def _ask(store: JobStore, name: str, command: WorkerCommand, key: bytes) -> bytes:
+    """Send a command to a worker, and wait until it writes its answer to `key`."""
+    revision = await send_command(store.client, store.places, name, command)
     if not revision:
         raise _unknown(name)
-    key = places.stacks(name)
-    async with client.watch(key, start_revision=revision + 1, no_delete=True) as watch:
+    async with store.client.watch(key, start_revision=revision + 1, no_delete=True) as watch:
         batch = await next_batch(watch)
-    return batch.events[-1].kv.value.decode(errors="replace")
+    return batch.events[-1].kv.value
 
 
 def _unknown(name: str) -> CoordError:

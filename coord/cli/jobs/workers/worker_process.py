@@ -264,14 +264,15 @@ async def _work(
         has_reloaded = asyncio.Event()
         switch = partial(_switch_release, pool, keeper, relays, has_reloaded)
         reloader = Reloader(supervisor.folder, switch)
-        await _become_ready(stack, supervisor, reloader)
+        stop = partial(shutdown.request, Urgency.STOP)
+        listening = reloader.listening(is_service=supervisor.is_present, stop=stop)
+        await stack.enter_async_context(listening)
+        supervisor.notify_ready()  # before using the cluster, because an outage is no failed start
         if applying:
             stack.push_async_callback(keeper.leave)
             await unless(shutdown.at_least(Urgency.DRAIN), keeper.start(), None)
-        follows_reloads = reload or supervisor.is_present
-        if until_empty or not follows_reloads:  # otherwise, an edit may yet name an outbox
+        if until_empty:  # otherwise, a reload may yet name an outbox
             relays = [relay for relay in relays if relay.is_needed(pool)]
-        if until_empty:
             tasks = [
                 end_when_empty(
                     client, places, settings.queues, shutdown, relays, settings.excluded_queues,
@@ -284,12 +285,19 @@ async def _work(
         if reload:
             restart = partial(_restart, worker, relays, has_reloaded)
             tasks.append(call_on_change(Path.cwd(), restart, saved, watched))
+        result_key = places.reload_result(settings.name)
+        tasks.append(
+            reloader.obey(
+                worker.asked_to_reload,
+                lambda result: client.put(result_key, result, lease=worker.lease),
+            )
+        )
         store = JobStore(client, places)
         tasks.append(replay_after_reloads(store, settings.serves, has_reloaded))
         tasks.append(expect_relays(store, pool.application.outboxes))
         tasks.append(clear_import_failure(store.job_space, given_queues))
         if applying:
-            tasks.append(keeper.run(follows_reloads=follows_reloads))
+            tasks.append(keeper.run(follows_reloads=reload))
         for coroutine in tasks:
             stack.push_async_callback(cancel_task, asyncio.create_task(coroutine))
         await worker.run()
@@ -362,15 +370,6 @@ async def _served(
         yield
     finally:
         server.close()
-
-
-async def _become_ready(
-    stack: contextlib.AsyncExitStack, supervisor: Supervisor, reloader: Reloader
-) -> None:
-    """Report the start before using the cluster, because an outage is no failed start."""
-    if supervisor.is_present:  # elsewhere, HUP means that the terminal is gone
-        await stack.enter_async_context(reloader.listening())
-        supervisor.notify_ready()
 
 
 async def _switch_release(

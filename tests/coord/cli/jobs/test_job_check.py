@@ -1,8 +1,10 @@
 """A release is checked before it is deployed, and suspended jobs are counted and decided."""
 
 import json
+import sqlite3
 import sys
 from collections.abc import Iterator
+from contextlib import closing
 from types import ModuleType, SimpleNamespace
 from typing import Any
 
@@ -11,7 +13,17 @@ import pytest
 from structlog.testing import capture_logs
 
 from coord.cli.jobs.parts import confirmation
-from coord.workers import App, AsyncFlow, Flow, Kit, NoRetry, State
+from coord.workers import (
+    App,
+    Approval,
+    AsyncFlow,
+    Flow,
+    Kit,
+    NoRetry,
+    Outbox,
+    PipelineBuilder,
+    State,
+)
 from coord.workers.jobs.queries.lookup import FIND_JOBS
 
 pytestmark = pytest.mark.quick
@@ -311,3 +323,52 @@ def test_a_waiting_function_is_shown_with_its_signal(shop, kit, coord_command):
     shown = coord_command("job", "show", handle.id).stdout
     assert "waiting   for signal packed\n" in shown
     assert not any(word in shown for word in ("attempt", "snoozes", "9999"))
+
+
+def test_the_check_covers_jobs_schedules_stages_and_outbox_rows(
+    shop: Shop, kit: Kit, coord_command: Any, tmp_path: Any
+) -> None:
+    def mail(to: str) -> None: ...
+
+    def with_default(to: str, subject: str = "") -> None: ...
+
+    def with_renamed(address: str) -> None: ...
+
+    send = shop.app.job(mail)
+    send.options(delay="1d").enqueue("ann")
+    shop.app.schedule("morning", "0 8 * * *", send.call("bob"))
+    night = PipelineBuilder("night")
+    night.stage(send, gate=Approval("ok"))("cy")
+    kit.pipelines.start(night.build())
+    kit.run()
+    with closing(sqlite3.connect(tmp_path / "db")) as connection:
+        Outbox(shop.app).create_table(connection)
+        for to in ("dee", "eve"):
+            Outbox(shop.app).add(connection, send.call(to))
+        connection.commit()
+
+    def check(function: Any, name: str = "mail") -> Any:
+        vars(sys.modules["checked_shop"])["other"] = release = App()
+        release.job(name=name)(function)
+        Outbox(release, database=f"sqlite:///{tmp_path}/db")
+        told = coord_command("job", "check", "-A", "checked_shop:other", "-w", "json")
+        return told.exit_code, json.loads(told.stdout)
+
+    assert check(with_default) == (0, {"checked": 5, "outcomes": {"continues": 5}, "groups": []})
+    for code, report in (check(with_renamed), check(mail, "post")):
+        found = {(group["function"], group["kind"], group["count"]) for group in report["groups"]}
+        expected = {"job": 1, "schedule": 1, "stage": 1, "outbox row": 2}
+        assert (code, found) == (1, {("mail", *pair) for pair in expected.items()})
+
+
+def test_the_check_skips_the_schedules_that_the_release_replaces(
+    shop: Shop, coord_command: Any
+) -> None:
+    def report() -> None: ...
+
+    old = App(name="shop")
+    old.periodic("0 8 * * *", old.job(report))
+    vars(sys.modules["checked_shop"])["app"] = App(name="shop")
+    with Kit(old) as kit:
+        coord_command.cluster = kit._world.cluster
+        assert (len(kit.schedules.list()), coord_command(*CHECK).exit_code) == (1, 0)

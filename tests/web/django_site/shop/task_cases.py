@@ -30,8 +30,10 @@ from coord.workers import (
     State,
     Unique,
     UnknownJob,
+    current_job,
 )
 from coord.workers.functions.catalog import Catalog
+from coord.workers.jobs.fleet.functions import KnownFunctions
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -79,6 +81,16 @@ def remind(day: date, event: int = 0):
     ran.append((day, event))
 
 
+@task
+@job_options(max_attempts=2)
+def fail():
+    if current_job().attempt == 1:
+        raise ExceptionGroup("two calls failed", [OSError(), OSError()])
+    raise RuntimeError(
+        'Traceback (most recent call last):\n  File "a.py", line 1, in f\nKeyError: 1'
+    )
+
+
 class InNewApp:
     options = {"strict": True}  # noqa: RUF012
 
@@ -86,7 +98,7 @@ class InNewApp:
         ran.clear()
         space = f"{self._testMethodName}/"
         self.enterContext(with_tasks(OPTIONS=self.options | {"space": space}))
-        for each in (sync, decorated, customers, total, remind):
+        for each in (sync, decorated, customers, total, remind, fail):
             each.get_backend().validate_task(each)
         self.app = get_app()
 
@@ -146,8 +158,11 @@ class AsJobs(InNewApp, TestCase):
             "remind", catalog.read("remind", {"day": "2026-06-02", "event": "7"}), {}
         )
         assert (call.options.max_attempts, call.options.limits) == (1, ("default",))
-        with self.assertRaisesMessage(BadArguments, "missing a required argument: 'day'"):
-            catalog.call("remind", {"event": 7}, {})
+        published = KnownFunctions(functions={"remind": self.app._find("remind").parameters})
+        for each in (catalog, Catalog(None, [published])):
+            each.call("remind", {"args": ["2026-06-02"], "kwargs": {}}, {})
+            with self.assertRaisesMessage(BadArguments, "missing a required argument: 'day'"):
+                each.call("remind", {"event": 7}, {})
         self.start()
         self.app.enqueue(call).result()
         assert ran == [("2026-06-02", 7)]  # JSON, as Django defines
@@ -191,7 +206,8 @@ class AsJobs(InNewApp, TestCase):
     def test_a_task_runs_under_its_name_its_path_and_the_paths_that_import_it(self):
         old_module = ModuleType("shop.old")
         old_module.send_reminder = remind
-        self.enterContext(mock.patch.dict(sys.modules, {"shop.old": old_module}))
+        sys.modules["shop.old"] = old_module
+        self.addCleanup(sys.modules.pop, "shop.old")
         kit = self.start()
         remind.enqueue("new")
         kit.run()
@@ -200,6 +216,13 @@ class AsJobs(InNewApp, TestCase):
             job_id = self.app.jobs.enqueue("default", Job(name, {"args": [name], "kwargs": {}}))
             kit.run()
             assert (remind.get_result(job_id).status, ran[-1]) == ("SUCCESSFUL", (name, 0))
+
+    def test_each_error_has_the_class_that_was_raised(self):
+        kit = self.start()
+        result = fail.enqueue()
+        kit.advance(minutes=1)
+        result.refresh()
+        assert [error.exception_class for error in result.errors] == [ExceptionGroup, RuntimeError]
 
     def test_two_tasks_cannot_have_one_name(self):
         with self.assertRaisesMessage(MAIN.InvalidTask, "'remind' is already that of"):

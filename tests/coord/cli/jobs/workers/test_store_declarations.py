@@ -173,6 +173,31 @@ def test_a_reload_stores_them_from_its_new_child(site, options):
     assert (site.schedules(), site.imports()) == (["weekly"], 2)
 
 
+def test_a_command_and_a_signal_reload_a_worker_without_a_service_manager(site):
+    def reload():
+        command = [
+            *COORD,
+            "worker",
+            "reload",
+            "box",
+            *(f"--{k}={v}" for k, v in site.settings.items()),
+        ]
+        return subprocess.run(command, env=environ, capture_output=True, text=True, check=False)
+
+    site.write()
+    worker = site.start("--name", "box")
+    site.run_job()
+    site.write("weekly")
+    assert (reload().stdout, site.schedules()) == ("box: reloaded\n", ["weekly"])
+    site.write("monthly")
+    worker.send_signal(signal.SIGHUP)
+    until(lambda: site.schedules() == ["monthly"], site.log)
+    site.write(first="import not_installed")
+    failed = reload()
+    assert (failed.returncode, "box keeps its release" in failed.stderr) == (2, True)
+    site.run_job()
+
+
 def test_an_edit_during_development_needs_one_import(site):
     site.write()
     site.start("--reload")

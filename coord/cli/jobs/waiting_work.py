@@ -1,0 +1,145 @@
+"""Checks stored calls against an application: outbox rows, schedules, stages and plain jobs."""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Collection, Container, Iterator
+from itertools import product
+
+import click
+from attrs import frozen
+
+from coord.errors import CoordError
+from coord.workers.app.app import App
+from coord.workers.codecs.codec import Undecodable
+from coord.workers.declarations.store import ManifestStore
+from coord.workers.errors import BadArguments
+from coord.workers.functions.catalog import Catalog
+from coord.workers.functions.function import explain_forbidden_queue
+from coord.workers.jobs.fields.type_notes import with_argument_notes
+from coord.workers.jobs.job import Job, own_args, type_notes_of
+from coord.workers.jobs.queries.listing import every_job
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
+from coord.workers.outbox.relay import Relay
+from coord.workers.pipelines.results import named_results
+from coord.workers.pipelines.run import StageState
+from coord.workers.pipelines.spec import Stage
+from coord.workers.pipelines.store import PipelineStore
+from coord.workers.schedules.schedule import Schedule
+
+# In the order in which jobs move, so that the scan does not miss one that moves meanwhile.
+_UNFINISHED = (State.LATER, State.PARKED, State.READY, State.RUNNING)
+_WILL_ENQUEUE = (StageState.WAITING, StageState.OPEN, StageState.CLEARING)
+IsWanted = Callable[[str, str], bool]
+"""Selects work by its queue and its function."""
+
+
+@frozen
+class Work:
+    """A call that is yet to run.
+
+    Attributes:
+        kind: "job", "schedule", "stage" or "outbox row".
+        id: the ID or name by which commands know it.
+        function: the name of its job function.
+        obstacle: why the application could not run it; "" if it could.
+    """
+
+    kind: str
+    id: str
+    function: str
+    obstacle: str
+
+
+async def check_future_jobs(store: JobStore, app: App, is_wanted: IsWanted) -> AsyncIterator[Work]:
+    """Check what will become jobs. The application's own schedules are replaced by its release."""
+    for work in await asyncio.to_thread(list, _check_rows(app, is_wanted)):
+        yield work
+    async for work in _check_schedules(store, app, is_wanted):
+        yield work
+    pipelines = PipelineStore(store.client, store.places)
+    after = ""
+    while page := await pipelines.list(after=after):
+        for after, run in page:
+            for stage in (await pipelines.spec(after)).stages:
+                if run.stages[stage.name].state in _WILL_ENQUEUE:
+                    for work in _check_stage(app, "stage", after, stage, is_wanted):
+                        yield work
+
+
+async def check_plain_jobs(
+    store: JobStore, app: App, is_wanted: IsWanted, replayed: Container[str]
+) -> AsyncIterator[Work]:
+    """Check the unfinished jobs, except those that were replayed."""
+    for queue, state in product(await store.queues(), _UNFINISHED):
+        async for status in every_job(store.job_space, queue, state):
+            if status.job and status.id not in replayed and is_wanted(queue, status.name):
+                yield Work("job", status.id, status.name, _find_obstacle(app, queue, status.job))
+
+
+async def _check_schedules(store: JobStore, app: App, is_wanted: IsWanted) -> AsyncIterator[Work]:
+    manifests = ManifestStore(store, Catalog())
+    own = await manifests.stored(app._release[0])
+    replaced = {entry.name for entry in own if isinstance(entry.value, Schedule)}
+    for entry in await manifests.stored():
+        if not isinstance(schedule := entry.value, Schedule) or entry.name in replaced:
+            continue
+        if schedule.pipeline is not None:
+            for stage in schedule.pipeline.stages:
+                for work in _check_stage(app, "schedule", entry.name, stage, is_wanted):
+                    yield work
+        elif is_wanted(schedule.queue, schedule.job.name):
+            obstacle = _find_obstacle(app, schedule.queue, schedule.job)
+            yield Work("schedule", entry.name, schedule.job.name, obstacle)
+
+
+def _check_rows(app: App, is_wanted: IsWanted) -> Iterator[Work]:
+    for outbox in app._outboxes:
+        try:
+            rows = [
+                Work(
+                    "outbox row",
+                    row_id,
+                    new.job.name,
+                    why or _find_obstacle(app, new.queue, new.job),
+                )
+                for row_id, new, why in Relay(outbox)._scan()
+                if new is not None and is_wanted(new.queue, new.job.name)
+            ]
+        except CoordError:
+            raise
+        except Exception as error:  # each driver has errors of its own
+            detail = f"cannot check the rows of the outbox {outbox._report_name}: {error}"
+            raise click.ClickException(detail) from error
+        yield from rows
+
+
+def _check_stage(
+    app: App, kind: str, owner: str, stage: Stage, is_wanted: IsWanted
+) -> Iterator[Work]:
+    """Yield one result for each function of a stage."""
+    obstacles: dict[str, str] = {}
+    for call in stage.calls:
+        if is_wanted(call.queue, call.name) and not obstacles.get(call.name):
+            job = Job(call.name, call.args, headers=call.headers)
+            obstacles[call.name] = _find_obstacle(app, call.queue, job, stage.added_args)
+    for function, obstacle in obstacles.items():
+        yield Work(kind, f"{owner}/{stage.name}", function, obstacle)
+
+
+def _find_obstacle(app: App, queue: str, job: Job, added_args: Collection[str] = ()) -> str:
+    """Return why no worker of an application would run a job; "" if one would."""
+    if (function := app._find(job.name)) is None:
+        return "the application has no function of this name"
+    if problem := explain_forbidden_queue(job.name, function.queues, queue):
+        return problem
+    unseen = {*added_args, *named_results(job)}
+    args = {name: value for name, value in own_args(job.args).items() if name not in unseen}
+    try:
+        if app.codecs is None:
+            args = with_argument_notes(args, type_notes_of(job))
+        else:
+            args = app.codecs.decode_args(job.name, args)
+        app._check_waiting_call(job.name, args, unseen, was_checked=job.checked)
+    except (BadArguments, Undecodable) as error:
+        return str(error).rpartition(f"{job.name}: ")[2]
+    return ""
