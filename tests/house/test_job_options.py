@@ -44,7 +44,8 @@ def test_the_types_and_the_docs_are_those_of_the_table() -> None:
 
 @pytest.mark.parametrize("name", STORED)
 def test_both_stored_forms_have_an_option_with_its_default(name: str) -> None:
-    assert getattr(Job("f"), name) == getattr(JobTemplate("f"), name) == getattr(JobOptions(), name)
+    options = JobOptions().changed({"max_attempts": 5})  # absent fields keep their first meaning
+    assert getattr(Job("f"), name) == getattr(JobTemplate("f"), name) == getattr(options, name)
 
 
 def test_a_pipeline_stores_nothing_but_options() -> None:

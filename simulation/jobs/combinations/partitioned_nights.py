@@ -194,6 +194,7 @@ class _Story(SeededStory):
             if self._latest_wins and self._faults.random() < 0.5:
                 self._replay_uploads()
             kit.advance(hours=_STEP_HOURS if step < _STEPS else 0)
+            self._delete_corrected_uploads(kit)
             self._check()
             self._operate(diligence=0.5)
             if self._random.random() < 0.3 and not any(
@@ -217,6 +218,16 @@ class _Story(SeededStory):
                 self._note("rejected replays", dead.id)
             else:
                 self._note("replays", dead.id)
+
+    def _delete_corrected_uploads(self, kit: Kit) -> None:
+        """Without `latest_wins`, a dead upload closes the gate until an operator deletes it."""
+        if self._latest_wins:
+            return
+        for dead in self.app.jobs.list("uploads", State.DEAD).jobs:
+            args = dead.args or {}
+            if args["shop"] not in self._rejected[date.fromisoformat(str(args["day"]))]:
+                self.app.jobs.delete(dead.id)
+        kit.run()
 
     def _backfill_outdated(self) -> None:
         for name, due_times in self.app.schedules.backfill_outdated("nightly", _DAYS[0]).items():
