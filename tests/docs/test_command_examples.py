@@ -15,8 +15,11 @@ import coord
 from coord.recipes import BlobStore
 from coord.testing.local_cluster import started_cluster, stop
 from coord.workers import (
+    App,
     Approval,
+    Encryption,
     Flow,
+    Job,
     Kit,
     LifecycleEvent,
     Pipeline,
@@ -160,6 +163,16 @@ def test_examples_run_on_a_job_that_ends(line, kit, shell):
     shell.stdin = shell("job submit send to=ann")
     shell("schedule set report --cron @daily --job send to=ann")
     shell(*re.findall(r"\$\(coord (.*)\)", line), line, job=shell.stdin)
+
+
+@examples("job seal")
+def test_examples_run_on_an_encrypted_application(line, shop, shell, monkeypatch):
+    shop.app = App(codecs=[Encryption({1: bytes(32)})])
+    job(shop.app, "send", lambda to: 17)
+    with Kit(shop.app) as kit:
+        shell.use_kit(lambda: kit, monkeypatch)
+        shop.app.jobs.enqueue("default", Job("send", {"to": "ann"}))
+        assert "Jobs sealed: 1" in shell(line)
 
 
 @examples("job|queue|limit|quota|activity|pipeline explain")

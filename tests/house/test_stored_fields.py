@@ -19,7 +19,7 @@ from tests.releases.shop_site import PREVIOUS, ROOT
 OF_THE_OLDEST_LEVEL = PREVIOUS / "stored-fields.txt"
 NOT_STORED = (
     # Between a worker and its children, which have one version.
-    "child", "child_protocol", "flows.messages", "worker",
+    "child", "child_protocol", "flows.messages", "worker", "jobs.fleet.space_rules",
     # Shown to people, or returned to programs.
     "console", "formatting", "pipelines.explanation", "pipelines.job_explanation",
     "pipelines.retry_plan", "pipelines.gating.stage_partitions", "gates.explanation", "testing",

@@ -102,7 +102,7 @@ def test_programs_under_the_roles_of_0_4_work_and_are_protected(endpoints: str, 
     assert "cannot tell whether" in run("signaller-mail", signal).output, "no worker has run yet"
     with working("worker", log), coord.connect(user="viewer", password="viewer") as client:
         until(lambda: bool(client.get("coord/application/", prefix=True).kvs), log.read_text)
-        assert "would not be: specify its application" in run("signaller-mail", signal).output
+        assert "requires encryption; specify its" in run("signaller-mail", signal).output
         assert "cannot tell whether" in run("sender", signal).output
         start = client.get("coord/").revision
         must("sender", f"{signal} -A released_shop")
