@@ -93,6 +93,7 @@ __all__, __getattr__ = lazy_names(
         ),
         "coord.workers.schedules.scheduler.intervals": "IntervalRecord",
         "coord.workers.schedules.scheduler.runs": "RunRecord",
+        "coord.workers.jobs.queries.run_progress": "RunProgress",
         "coord.workers.timetable.calendar": "Calendar",
         "coord.workers.schedules.schedule": (
             "CatchUp Cron Every Once Overlap Recurring Schedule ScheduleRule schedule_for"

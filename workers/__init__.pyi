@@ -109,6 +109,7 @@ from coord.workers.jobs.job import JobOutcome as JobOutcome
 from coord.workers.jobs.keys import Places as Places
 from coord.workers.jobs.lifecycle.events import EventType as EventType
 from coord.workers.jobs.lifecycle.events import LifecycleEvent as LifecycleEvent
+from coord.workers.jobs.queries.run_progress import RunProgress as RunProgress
 from coord.workers.jobs.queries.status import JobStatus as JobStatus
 from coord.workers.jobs.quota import Quota as Quota
 from coord.workers.jobs.quota import QuotaView as QuotaView

@@ -731,6 +731,10 @@ class ScheduleStore:
         """Mark failed and missing runs as done, so that dependent work can continue."""
     def stop_runs(self, name: str, *, by: str = ...) -> StoppedRuns:
         """Cancel a schedule's unfinished runs and the jobs that they spawned; pause its backfill."""
+    def continue_run(
+        self, name: str, run: str = ..., *, failed: bool = ..., by: str = ...
+    ) -> StartedId:
+        """Start the spawned jobs that a stop has held back, even if the schedule is paused."""
     def runs(self, name: str, limit: int = ...) -> tuple[RunRecord, ...]:
         """Return the last `limit` runs of a schedule with their states, in the order of starting."""
     def intervals(

@@ -21,6 +21,7 @@ from coord.workers.jobs.calls.new_job import WhenTaken
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fleet.functions import Batching, Parameters
 from coord.workers.jobs.fleet.space_rules import SpaceRules
+from coord.workers.jobs.lifecycle.run_jobs import FanOut
 from coord.workers.jobs.states import State
 
 MESSAGE_BYTES_MAX = 64 * 1024 * 1024
@@ -278,6 +279,13 @@ class Spawned(msgspec.Struct, frozen=True, array_like=True):
     needs_newest_level: bool = False
 
 
+class SpawnPage(msgspec.Struct, frozen=True, array_like=True, tag=90):
+    """The next page of the jobs that an attempt spawns, if they are many; see `fan_outs`."""
+
+    run: int
+    page: bytes
+
+
 class Finished(msgspec.Struct, frozen=True, array_like=True, tag=13):
     """An attempt that succeeded; the result is JSON, or msgpack if JSON cannot represent it."""
 
@@ -297,6 +305,8 @@ class Finished(msgspec.Struct, frozen=True, array_like=True, tag=13):
     type_note: str = ""
     has_read_key: bool = False
     """Whether it has read its idempotency key, if its end is recorded; see `item_records`."""
+    fan_out: FanOut | None = None
+    """In place of `spawned`, if the jobs were sent in pages."""
 
 
 class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
@@ -533,7 +543,17 @@ ToChild = (
     | StoreDeclarations
 )
 Outcome = Finished | Failed | Snoozed | Stopped
-JobEvent = Started | Waiting | ProgressReport | Checkpoint | LogChunk | PageChunk | FromFlow | Stack
+JobEvent = (
+    Started
+    | Waiting
+    | ProgressReport
+    | Checkpoint
+    | LogChunk
+    | PageChunk
+    | FromFlow
+    | Stack
+    | SpawnPage
+)
 FromChild = (
     Loaded | NotLoaded | JobEvent | Outcome | Lingering | Recalled | Probed | Forked | Exited
     | ProgramMark | Spoiled | DeclarationReport

@@ -8,14 +8,16 @@ or on the command line:
     coord schedule day tomorrow --zone Europe/Berlin
 """
 
+from collections.abc import Iterator
 from datetime import timedelta
 from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from coord.workers import App, Context
+from coord.workers import App, Context, Limit
 
 app = App(strict=True)
+app.declare_limit("provider", Limit(rate=500, period="1s"))
 
 
 # A push must survive an outage of the provider, but a late push does harm.
@@ -37,5 +39,16 @@ def push(
         audience: Who gets it.
         link: The page that a tap opens.
     """
+    ctx.spawn(send.call(device, text, link) for device in devices_of(audience))
+
+
+@app.job(queue="push", limits=["provider"], expires_after=timedelta(hours=2))
+def send(ctx: Context, device: str, text: str, link: str) -> None:
+    """Send a message to one phone."""
     # Call your provider here. With ctx.key as the idempotency key, a retry sends nothing twice.
-    print(f"to {audience}: {text} {link} [{ctx.key}]")
+    print(f"to {device}: {text} {link} [{ctx.key}]")
+
+
+def devices_of(audience: str) -> Iterator[str]:
+    """Yield the phones of an audience. A real service reads them from its database."""
+    return (f"{audience}-{number}" for number in range(3))

@@ -8,6 +8,7 @@ import attrs
 
 from coord.workers.child.job_context import JobContext
 from coord.workers.functions.context import Retry, Snooze
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.fleet.functions import Parameters
 from coord.workers.jobs.job import Job
 from simulation.jobs.play import FUNCTION, NAMES, QUEUES, Play
@@ -76,4 +77,4 @@ class SimFunctions:
         child = Job(
             FUNCTION, {"body": body + CHILD}, created_unix_ms=now_unix_ms, result_ttl_ms=300
         )
-        context.enqueue_when_done(queue, 4, child)
+        context.enqueue_when_done(NewJob(queue, child, 4))

@@ -4,6 +4,7 @@ Running jobs:
   sequential, concurrent  the two runners: one job at a time, or several
   attempt, batch          one call of a job function, from encoded job to outcome
   job_context             progress, cancellation and spawned jobs of a running attempt
+  spawned_jobs            keeps those jobs, and sends them in pages if they are many
   job_functions           the interface of job functions, and their description for the worker
   result_encoding         encodes what a job function returns
   losses                  tells hooks of lost attempts and of stored outcomes

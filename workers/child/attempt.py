@@ -145,15 +145,17 @@ class Execution:
         except BadResult as error:
             return self.failed("", str(error), error, again=False)
         note = self.context.result_note
+        spawned, fan_out = self.context.spawned.finish() if self.context.spawned else ((), None)
         return Finished(
             self.run.run,
             self._took_us(),
             as_json,
             as_msgpack,
             self._finish_log(),
-            tuple(self.context.spawned),
+            spawned,
             self._rss_bytes(),
             pages,
+            fan_out=fan_out,
             data_version=self.context.data_version,
             type_note=note and fitting_note(note, self.job, as_json, as_msgpack),
             has_read_key=self.context.has_read_key,

@@ -9,7 +9,7 @@ import math
 import threading
 import time
 from collections.abc import Callable
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, nullcontext
 from typing import Protocol
 
 import msgspec
@@ -19,6 +19,7 @@ from coord.client import ops
 from coord.errors import ErrorCode, error_from
 from coord.workers.child.capture import current
 from coord.workers.child.programs import last_term
+from coord.workers.child.spawned_jobs import SpawnedJobs
 from coord.workers.child_protocol import (
     TERM_SPREAD_S,
     Checkpoint,
@@ -27,7 +28,7 @@ from coord.workers.child_protocol import (
     PageChunk,
     ProgressReport,
     RunJob,
-    Spawned,
+    SpawnPage,
     Started,
     Tail,
     Waiting,
@@ -37,29 +38,25 @@ from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import WorkerStopping
 from coord.workers.functions.context import NoRetry
 from coord.workers.functions.lazy import lazy
-from coord.workers.jobs.calls.new_job import WhenTaken
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.checkpoints import POSITION_BYTES_MAX, encode_position
-from coord.workers.jobs.errors import KeyClash
 from coord.workers.jobs.fields import cause_codes
-from coord.workers.jobs.fields.fillings import clashes, template_hash
 from coord.workers.jobs.fields.headers import trace_id_of
-from coord.workers.jobs.fields.stored_fields import newer_parts
 from coord.workers.jobs.job import (
     Job,
-    encode_job,
 )
 from coord.workers.jobs.lifecycle.durable import origins_under
-from coord.workers.jobs.operations.spawns import spawn_bytes
+from coord.workers.jobs.lifecycle.run_jobs import run_key_of
 from coord.workers.pipelines.spawns import joined
 
 REPORTS_APART_S = 0.02  # minimum interval; of more frequent reports only the last is sent
 MESSAGE_CHARS_MAX = 2_000
-SPAWNED_MAX = 900  # a transaction has at most TXN_OPS_MAX operations, including the end of this job
-SPAWNED_BYTES_MAX = 600 * 1024  # likewise; each is sent twice: with and without a limit
 _data_version_lock = threading.Lock()  # the threads of a job must not lose each other's parts
+_spawned_lock = threading.Lock()  # likewise for their jobs
 
 Send = Callable[
-    [Started | Waiting | ProgressReport | Checkpoint | FromFlow | PageChunk | Outcome], None
+    [Started | Waiting | ProgressReport | Checkpoint | FromFlow | PageChunk | SpawnPage | Outcome],
+    None,
 ]
 
 
@@ -193,6 +190,7 @@ class JobContext:
         stopping: true once the worker was told to stop.
         position: the last checkpoint as it is stored; "" if there is none.
         codecs: the codecs of the function's application, if it has any.
+        spawned: the jobs that it has spawned; None before the first.
         pipe: set by runners that have no other thread to receive answers.
         job, claim_token, is_called_off, is_resumed, result_note, has_read_key: see Running.
         data_version: the hash of its calls of `ctx.data_version`; empty without any.
@@ -204,6 +202,7 @@ class JobContext:
     pipe: Pipe | None = None
     codecs: Codecs | None = None
     _last_message = ("", "")  # as given, and as stored
+    spawned: SpawnedJobs | None = None
     is_called_off = is_overdue = False
     cancel_reason = ""
     data_version = b""
@@ -230,9 +229,6 @@ class JobContext:
         self.stopping = CancelFlag() if stopping is None else stopping
         self._run = run.run
         self._send = send
-        self.spawned: list[Spawned] = []
-        self._spawned_bytes = 0
-        self._fillings: dict[tuple[str, str, str], str] = {}
         self._has_reported = self._is_closed = False
         self.job = job
 
@@ -357,51 +353,30 @@ class JobContext:
             message = encoded[1]
         self._reports.report(done, total, message, code)
 
-    def enqueue_when_done(
-        self,
-        queue: str,
-        priority: int,
-        job: Job,
-        stage: str = "",
-        when_taken: WhenTaken = WhenTaken.REJECT,
-        wait_max_ms: int = 0,
-    ) -> None:
-        """Enqueue a job in the transaction that completes this one; not at all if this one fails.
+    def enqueue_when_done(self, new_job: NewJob, stage: str = "") -> None:
+        """Enqueue a job if, and only if, this one succeeds.
 
         Raises:
-            Misuse: with the new job, this one has enqueued more than SPAWNED_MAX jobs or
-                SPAWNED_BYTES_MAX bytes; or the new job cannot join that stage.
+            Misuse: this job has spawned too much; or the new job cannot join that stage.
             KeyClash: it has added a job to that stage with the same key for other values.
         """
-        job = joined(self.job, job, stage, when_taken)
+        job = joined(self.job, new_job.job, stage, new_job.when_taken)
         if self.job.origins:
             job = msgspec.structs.replace(job, origins=origins_under(self.id, self.job))
-        encoded_job = encode_job(job)
-        if len(self.spawned) == SPAWNED_MAX:
-            raise _build_spawn_limit_error(
-                f"more than {SPAWNED_MAX} jobs", ErrorCode.INVALID_OPTION
-            )
-        if (filling := job.key_filling) and job.group not in ("", self.job.group):
-            # One transaction can write the page of a key only once.
-            page = (job.group, job.unique, template_hash(filling))
-            if clashes(filling, self._fillings.setdefault(page, filling)):
-                raise KeyClash(job)
-        self._spawned_bytes += spawn_bytes(job, encoded_job)
-        if self._spawned_bytes > SPAWNED_BYTES_MAX:
-            detail = f"jobs of more than {SPAWNED_BYTES_MAX} bytes"
-            raise _build_spawn_limit_error(detail, ErrorCode.REQUEST_TOO_LARGE)
-        needs_newest_level = any(newer_parts(job))
-        self.spawned.append(
-            Spawned(
-                queue,
-                priority,
-                encoded_job,
-                when_taken,
-                wait_max_ms,
-                job.unique,
-                needs_newest_level,
-            )
-        )
+        if self._run_key:
+            job = msgspec.structs.replace(job, _spawned_in=self._run_key)
+        with _spawned_lock:
+            if self.spawned is None:
+                guarded = nullcontext if self.pipe is None else self.pipe.guarded
+                self.spawned = SpawnedJobs(self.job, self._send_spawn_page, guarded)
+        self.spawned.add(new_job, job)
+
+    @lazy
+    def _run_key(self) -> str:
+        return run_key_of(self.job)
+
+    def _send_spawn_page(self, page: bytes) -> None:
+        self._send(SpawnPage(self._run, page))
 
     def close(self) -> None:
         """Stop sending progress and wait reports, because the attempt has ended."""
@@ -414,12 +389,6 @@ def _deadline_unix_ms(job: Job, now_unix_ms: int) -> int:
     """Return the earlier of the job's hard and total deadlines. One of them must be set."""
     hard_deadline_unix_ms = now_unix_ms + job.hard_limit_ms if job.hard_limit_ms else 0
     return min(filter(None, (hard_deadline_unix_ms, job.overdue_unix_ms(now_unix_ms))))
-
-
-def _build_spawn_limit_error(detail: str, code: ErrorCode) -> Exception:
-    """Build the error for a job that spawns too many jobs or bytes."""
-    advice = "enqueue them, let spawned jobs spawn more, or return a list for a for_each stage"
-    return error_from(code, f"{detail} spawned by one job: {advice}")
 
 
 class Reports:

@@ -391,8 +391,8 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         call = run.identify(Kind.REMOVAL, f"@removed.{check_name('call', name)}", None)
         run.rule.remove(task_calls, call, name, run.now_unix_ms())
 
-    def spawn(self, call: JobCall[object], stage: str = "") -> None:
-        """Enqueue another job when this job succeeds; see `Context.spawn`.
+    def spawn(self, call: JobCall[object] | Iterable[JobCall[object]], stage: str = "") -> None:
+        """Enqueue other jobs if this job succeeds; see `Context.spawn`.
 
         This is not allowed in a step, or in a round of a loop.
         """

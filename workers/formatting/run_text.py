@@ -7,6 +7,7 @@ from typing import Any
 from coord.durations import span_text
 from coord.workers.formatting.pipeline_text import state_text
 from coord.workers.functions.json_form import as_json
+from coord.workers.jobs.queries.run_progress import RunProgress
 from coord.workers.jobs.run_info import due_text
 from coord.workers.schedules.schedule import Backfill
 from coord.workers.schedules.scheduler.intervals import IntervalRecord
@@ -15,6 +16,7 @@ from coord.workers.schedules.scheduler.runs import RunRecord
 INTERVAL_COLUMNS = ("from", "due", "state", "params", "id", "error")
 COLUMNS = ("due", "state", "cause", "took", "id", "error")
 DUE_TIMES_LISTED = 14
+BAR_CHARS = 20
 
 
 def record_row(run: RunRecord, state: str = "") -> tuple[str, ...]:
@@ -22,6 +24,13 @@ def record_row(run: RunRecord, state: str = "") -> tuple[str, ...]:
     duration = span_text(run.ended_unix_ms - run.fired_unix_ms) if run.ended_unix_ms else ""
     state = state or state_text(run.state, run.unchanged_at, is_rejected=run.is_rejected)
     return due_text(run.due), state, run.cause.value, duration, str(run.id), run.error
+
+
+def progress_text(progress: RunProgress) -> str:
+    """Return a bar, the counts and the last error of a run's spawned jobs."""
+    filled = BAR_CHARS * progress.done // progress.total
+    error = f"; error: {progress.error}" if progress.error else ""
+    return f"[{'#' * filled:.<{BAR_CHARS}}] {progress}{error}"
 
 
 def record_json(run: RunRecord) -> dict[str, Any]:

@@ -9,9 +9,10 @@ import contextvars
 import hashlib
 import logging
 import threading
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from functools import cached_property
+from itertools import islice
 from typing import TYPE_CHECKING, Any, ClassVar, Protocol
 
 import msgspec
@@ -22,10 +23,10 @@ from coord.errors import ErrorCode, Misuse
 from coord.recipes.parts.timer import Timer
 from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import BadArguments, Cancelled, WorkerStopping
-from coord.workers.functions.call import Call, EnqueueHook, Sending
+from coord.workers.functions.call import Call, EnqueueHook, Sending, new_jobs
 from coord.workers.functions.lazy import lazy
 from coord.workers.jobs.calls.checks import check_duration
-from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.limit_names import limit_name
 from coord.workers.jobs.fields.type_notes import without_notes
@@ -50,6 +51,9 @@ class Retry(Exception):
         super().__init__(cause or "the job asked for a retry")
         self.cause = cause
         self.after_ms = after_ms
+
+
+_SPAWNED_AT_ONCE = 400
 
 
 class NoRetry(Exception):
@@ -307,15 +311,7 @@ class Running(Protocol):
         """Report the progress of the job."""
         ...
 
-    def enqueue_when_done(
-        self,
-        queue: str,
-        priority: int,
-        job: Job,
-        stage: str = "",
-        when_taken: WhenTaken = WhenTaken.REJECT,
-        wait_max_ms: int = 0,
-    ) -> None:
+    def enqueue_when_done(self, new_job: NewJob, stage: str = "") -> None:
         """Enqueue a job when this one is completed, in the same group or in a later stage."""
         ...
 
@@ -619,35 +615,38 @@ class Context:
         done, total, original_message = self._last_progress
         self._running.progress(done, total, original_message if message is None else message)
 
-    def spawn(self, call: Call[object], stage: str = "") -> None:
-        """Enqueue another job when this job succeeds, in the same transaction.
+    def spawn(self, call: Call[object] | Iterable[Call[object]], stage: str = "") -> None:
+        """Enqueue other jobs if this job succeeds, each exactly once.
 
-        If the new job's unique key is taken at that moment, its policy applies. With "reject" or
+        One job can spawn 2,000,000 jobs, of 256 MiB in total after compression. A job in a pipeline
+        can spawn 900 jobs of 600 KiB. Beyond a limit, this job fails without a retry.
+
+        If a new job's unique key is taken when it is enqueued, its policy applies. With "reject" or
         "keep", the new job is dropped. The current job's own key is already free, unless it has a
         window. With `stage`, the key is unique only among the jobs added to that stage.
 
         Args:
-            call: the job.
-            stage: a later stage of this job's pipeline to add the new job to. With "", the new job
-                joins this job's group, and the group also waits for the new job.
+            call: a job, or an iterable of jobs. A generator is read in small parts. If this job
+                catches an error and then succeeds, the parts before the error are enqueued.
+            stage: a later stage of this job's pipeline to add the new jobs to. With "", they join
+                this job's group, and the group also waits for them.
 
         Raises:
-            Misuse: this job's stage does not feed the given one, or the jobs exceed one
-                transaction: at most 900 jobs, with 600 KiB in total.
+            Misuse: this job's stage does not feed the given one, or a limit is exceeded.
             BadArguments: this job has already added a job to that stage with the same unique key,
                 made from different values.
             Exception: whatever a `before_enqueue` hook raises; the job is not spawned.
         """
-        with Sending([call]).within(self._hooks) as (call,):
-            new_job = call.new_job(self._timer.now_unix_ms())
-            self._running.enqueue_when_done(
-                new_job.queue,
-                new_job.priority,
-                new_job.job,
-                stage,
-                new_job.when_taken,
-                new_job.wait_max_ms,
-            )
+        is_batch = isinstance(call, Iterable)
+        remaining_calls: Iterator[Any] = iter(call if isinstance(call, Iterable) else (call,))
+        while calls := [*islice(remaining_calls, _SPAWNED_AT_ONCE)]:
+            for element in calls:
+                if not isinstance(element, Call):
+                    detail = f"spawn takes calls, such as send.call(...), not {element!r:.100}"
+                    raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            with Sending(calls, is_batch).within(self._hooks) as hooked_calls:
+                for new_job in new_jobs(hooked_calls, self._timer.now_unix_ms()):
+                    self._running.enqueue_when_done(new_job, stage)
 
 
 def _explain_refused_key(name: str) -> str:

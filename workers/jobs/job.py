@@ -314,6 +314,8 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
     _reads_type_notes: bool = False  # see `durable.Mark`
     _patience_end_unix_ms: Annotated[int, Since(8, is_optional=True)] = 0  # set by its schedule
     _stage_note: Annotated[StageNote | None, Since(8)] = None
+    _spawned_in: Annotated[str, Since(8, is_optional=True)] = ""  # a `run_jobs.run_key`
+    _resumed_revision: Annotated[int, Since(8, is_optional=True)] = 0  # it passes earlier stops
     if TYPE_CHECKING:
         max_attempts: int = ALIAS
         retry_for: Duration = ALIAS

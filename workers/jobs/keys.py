@@ -51,6 +51,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     group/@count/done/Q/SEQ    a recent success in such a queue           value: item, Unix ms
     group/@opening/SCHEDULE/   what the stages of its runs have counted; see `gates.windows`
     group/@partition/Q/        the jobs of a queue by partition; see `partition_records`
+    group/@spawned/            the jobs that runs have spawned, and fan-outs; see `run_jobs`
     group/@restart/PERIOD/ID/REV   a job or pipeline was restarted        value: Restart
     flow/ID/record/NAME        a call of a durable function               value: Record
     flow/ID/note/NAME/N/CHILD  a job that such a call has enqueued, until the call is recorded
@@ -307,6 +308,11 @@ class Places:
     def partitions(self) -> bytes:
         """The prefix of the records of all jobs that have a partition."""
         return self.groups + b"@partition/"
+
+    @property
+    def spawned(self) -> bytes:
+        """The prefix of fan-outs, and of the index of the jobs that runs have spawned."""
+        return self.groups + b"@spawned/"
 
     def day_signals(self, schedule: str) -> bytes:
         """Return the prefix of the signals to the runs of a schedule, by day or scheduled time."""

@@ -4,6 +4,7 @@ A custom role may lack access to:
 
 - The error index, which `error_groups` repairs.
 - The outcomes of runs, which are then read from their jobs.
+- The index of a run's spawned jobs, whose progress then counts the job as waiting.
 - The event log, while it has no subscribers. With subscribers, the transaction is refused.
 
 A role for some queues logs events under its queue. The steward deletes its entries in the lines of
@@ -77,6 +78,7 @@ async def _drop_optional_ops(
     optional_kinds: tuple[Callable[[TxnOp], bool], ...] = (
         lambda op: _has_condition_on(op, places.errors) or _is_write_under(op, places.errors),
         lambda op: _has_condition_on(op, runs_prefix),
+        lambda op: _has_condition_on(op, places.spawned),
         lambda op: _is_line_deletion(op, places),
         # Roles that were written before these notes existed must still be able to retry.
         lambda op: _is_write_under(op, places.restarts),

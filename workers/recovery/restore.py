@@ -126,7 +126,7 @@ async def plan_uncancel(
         raise _build_refusal(
             job_status.id, "it was running, so it may repeat work; --force overrides this"
         )
-    txn = await _build_requeue_txn(job_space, job_status, job, force=force)
+    txn = await build_requeue_txn(job_space, job_status, job, force=force)
     # This fails if the job was restored, purged or cancelled again since it was read.
     unchanged = ops.modified(job_status.kv.key, "==", job_status.kv.mod_revision)
     return PendingTxn((unchanged, *journal_txn.compare, *txn.compare), (*journal_txn.ops, *txn.ops))
@@ -159,14 +159,14 @@ async def plan_restore(
         txn = put_back_dead(job_space.places, saved.id, job, saved.dead_outcome)
     else:
         status = JobStatus(saved.id, State.CANCELLED, saved.kv)
-        txn = await _build_requeue_txn(job_space, status, job, force=force)
+        txn = await build_requeue_txn(job_space, status, job, force=force)
     # The condition keeps two concurrent recoveries from both restoring the job.
     return PendingTxn(
         (ops.modified(receipt_key, "<", saved.kv.mod_revision + 1), *txn.compare), txn.ops
     )
 
 
-async def _build_requeue_txn(
+async def build_requeue_txn(
     job_space: JobSpace, job_status: JobStatus, job: Job, *, force: bool
 ) -> PendingTxn:
     """Build the transaction that puts a job back into its queue, with its unique key.
@@ -192,6 +192,8 @@ async def _build_requeue_txn(
     if needs_unique_key(job, now_unix_ms):
         unique_key_txn = await _build_unique_key_txn(job_space, job_status.id, job)
     limit = await job_space.client.get(job_space.places.queue(job_status.id.queue).limit)
+    if job._spawned_in:
+        job = replace(job, _resumed_revision=limit.revision)
     txn = put_back(job_space.places, job_status.id, job, now_unix_ms, queue_limited=bool(limit.kvs))
     txn_ops = [*unique_key_txn.ops, *txn.ops]
     if job.is_durable and is_debounced(job):

@@ -6,7 +6,8 @@ of the function, arguments or parameters warns about unfinished runs that still 
 
 Stopping reads all unfinished and dead jobs of the space, and also works after a removal. Failed
 pipelines and dead durable functions are kept, because a repair needs their completed work. Resuming
-the schedule restarts neither the runs nor the backfill.
+the schedule restarts neither the runs nor the backfill. The jobs that a run has spawned are kept,
+so that a person can continue the run; see `scheduler.spawned_jobs`.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -19,10 +20,12 @@ from coord.workers.jobs.activity import is_person
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.operations.purge import newest_first, read_order_limits
+from coord.workers.jobs.queries.run_progress import read_progress
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.schedules.edits.edits import EditAuthor, EditContext, job_space_of
 from coord.workers.schedules.manual_runs.backfills import set_backfill_paused
 from coord.workers.schedules.scheduler.requested_runs import request_stop
+from coord.workers.schedules.scheduler.spawned_jobs import SpawnedBy
 from coord.workers.schedules.scheduler.stored_form import decode_backfill, decode_state
 from coord.workers.schedules.scheduler.unfinished_runs import (
     ALL_RUNS,
@@ -69,6 +72,7 @@ async def stop_runs(context: EditContext, wanted: Wanted, by: str) -> dict[str, 
 
     stopped: dict[str, StoppedRuns] = {}
     denied: set[str] = set()  # schedules whose runs only the steward may stop
+    spawning_runs: dict[str, str] = {}
     if wanted:
         await with_each([*wanted], pause_backfill)
         async for ids_by_name in find_started(job_space, wanted):
@@ -79,6 +83,7 @@ async def stop_runs(context: EditContext, wanted: Wanted, by: str) -> dict[str, 
                 if name not in denied
                 for run_id in ids_by_name[name]
             }
+            spawning_runs |= {run: owners[run] for run in owners if isinstance(run, SpawnedBy)}
             await end_started(job_space, [*owners], stop)
             denied_owners = {run_id: name for run_id, name in owners.items() if name in denied}
             limits = await read_order_limits(
@@ -86,6 +91,11 @@ async def stop_runs(context: EditContext, wanted: Wanted, by: str) -> dict[str, 
             )
             for names in _order_stop_requests(denied_owners, limits):
                 await with_each(names, ask_steward)
+    progresses = await read_progress(job_space, [*spawning_runs])
+    for name, progress in zip(spawning_runs.values(), progresses, strict=True):
+        if progress is not None:
+            counts = StoppedRuns(done=progress.done, stopped=progress.stopped)
+            stopped[name] = stopped.get(name, StoppedRuns()) + counts
     return stopped
 
 

@@ -78,6 +78,8 @@ class HeldBytes:
                 if decision.pages or decision.spawned:
                     size_bytes += sum(map(len, decision.pages))
                     size_bytes += sum(len(spawned.value) for spawned in decision.spawned)
+                if held.spawn_pages is not None:
+                    size_bytes += held.spawn_pages.size_bytes
             elif type(decision) is RetryLater:
                 size_bytes += len(decision.attempt.log) + len(decision.attempt.cause)
             if size_bytes > SMALL_BYTES:

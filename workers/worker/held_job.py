@@ -33,10 +33,12 @@ from coord.workers.jobs.job import wait_ms as wait_ms
 from coord.workers.jobs.lifecycle import attempts, retry_time
 from coord.workers.jobs.lifecycle.attempts import LOST as LOST
 from coord.workers.jobs.lifecycle.durable import undo_advice
+from coord.workers.jobs.lifecycle.run_jobs import FanOut
 from coord.workers.jobs.lifecycle.uncancel import save_job
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.run import StageRun
 from coord.workers.worker.attempt_stop import AttemptStop
+from coord.workers.worker.spawn_pages import SpawnPages
 
 Claim = tuple[bytes, int]
 """A claimed key and the token of the claim; a worker may claim the same job again."""
@@ -119,6 +121,7 @@ class HeldJob(msgspec.Struct, eq=False):
         started_unix_ms: when it was started; 0 before.
         clocks: timers for its time limits.
         position: its last checkpoint under this claim, as JSON; "" if there is none.
+        spawn_pages: the pages of the jobs that it has spawned; None unless those are many.
         flow: what the worker knows about it as a durable function; None for other jobs.
         progressed_unix_ms: see `CurrentJob`.
         last_report: the last report of its progress.
@@ -159,6 +162,7 @@ class HeldJob(msgspec.Struct, eq=False):
     last_report: ProgressReport | None = None
     progress_count: int = 0
     open_waits: int = 0
+    spawn_pages: SpawnPages | None = None
     cancel_code: str = cause_codes.OTHER
     borrowed_key: bytes = b""
 
@@ -194,6 +198,7 @@ class HeldJob(msgspec.Struct, eq=False):
         self.was_aborted |= self.started_unix_ms > 0
         self.stop = AttemptStop(is_overdue=self.stop.is_overdue)
         self.last_report = None
+        self.spawn_pages = None
         self.open_waits = 0
         self.run = 0
         self.started_unix_ms = 0
@@ -296,6 +301,12 @@ class HeldJob(msgspec.Struct, eq=False):
     def note_checkpoint(self, position: str) -> None:
         """Keep the last checkpoint."""
         self.position = position
+
+    def add_spawn_page(self, page: bytes) -> None:
+        """Keep the next page of the jobs that the attempt spawns."""
+        if self.spawn_pages is None:
+            self.spawn_pages = SpawnPages()
+        self.spawn_pages.add(page)
 
     def note_wait(self, *, has_ended: bool) -> None:
         """Count the beginning or the end of a wait for another job."""
@@ -443,6 +454,8 @@ class End(msgspec.Struct, frozen=True):
     """The pages of its result, which must be written first; see `result_pages`."""
     partition_record: TxnOp | None = None
     """For a success with a data version; see `partition_versions`."""
+    fan_out: FanOut | None = None
+    """In place of `spawned`; its pages are in the `HeldJob`, and must be written first."""
 
 
 @frozen
@@ -564,7 +577,7 @@ def _decide_success(held: HeldJob, outcome: Finished, worker: str, now_unix_ms: 
     if held.stage is not None and held.may_have_run_twice:
         job_outcome = msgspec.structs.replace(job_outcome, _may_have_run_twice=True)
     if not outcome.pages:
-        return End(job_outcome, None, outcome.spawned)
+        return End(job_outcome, None, outcome.spawned, fan_out=outcome.fan_out)
     item_counts, pages = zip(*outcome.pages, strict=True)
     job_outcome = msgspec.structs.replace(job_outcome, pages=item_counts)
     return End(job_outcome, spawned=outcome.spawned, pages=pages)

@@ -7,8 +7,6 @@ import pytest
 from coord.errors import Misuse
 from coord.workers.child.job_context import (
     MESSAGE_CHARS_MAX,
-    SPAWNED_BYTES_MAX,
-    SPAWNED_MAX,
     JobContext,
 )
 from coord.workers.child_protocol import ProgressReport, RunJob
@@ -92,23 +90,6 @@ def test_text_that_is_invalid_in_utf_8_is_escaped_in_a_message() -> None:
     sent = Collected()
     context(sent).progress(1, 2, "file \udcff")
     assert sent.reports[0].message == "file \\udcff"
-
-
-def test_more_jobs_than_a_transaction_takes_are_refused_when_spawned() -> None:
-    found = context(Collected())
-    for _ in range(SPAWNED_MAX):
-        found.enqueue_when_done("mail", 4, Job("g"))
-    with pytest.raises(Misuse, match="more than 900 jobs spawned by one job: enqueue them"):
-        found.enqueue_when_done("mail", 4, Job("g"))
-    assert len(found.spawned) == SPAWNED_MAX
-
-
-def test_larger_jobs_than_a_transaction_takes_are_refused_when_spawned() -> None:
-    found = context(Collected())
-    large = Job("g", {"text": "x" * (SPAWNED_BYTES_MAX // 2)})
-    found.enqueue_when_done("mail", 4, large)
-    with pytest.raises(Misuse, match="bytes spawned by one job"):
-        found.enqueue_when_done("mail", 4, large)
 
 
 def test_a_job_can_check_whether_it_is_cancelled() -> None:

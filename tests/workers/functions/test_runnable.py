@@ -59,8 +59,8 @@ class Attempt:
 
     def report_start(self) -> None: ...
 
-    def enqueue_when_done(self, queue: str, priority: int, job: Job, *more: object) -> None:
-        self.spawned.append((queue, priority, job))
+    def enqueue_when_done(self, new_job, stage: str = "") -> None:
+        self.spawned.append((new_job.queue, new_job.priority, new_job.job))
 
 
 class Told(Hooks):

@@ -8,7 +8,7 @@ import pytest
 
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.testing.local import LocalCluster, in_loop
-from coord.workers.child.job_context import SPAWNED_MAX
+from coord.workers.child.spawned_jobs import INLINE_JOBS_MAX
 from coord.workers.jobs.calls.checks import JOB_LIMITS_MAX
 from coord.workers.jobs.job import Attempt, Backoff, Job
 from coord.workers.jobs.states import State
@@ -213,12 +213,12 @@ async def test_jobs_spawned_are_enqueued_when_the_job_completes(app: str, store:
 @in_loop
 async def test_a_job_may_spawn_as_many_as_one_transaction_takes(app: str, store: JobStore) -> None:
     limits = tuple(f"limit{number}" for number in range(JOB_LIMITS_MAX))
-    args: dict[str, object] = {"number": SPAWNED_MAX, "text": "x" * 450}
+    args: dict[str, object] = {"number": INLINE_JOBS_MAX, "text": "x" * 450}
     job = Job("spawn_many", args, group="g", unique="u", limits=limits, expires_unix_ms=10**13)
     async with working(store.client, app):
         outcome = await ended(store, job)
     assert outcome.state is State.DONE
-    assert (await store.counts("later"))[State.READY] == SPAWNED_MAX
+    assert (await store.counts("later"))[State.READY] == INLINE_JOBS_MAX
 
 
 @in_loop

@@ -216,9 +216,26 @@ async def resend(request: Request, name: Name, body: Resend) -> StartedRun:
     return StartedRun(name, str(run_id), warnings)
 
 
+class Continuation(Body, frozen=True):
+    """The ID of a run; by default, the last that has spawned jobs. `failed` retries only those."""
+
+    run: str = ""
+    failed: bool = False
+
+
+@operation("POST /schedules/{name}/continue-run")
+async def continue_run(request: Request, name: Name, body: Continuation) -> StartedRun:
+    """Start the spawned jobs that a stop has held back, or retry a run's failed jobs."""
+    console = console_of(request)
+    run_id = await console.schedules.continue_run(
+        name, body.run, failed=body.failed, by=console.user
+    )
+    return StartedRun(name, str(run_id), [])
+
+
 @operation("POST /schedules/{name}/stop-runs")
 async def stop_runs(request: Request, name: Name) -> StoppedRuns:
-    """Cancel a schedule's unfinished runs and the jobs they enqueued, and pause its backfill."""
+    """Cancel a schedule's unfinished runs and the jobs they spawned, and pause its backfill."""
     return await console_of(request).schedules.stop_runs(name, by=console_of(request).user)
 
 

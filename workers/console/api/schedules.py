@@ -45,6 +45,7 @@ from coord.workers.functions.shapes import shape_of
 from coord.workers.jobs.fields.encoded import marks_of, split_encoded
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.job import Job
+from coord.workers.jobs.queries.run_progress import RunProgress
 from coord.workers.jobs.run_info import RunStatus
 from coord.workers.reconcile.merge import same
 from coord.workers.schedules.checks import as_meant, check_schedule
@@ -87,6 +88,7 @@ RUN = {
     **{"number": int, "cause": str, "fired_unix_ms": int, "ended_unix_ms": int},
     "unchanged_at": str,
     "is_rejected?": bool,
+    "progress": RunProgress | None,
 }
 _ROW = {
     **{"name": str, "revision": int, "runs": str, "queue": str, "paused": bool},

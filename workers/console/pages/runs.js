@@ -5,6 +5,7 @@ import { h } from "./dom.js";
 import { actionButton, badge, beforeAndAfter, emptyText, link, section, table } from "./components.js";
 import { formatShortDuration, formatDue } from "./format.js";
 import { repairPlan } from "./questions.js";
+import { progressButtons, runProgress } from "./run_progress.js";
 import { occurrenceButton } from "./schedule_occurrences.js";
 import { sendWarning } from "./schedule_readiness.js";
 import { isOverdue } from "./schedule_readiness.js";
@@ -81,13 +82,27 @@ function runTable(schedule, runs, tools) {
     "Newest first",
     [
       ["due", (run) => [link(pageOf(run.id), formatDue(run)), h("small", null, CAUSES[run.cause])], "short"],
-      ["outcome", (run) => [badge(runState(run)), outcomeNote(run) && h("small", null, outcomeNote(run))]],
+      [
+        "outcome",
+        (run) => [
+          badge(runState(run)),
+          outcomeNote(run) && h("small", null, outcomeNote(run)),
+          runProgress(run.progress),
+        ],
+      ],
       [
         "duration",
         (run) => (run.ended_unix_ms ? formatShortDuration(run.ended_unix_ms - run.fired_unix_ms) : ""),
         "number",
       ],
-      ["", (run) => (["waiting", "running"].includes(run.state) || isAdHoc(run) ? null : again(run)), "acts"],
+      [
+        "",
+        (run) => [
+          progressButtons(schedule, run, tools.refresh),
+          ["waiting", "running"].includes(run.state) || isAdHoc(run) ? null : again(run),
+        ],
+        "acts",
+      ],
     ],
     [...runs].reverse(),
     (run) => run.id,

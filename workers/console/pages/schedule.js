@@ -27,6 +27,7 @@ import { addDays } from "./dates.js";
 import { draftPlace } from "./drafts.js";
 import { formatDuration, formatDue, plural } from "./format.js";
 import { gridQuery, resetGrid, runGrid } from "./run_grid.js";
+import { progressButtons, runProgress } from "./run_progress.js";
 import { pageOf, runList } from "./runs.js";
 import {
   apiPath,
@@ -217,6 +218,7 @@ export function view(data, route, tools) {
       summary(data, refresh),
       h("div", { class: "acts others" }, otherActions(data, tools)),
       underWay(data, refresh),
+      lastProgress(data, refresh),
       skipped > 0 &&
         h(
           "p",
@@ -284,6 +286,19 @@ function underWay(data, refresh) {
     isStopped ? `, and can still send although the schedule is ${data.removed ? "removed" : "paused"}. ` : ". ",
     !isStopped && !data.pipeline && runs.length === 1 && "To correct its text, edit and save the form below. ",
     stopRunsButton(data, refresh),
+  );
+}
+
+/** The spawned jobs of the last run, while they need attention. */
+function lastProgress(data, refresh) {
+  const run = data.activity.runs.at(-1);
+  const { waiting, stopped, failed } = run?.progress ?? {};
+  if (!(waiting || stopped || failed)) return null;
+  return h(
+    "div",
+    { class: "card", "data-key": "progress" },
+    h("p", null, link(pageOf(run.id), `Run of ${formatDue(run)}`), " ", runProgress(run.progress)),
+    h("div", { class: "acts" }, progressButtons(data, run, refresh)),
   );
 }
 

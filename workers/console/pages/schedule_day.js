@@ -6,6 +6,7 @@ import { badge, emptyText, link, stateLabel, table } from "./components.js";
 import { addDays, formatDay, pager, todayIn, wallTime } from "./dates.js";
 import { h } from "./dom.js";
 import { formatNumber, formatTime, plural, zone } from "./format.js";
+import { runProgress } from "./run_progress.js";
 import { pageOf } from "./runs.js";
 import { outcomeOf, rowButtons, selectionBar, selectionColumn, selectWithin } from "./schedule_occurrences.js";
 import {
@@ -229,6 +230,7 @@ function columns(page, query, tools) {
     is_overdue,
     approvals,
     note,
+    progress,
     at_unix_ms: at,
     ended_unix_ms: ended,
     moved_to_unix_ms: movedTo,
@@ -247,6 +249,7 @@ function columns(page, query, tools) {
         ),
       ),
     note && h("small", null, note),
+    runProgress(progress),
     (by || why) && h("small", { dir: "auto" }, [by && `by ${by}`, why].filter(Boolean).join(": ")),
   ];
   const groupTitle = ({ at_unix_ms: at, runs, lines }) =>

@@ -157,7 +157,7 @@ export function unendedRuns({ unended, unended_count: count }, isStopping = true
   if (!count)
     return (
       isStopping &&
-      h("p", { class: "quiet" }, "All runs have finished, but jobs that they enqueued may still be waiting or running.")
+      h("p", { class: "quiet" }, "All runs have finished, but jobs that they spawned may still be waiting or running.")
     );
   const run = (each) => [
     each.name && [h("bdi", null, each.title || each.name), ", "],

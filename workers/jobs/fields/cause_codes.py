@@ -14,6 +14,7 @@ CRASH_UNCOUNTED = "crash_uncounted"  # another job may have killed the process
 BAD_ARGUMENTS = "bad_arguments"
 UNKNOWN_FUNCTION = "unknown_function"  # only in old records; such a job now waits for a worker
 PIPELINE_STOPPED = "pipeline_stopped"
+RUN_STOPPED = "run_stopped"  # only for spawned jobs, which a continuation enqueues again
 WITHOUT_UNDO = "without_undo"
 REPLACED = "replaced"
 WAITING_FOR_JOB = "waiting_for_job"
@@ -26,7 +27,11 @@ UNCOUNTED = (WORKER_LOST_UNCOUNTED, CRASH_UNCOUNTED)
 
 # A request to cancel a running job is a plain string without fields. Its format is an optional
 # tag followed by the reason. A reason that itself begins with a tag is escaped.
-_REQUEST_TAGS = {PIPELINE_STOPPED: "its pipeline was stopped: ", WITHOUT_UNDO: "(without undo) "}
+_REQUEST_TAGS = {
+    PIPELINE_STOPPED: "its pipeline was stopped: ",
+    WITHOUT_UNDO: "(without undo) ",
+    RUN_STOPPED: "its run was stopped: ",
+}
 _ESCAPE = "(reason) "
 _ANY_TAG = "|".join(map(re.escape, _REQUEST_TAGS.values()))
 _TAGGED = re.compile(f"(?:{re.escape(_ESCAPE)})*(?:{_ANY_TAG})")
@@ -80,7 +85,7 @@ def code_to_store(text: str, code: str = OTHER) -> str:
 
 
 def encode_cancel_request(reason: str, code: str = OTHER) -> str:
-    """Return a stored request to cancel; `code` is PIPELINE_STOPPED, WITHOUT_UNDO or OTHER."""
+    """Return a stored request to cancel; `code` is OTHER, or one that has a tag."""
     if code != OTHER:
         return _REQUEST_TAGS[code] + reason
     return _ESCAPE + reason if _TAGGED.match(reason) else reason

@@ -4,6 +4,7 @@ transitions, bulk_transitions  the transitions of one job, and bulk versions of 
 attempts, retry_time           count the attempts of a job; turn `retry_for` into attempts
 error_kinds, events            the index of errors, and the events that a transition also writes
 item_records                   what the jobs of a scheduled pipeline have done, for its reruns
+run_jobs                       the index of the jobs that a schedule's run has spawned
 partition_records              the state of each job with a partition, for queue conditions
 uncancel                       saves a cancelled job in its outcome, and restores it
 expiries                       records that jobs have expired

@@ -25,6 +25,7 @@ from coord.workers.jobs.calls.order import order_limit_in
 from coord.workers.jobs.fields.headers import SCHEDULE_RULE
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.run_jobs import SpawnedKeys
 
 ROWS_MIN = 4  # for fewer jobs, single steps cost no more
 ROWS_MAX = 128
@@ -61,8 +62,10 @@ def admit_many(places: Places, queue: str, limits: RowLimits, parked: Sequence[K
 
 
 def can_end_many(job: Job) -> bool:
-    """Tell whether `end_many` can finish a successful job: only limits may index the job."""
+    """Tell whether `end_many` can finish a successful job: only limits and its run may index it."""
     if job.unique or job.expires_unix_ms or job.group or job.is_durable or job.partition:
+        return False
+    if job._spawned_in and job.history:  # its run may list it as retrying
         return False
     return SCHEDULE_RULE not in job.headers and (not job.limits or _are_simple(job.limits))
 
@@ -75,11 +78,13 @@ def end_many(
     held: Sequence[KeyValue],
     records: Sequence[bytes],
     lease: int,
+    run: str = "",
 ) -> Bulk:
     """Build one operation that does `end_held` for all of a worker's `held` jobs.
 
     The encoded outcomes in `records` are stored only if there is a lease. The operation does not
     count successes, so wrap it in `unless_counted`. No job may have an admission under a lease.
+    `run` is the `_spawned_in` of all jobs.
     """
     queue_keys = places.queue(queue)
     stem = f"{queue}:".encode()
@@ -89,6 +94,8 @@ def end_many(
     ]
     if lease:
         columns.append(Column(queue_keys.done, tuple(records), lease))
+    if run:
+        columns.append(Column(SpawnedKeys(places).entries(run, "open") + stem, delete=True))
     tokens = tuple([kv.create_revision for kv in held])
     rows = ForEach(tuple(columns), _strip_prefix(queue_keys.held_by(worker), held), tokens)
     return _add_limit_entries(places, rows, limits, [Column(b"/admitted/" + stem, delete=True)])

@@ -48,7 +48,7 @@ from coord.workers.jobs.job import (
     rank,
 )
 from coord.workers.jobs.keys import Places, QueueKeys
-from coord.workers.jobs.lifecycle import attempts, partition_records
+from coord.workers.jobs.lifecycle import attempts, partition_records, run_jobs
 from coord.workers.jobs.lifecycle.durable import FlowKeys, is_interrupted, mark_restarted
 from coord.workers.jobs.lifecycle.error_kinds import (
     build_index_error_op,
@@ -251,6 +251,8 @@ def enqueue(places: Places, queue: str, priority: int, job: Job, now_unix_ms: in
         operations.append(partition_records.add_record(places, queue, job))
     if job.group:
         operations.append(ops.put(places.group_open(job.group) + stem, same_sequence=True))
+    if job._spawned_in:
+        operations.append(run_jobs.build_open_op(places, job, stem))
     return PendingTxn(tuple(compare), tuple(operations))
 
 
@@ -556,6 +558,8 @@ def replay(
         operations.append(partition_records.record_retry(places, job_id, job))
         operations.append(partition_records.delete_mark(places, job_id, job))
     operations += record_job_outcome(places, job_id, job, None)
+    if job._spawned_in:
+        operations.append(run_jobs.build_reopen_op(places, job_id.encode(), job))
     if kv.key.startswith(queue_keys.dead):
         operations += build_unindex_error_ops(places, job_id, job, State.DEAD)
     elif job.is_durable and job.is_staged:  # its pipeline may have stopped it
@@ -606,6 +610,8 @@ def cancel_dead_job(
     outcome_key = places.queue(job_id.queue).done + job_id.item.encode()
     purge = purge_dead(places, job_id, kv, job)
     operations = [*purge.ops, *record_job_outcome(places, job_id, job, outcome)]
+    if job._spawned_in:
+        operations.append(run_jobs.build_cancel_dead_op(places, job_id.encode(), job))
     if job.result_ttl_ms:
         operations.remove(ops.delete(outcome_key))
         operations.append(ops.put(outcome_key, encode_record(outcome, job), lease=lease))
@@ -710,6 +716,8 @@ def end_steps(  # noqa: C901 - one test for each index
             operations.append(partition_records.delete_version(places, job_id, job))
     if job.headers:
         operations += record_job_outcome(places, job_id, job, ending)
+    if job._spawned_in:
+        operations.append(run_jobs.build_end_op(places, encoded_id, job, ending))
     if job.is_durable:
         operations += FlowKeys(places, job_id).ending(job, ending, lease)
         operations += order.build_release_debounce_ops(places, job_id, job)
@@ -873,9 +881,11 @@ def put_off(
         ops.missing(places.cancel(job_id)),
     )
     release_ops = [ops.delete(places.admitted(limit) + encoded_id) for limit in job.limits]
-    error_index_ops = (
-        [build_index_error_op(places, job_id, job, State.LATER)] if is_retrying(job) else []
-    )
+    error_index_ops: list[TxnOp] = []
+    if is_retrying(job):
+        error_index_ops.append(build_index_error_op(places, job_id, job, State.LATER))
+        if job._spawned_in:
+            error_index_ops.append(run_jobs.build_retrying_op(places, encoded_id, job))
     return PendingTxn(
         guards,
         (

@@ -18,7 +18,7 @@ from coord.workers.jobs.job import (
     own_args,
 )
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lifecycle import partition_records
+from coord.workers.jobs.lifecycle import partition_records, run_jobs
 from coord.workers.jobs.lifecycle.error_kinds import build_index_error_op, is_retrying
 from coord.workers.jobs.lifecycle.transitions import (
     DueKind,
@@ -104,6 +104,8 @@ def put_back(
         operations.append(partition_records.record_retry(places, job_id, job))
         operations.append(partition_records.delete_mark(places, job_id, job))
     operations += record_job_outcome(places, job_id, job, None)
+    if job._spawned_in:
+        operations.append(run_jobs.build_reopen_op(places, encoded_id, job))
     return PendingTxn(compare, tuple(operations))
 
 

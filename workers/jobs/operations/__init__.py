@@ -1,6 +1,7 @@
 """Enqueues, changes and removes jobs.
 
 enqueue, debounce, spawns  create jobs, or join one that waits
+fan_outs                   stores and enqueues spawned jobs that are too many for one transaction
 bulk_enqueue               creates many jobs in few transactions
 collisions                 whether a call really duplicates the job that holds its unique key
 legacy_keys                finds jobs whose unique key was made from an unsorted set

@@ -113,7 +113,7 @@ class _Chunk:
         first, *others = self.placed
         if others and all([prepared_job.move is first.move for prepared_job in others]):
             values = tuple([prepared_job.value for prepared_job in self.placed])
-            return PendingTxn(first.move.compare, tuple(_build_foreach_ops(first.move, values)))
+            return PendingTxn(first.move.compare, tuple(build_foreach_ops(first.move, values)))
         compare: dict[Compare, None] = {}
         operations: list[TxnOp] = []
         for prepared_job in self.placed:
@@ -136,7 +136,7 @@ class _Chunk:
         }
 
 
-def _build_foreach_ops(txn: PendingTxn, values: tuple[bytes, ...]) -> Iterator[ForEach]:
+def build_foreach_ops(txn: PendingTxn, values: tuple[bytes, ...]) -> Iterator[ForEach]:
     """Yield the operations that repeat a transaction's puts for each encoded job."""
     put, *entries = cast("tuple[Put, ...]", txn.ops)
     rows = TXN_OPS_MAX // 2 // len(txn.ops)  # nested lists share the limit with their parents

@@ -34,13 +34,19 @@ UNDONE = "it was dead, and retried to run its undos"
 
 
 async def cancel(
-    site: JobSpace, job_id: JobId, reason: str, now: bool = False, by: str = ""
+    site: JobSpace,
+    job_id: JobId,
+    reason: str,
+    now: bool = False,
+    by: str = "",
+    *,
+    stops_run: bool = False,
 ) -> State:
-    """Cancel a job; see `JobStore.cancel`."""
+    """Cancel a job; see `JobStore.cancel`. With `stops_run`, its run keeps a spawned job."""
     for _ in range(TRIES_MAX):
         status = await find_moved(site, job_id)
         job_id = status.id
-        if state := await try_cancel(site, status, reason, now=now, by=by):
+        if state := await try_cancel(site, status, reason, now=now, by=by, stops_run=stops_run):
             return state
     raise Contended
 
@@ -53,6 +59,7 @@ async def try_cancel(
     now: bool = False,
     by: str = "",
     guards: Sequence[Compare] = (),
+    stops_run: bool = False,
 ) -> State | None:
     """Try once to cancel a job in the state in which it was read.
 
@@ -63,13 +70,15 @@ async def try_cancel(
     if status.state in ENDED:
         return status.state
     state = State.RUNNING
+    is_kept = stops_run and status.job is not None and status.job._spawned_in
+    code = cause_codes.RUN_STOPPED if is_kept else cause_codes.OTHER
     if status.job is not None and status.job.is_durable and not now:
         txn = await build_undo_txn(job_space, status, reason, by)
     elif status.state is State.RUNNING:
-        code = cause_codes.WITHOUT_UNDO if now else cause_codes.OTHER
+        code = cause_codes.WITHOUT_UNDO if now else code
         txn = ask_to_end(job_space.places, status.id, status.kv, reason, code)
     else:
-        txn = await cancelled(job_space, status, reason, is_requested=True)
+        txn = await cancelled(job_space, status, reason, is_requested=True, code=code)
         state = State.CANCELLED
     return state if await take(job_space, PendingTxn((*txn.compare, *guards), txn.ops)) else None
 

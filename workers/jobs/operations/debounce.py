@@ -108,6 +108,7 @@ def can_join(queue: str, waiting: Job, job: Job) -> bool:
             candidate.args.keys(),
             candidate.group,
             candidate.partition,
+            candidate._spawned_in,
             own_limits,
         )
 

@@ -16,7 +16,7 @@ under its policy and with the same ID, or deletes it.
   raised if both come from the same parent.
 """
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 
 import msgspec
 from msgspec.structs import replace
@@ -33,9 +33,9 @@ from coord.workers.jobs.fields.fillings import clashes
 from coord.workers.jobs.fields.names import FLOW_GROUPS
 from coord.workers.jobs.job import Job, JobId, encode_job, rank
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lifecycle import partition_records
+from coord.workers.jobs.lifecycle import partition_records, run_jobs
 from coord.workers.jobs.operations.debounce import can_stand_for
-from coord.workers.jobs.operations.enqueue import build_enqueue_txn
+from coord.workers.jobs.operations.enqueue import build_enqueue_txn, limited
 
 # A request contains each spawned job twice, once in each branch of a transaction. Sizes are
 # therefore counted per copy, and this is one copy's share of a unique key's conditions and entries.
@@ -47,6 +47,26 @@ class Policy(msgspec.Struct, frozen=True):
 
     when_taken: WhenTaken
     wait_max_ms: int = 0
+
+
+def build_spawn_ops(
+    places: Places, new_jobs: Sequence[NewJob], contested: Container[str], now_unix_ms: int
+) -> list[TxnOp]:
+    """Build operations that enqueue jobs whatever the state of their queues and unique keys.
+
+    `contested` has the unique keys that other operations of the transaction may take or free.
+    """
+    steps: list[TxnOp] = []
+    used_keys: set[str] = set()
+    for new_job in merge_duplicate_spawns(new_jobs).values():
+        if unique := new_job.job.unique:
+            is_contested = unique in used_keys or unique in contested
+            steps.append(spawning(places, new_job, now_unix_ms, is_contested=is_contested))
+            used_keys.add(unique)
+        else:
+            behind_limit = build_enqueue_txn(places, limited(new_job), now_unix_ms).nested()
+            steps.append(build_enqueue_txn(places, new_job, now_unix_ms).nested(behind_limit))
+    return steps
 
 
 def spawning(places: Places, new: NewJob, now_unix_ms: int, *, is_contested: bool) -> TxnOp:
@@ -88,6 +108,8 @@ def _build_pending_ops(places: Places, new: NewJob) -> list[TxnOp]:
     ]
     if job.group:
         operations.append(ops.put(places.group_open(job.group) + id_prefix, same_sequence=True))
+    if job._spawned_in:
+        operations.append(run_jobs.build_open_op(places, job, id_prefix))
     if job.partition:
         operations.append(partition_records.add_record(places, new.queue, job))
     return operations
@@ -110,7 +132,8 @@ def spawn_bytes(job: Job, value: bytes) -> int:
     # `key_filling` is coord's own bookkeeping, so it does not count against the user's limit.
     if job.key_filling:
         value = encode_job(replace(job, key_filling=""))
-    return len(value) + len(job.partition.encode()) + (KEYS_BYTES if job.unique else 0)
+    index_bytes = len(job.partition.encode()) + 3 * len(job._spawned_in)
+    return len(value) + index_bytes + (KEYS_BYTES if job.unique else 0)
 
 
 def merge_duplicate_spawns(new_jobs: Sequence[NewJob]) -> dict[int, NewJob]:
@@ -180,6 +203,8 @@ def origin_of(places: Places, job_id: JobId, entry: KeyValue, job: Job) -> Origi
     ]
     if job.group:
         operations.append(ops.delete(places.group_open(job.group) + job_id.encode()))
+    if job._spawned_in:
+        operations.append(ops.delete(run_jobs.open_key(places, job, job_id.encode())))
     if job.partition:
         operations.append(partition_records.delete_record(places, job_id, job))
     revision = entry.create_revision

@@ -19,7 +19,7 @@ from itertools import pairwise
 from operator import attrgetter
 from typing import get_args
 
-from attrs import Factory, frozen
+from attrs import Factory, evolve, frozen
 
 from coord.errors import ErrorCode, Misuse
 from coord.protocol.model import KeyValue
@@ -27,6 +27,8 @@ from coord.recipes.parts.paging import Pages
 from coord.workers.jobs.calls.checks import check_whole
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job_space import JobSpace
+from coord.workers.jobs.lifecycle.run_jobs import run_key
+from coord.workers.jobs.queries.run_progress import RunProgress, read_progress
 from coord.workers.schedules.checks import REMEMBERED
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.message import details_of, text_of
@@ -101,6 +103,7 @@ class DueTime:
         runs: what it starts: the name of the function, or "pipeline NAME".
         is_dropped: whether it is "missed" because an edit removed its time. Filters and totals
             count such a line as "skipped".
+        progress: of the jobs that its run has spawned; None if there are none.
     """
 
     name: str
@@ -125,6 +128,7 @@ class DueTime:
     is_overdue: bool = False
     runs: str = ""
     is_dropped: bool = False
+    progress: RunProgress | None = None
 
 
 @frozen
@@ -282,7 +286,7 @@ class DayList:
         return DayPage(
             day=date.fromisoformat(days[0].date),
             zone=zone,
-            due_times=build_lines(single_rows),
+            due_times=await self._with_progress(single_rows, build_lines(single_rows)),
             count=len(matching),
             after="/".join(map(str, _sort_key(page_rows[-1])))
             if len(remaining_rows) > limit
@@ -384,6 +388,22 @@ class DayList:
             return by_name
         await with_each([keys.history(name.decode()) for name in names], read)
         return {name: by_name[name] for name in names if name in by_name}
+
+    async def _with_progress(
+        self, rows: Sequence[Entry], lines: Sequence[DueTime]
+    ) -> tuple[DueTime, ...]:
+        """Return the lines of some entries with the progress of their runs."""
+        runs = {
+            index: run_key(row.name, row.number, row.run.interval.due_unix_ms)
+            for index, row in enumerate(rows)
+            if row.run
+        }
+        progresses = dict(
+            zip(runs, await read_progress(self._job_space, [*runs.values()]), strict=True)
+        )
+        return tuple(
+            evolve(line, progress=progresses.get(index)) for index, line in enumerate(lines)
+        )
 
     async def _fill_in_outcomes(self, lines: Sequence[Entry]) -> None:
         """Read the outcomes of the entries that have runs, and store them in those entries."""

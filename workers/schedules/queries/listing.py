@@ -24,6 +24,7 @@ from coord.workers.schedules.pauses.gaps import paused_until
 from coord.workers.schedules.schedule import Schedule, ScheduleState, decode
 from coord.workers.schedules.scheduler.misses import Missed, decode_missed
 from coord.workers.schedules.scheduler.runs import RunRecord, read_firings, read_runs
+from coord.workers.schedules.scheduler.spawned_jobs import with_progress
 from coord.workers.timetable.times import next_due
 
 PAGE_MISSES = 100
@@ -103,7 +104,8 @@ async def read_last_run(
         return None
     places = SchedulePlaces(job_space.places)
     firings = await read_firings(job_space.client, places, schedule.name, state.firings - 1)
-    return next(iter(await read_runs(job_space, schedule, firings[-1:])), None)
+    runs = await read_runs(job_space, schedule, firings[-1:])
+    return next(iter(await with_progress(job_space, schedule.name, runs)), None)
 
 
 async def read_missed_since(job_space: JobSpace, name: str, run: RunRecord | None) -> int | None:

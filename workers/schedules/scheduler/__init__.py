@@ -17,5 +17,6 @@ periods                          the period that a new run covers
 misses                           records missed scheduled times until they are run
 deadlines, expiry                reports late runs; deletes a schedule after its last run
 unfinished_runs                  finds and cancels unfinished runs
+spawned_jobs                     stops and resumes the jobs that a run has spawned
 requested_runs                   what the steward does for a role that may not write to queues
 """

@@ -17,6 +17,7 @@ import asyncio
 import secrets
 from collections.abc import Sequence
 from contextlib import suppress
+from typing import Annotated
 
 import msgspec
 
@@ -31,9 +32,11 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import next_batch, only
 from coord.recipes.parts.timer import Timer
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
+from coord.workers.jobs.lifecycle.run_jobs import ResumeKind
 from coord.workers.jobs.operations.old_children import build_stop_children_txn
 from coord.workers.jobs.operations.receipts import Receipts, created_id
 from coord.workers.pipelines.retries import PreparedRetry
@@ -54,6 +57,7 @@ from coord.workers.schedules.scheduler.replaced_runs import (
     find_leftover_children,
     replaced_children,
 )
+from coord.workers.schedules.scheduler.spawned_jobs import resume_spawned_jobs
 from coord.workers.schedules.scheduler.stored_form import encode_state
 from coord.workers.schedules.scheduler.unfinished_runs import (
     StoppedRuns,
@@ -89,11 +93,15 @@ class RunRequest(msgspec.Struct, frozen=True):
 
 
 class StopRequest(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A request to stop a run, by number or as ALL_RUNS. The steward fills in `answer`."""
+    """A request to stop a run, by number or as ALL_RUNS. The steward fills in `answer`.
+
+    With `resume`, it instead asks to enqueue these jobs of one run again.
+    """
 
     number: int
     reason: str
     answer: StoppedRuns | None = None
+    resume: Annotated[ResumeKind | None, Since(8)] = None
 
 
 async def request_run(
@@ -149,15 +157,18 @@ async def request_run(
     return None if receipt is None else started_id(created_id(receipt))
 
 
-async def request_stop(job_space: JobSpace, name: str, number: int, reason: str) -> StoppedRuns:
-    """Let the steward stop the runs of a schedule.
+async def request_stop(
+    job_space: JobSpace, name: str, number: int, reason: str, resume: ResumeKind | None = None
+) -> StoppedRuns:
+    """Let the steward stop the runs of a schedule, or `resume` the jobs of one.
 
     Raises:
         Refused: the user may not edit the schedule.
         Unavailable: no steward has answered; one that starts within 30 s still stops them.
     """
     places = SchedulePlaces(job_space.places)
-    request = StopRequest(number, reason)
+    request = StopRequest(number, reason, resume=resume)
+    await job_space.levels.check(request)
     key = places.receipts_of(name) + _STOP + secrets.token_hex(16).encode()
     for _ in range(TRIES_MAX):
         if (state := only(await job_space.client.get(places.state(name)))) is None:
@@ -177,6 +188,8 @@ async def request_stop(job_space: JobSpace, name: str, number: int, reason: str)
             )
             if answered and answered.answer:
                 return answered.answer
+            if resume:
+                raise MaybeDone("no worker has answered; one that starts soon continues the run")
             raise Unavailable(
                 "no worker has stopped the runs for this role; start one, and stop them again"
             )
@@ -249,7 +262,10 @@ async def _answer_all(tenure: Tenure, job_space: JobSpace, written_kvs: Sequence
         if key_suffix.startswith(_RUN):
             runs.append((name, kv))
         elif stop and stop.answer is None and await _is_from_editor(job_space, name, kv):
-            stops.append((name, kv, stop))
+            if stop.resume is None:
+                stops.append((name, kv, stop))
+            else:
+                await _resume(tenure, job_space, name, kv, stop)
     # Stop runs in rounds, because one search takes only one request per schedule.
     while stops:
         batch = {pending_stop[0]: pending_stop for pending_stop in stops}  # one for each schedule
@@ -270,6 +286,16 @@ async def _answer_all(tenure: Tenure, job_space: JobSpace, written_kvs: Sequence
         except (*UNREADABLE, Misuse, Refused) as error:
             log.error("a requested run cannot be started", key=kv.key, error=str(error))
         await _reply(tenure, kv, None)
+
+
+async def _resume(
+    tenure: Tenure, job_space: JobSpace, name: str, kv: KeyValue, request: StopRequest
+) -> None:
+    """Carry out and answer a request with `resume`."""
+    for fired in await read_fired(job_space.client, job_space.places, name, request.number - 1):
+        if request.resume and fired.number == request.number:
+            await resume_spawned_jobs(job_space, name, fired, request.resume)
+    await _reply(tenure, kv, msgspec.structs.replace(request, answer=StoppedRuns()))
 
 
 async def _reply(tenure: Tenure, request: KeyValue, answer: StopRequest | None) -> None:

@@ -15,11 +15,14 @@ from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import read_keys
 from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.job_space import JobSpace
+from coord.workers.jobs.lifecycle.error_kinds import is_retrying, last_failure
 from coord.workers.jobs.queries.lookup import find, find_all
+from coord.workers.jobs.queries.run_progress import RunProgress
 from coord.workers.jobs.queries.status import JobStatus
-from coord.workers.jobs.run_info import RunOutcome, RunStatus, local_time
+from coord.workers.jobs.run_info import ERROR_CHARS_MAX, RunOutcome, RunStatus, local_time
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import group_of
 from coord.workers.pipelines.lookup import read_pipeline
@@ -53,9 +56,11 @@ class RunRecord:
         state: "waiting" until a worker has taken a job of it, "running", "done", "failed",
             "cancelled" or "expired"; "unknown" if an older version has ended it and kept no record.
         ended_unix_ms: 0 if it has not ended.
-        error: why it did not succeed, or what it skipped, in one line.
+        error: why it did not succeed, why its job is retrying, or what it skipped, in one line.
         unchanged_at: the stage at which a recomputation found its data unchanged; otherwise "".
         is_rejected: whether it is "cancelled" because a reviewer rejected it; see `error`.
+        progress: of the jobs that it has spawned; None if there are none. They can still wait
+            when the run is "done".
     """
 
     number: int
@@ -69,6 +74,7 @@ class RunRecord:
     error: str = ""
     unchanged_at: str = ""
     is_rejected: bool = False
+    progress: RunProgress | None = None
 
     @property
     def due(self) -> datetime:
@@ -185,6 +191,9 @@ def _outcome_of_job(job_status: JobStatus | None) -> RunOutcome | None:
         return None
     if job_status.ending is not None:
         return RunOutcome.of_job(job_status.ending)
+    if job_status.job is not None and is_retrying(job_status.job):
+        error = short_headline(last_failure(job_status.job).cause, ERROR_CHARS_MAX)
+        return RunOutcome("running", error=f"retrying after: {error}")
     return RunOutcome("running" if _job_has_begun(job_status) else "waiting")
 
 

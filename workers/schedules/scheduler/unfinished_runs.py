@@ -4,12 +4,22 @@ The history lists the runs. A search of the queues also finds the jobs that thos
 and runs that are older than the history.
 """
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Collection,
+    Iterable,
+    Mapping,
+    Sequence,
+)
 from contextlib import suppress
 from functools import partial
+from operator import add
 from typing import TypeAlias, TypeVar
 
 import msgspec
+from msgspec.structs import astuple
 
 from coord.client import ops
 from coord.recipes.parts.paging import read_page
@@ -19,6 +29,7 @@ from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields.names import FLOW_GROUPS
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
+from coord.workers.jobs.lifecycle.run_jobs import RUN_JOBS_LEVEL, parse_run_key, run_key
 from coord.workers.jobs.operations.cancellation import WAITING, cancel, cancel_dead
 from coord.workers.jobs.operations.purge import end_each, find_readable, read_order_limits
 from coord.workers.jobs.queries.queues import queues
@@ -30,6 +41,11 @@ from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import stage_of
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.scheduler.runs import RunRecord, read_runs_of
+from coord.workers.schedules.scheduler.spawned_jobs import (
+    SpawnedBy,
+    find_runs_with_waiting_jobs,
+    stop_spawned_jobs,
+)
 from coord.workers.timetable.intervals import read_fired
 
 R = TypeVar("R")
@@ -55,21 +71,30 @@ class StoppedRuns(msgspec.Struct, frozen=True):
         cancelled: the number of jobs that were waiting or dead, and will not run.
         ending: the number of jobs and pipelines that were asked to end. They may have had their
             effect already.
+        done: of the runs that had spawned jobs waiting, how many of those jobs have succeeded.
+        stopped: how many of their jobs have not run, and wait for `continue_run`.
     """
 
     cancelled: int = 0
     ending: int = 0
+    done: int = 0
+    stopped: int = 0
 
     def __add__(self, other: "StoppedRuns") -> "StoppedRuns":
-        return StoppedRuns(self.cancelled + other.cancelled, self.ending + other.ending)
+        return StoppedRuns(*map(add, astuple(self), astuple(other)))
 
     @property
     def warning(self) -> str:
-        """A warning about runs that were already running; "" if there were none."""
-        if not self.ending:
-            return ""
+        """A warning about work that was already running or done; "" if there was none."""
         subject = "1 run was" if self.ending == 1 else f"{self.ending} runs were"
-        return f"{subject} asked to end, but may have had an effect already"
+        if self.stopped:
+            subject = "1 job was" if self.ending == 1 else f"{self.ending} jobs were"
+        ending = f"{subject} asked to end, but may have had an effect already"
+        counts = (
+            f"{self.done:,} spawned jobs were done before the stop, and {self.stopped:,} were not "
+            "started; to start them, continue the run"
+        )
+        return "; ".join([counts] * bool(self.stopped) + [ending] * bool(self.ending))
 
 
 async def read_unfinished_runs(
@@ -81,18 +106,21 @@ async def read_unfinished_runs(
 
 
 async def find_started(job_space: JobSpace, wanted: Wanted) -> AsyncIterator[dict[str, list[str]]]:
-    """Yield the IDs of the wanted pipelines and jobs by schedule, in two batches.
+    """Yield the IDs of the wanted pipelines and jobs by schedule, in three batches.
 
     The first batch has the unfinished runs in the histories, and the jobs that wait behind them for
-    an order key. The second comes from a slow search of all queues, and includes dead jobs. Cancel
-    the first batch before taking the second, so that the search finds the jobs that a run has
-    spawned in the meantime.
+    an order key. The last comes from a slow search of all queues, and includes dead jobs. Stop each
+    batch before taking the next, so that the jobs that a run spawns in the meantime are found.
+
+    `SpawnedBy` stops a run's spawned jobs before the search reaches them. The first batch has it
+    for runs with waiting jobs, and the second for runs that were not cancelled in time.
     """
-    runs = zip(
-        wanted, await with_each([*wanted], partial(read_unfinished_runs, job_space)), strict=True
-    )
-    first_batch = [
-        (name, run.number, run.id) for name, schedule_runs in runs for run in schedule_runs
+    spawning_runs = await _find_spawning_runs(job_space, wanted, {})
+    unfinished = await with_each([*wanted], partial(read_unfinished_runs, job_space))
+    first_batch = spawning_runs + [
+        (name, run.number, run.id)
+        for name, runs in zip(wanted, unfinished, strict=True)
+        for run in runs
     ]
     limits = await read_order_limits(
         job_space, [run_id for _, _, run_id in first_batch if isinstance(run_id, JobId)]
@@ -102,6 +130,13 @@ async def find_started(job_space: JobSpace, wanted: Wanted) -> AsyncIterator[dic
     ):
         first_batch += line
     yield _group_wanted_ids(wanted, first_batch)
+    names = [name for name, runs in zip(wanted, unfinished, strict=True) if runs]
+    if names and await job_space.levels.is_reached(RUN_JOBS_LEVEL):
+        unfinished = await with_each(names, partial(read_unfinished_runs, job_space))
+        late_runs = await _find_spawning_runs(
+            job_space, names, dict(zip(names, unfinished, strict=True))
+        )
+        yield _group_wanted_ids(wanted, (run for run in late_runs if run not in spawning_runs))
     jobs = await find_all(
         job_space,
         await queues(job_space),
@@ -117,6 +152,21 @@ async def find_started(job_space: JobSpace, wanted: Wanted) -> AsyncIterator[dic
             if (reference := _run_reference(job)) and reference[2] not in seen_ids
         ),
     )
+
+
+async def _find_spawning_runs(
+    job_space: JobSpace, names: Collection[str], unfinished: Mapping[str, Sequence[RunRecord]]
+) -> list[tuple[str, int, str]]:
+    """Return the runs whose spawned jobs wait, and the `unfinished` ones, which may spawn."""
+    found = await with_each([*names], partial(find_runs_with_waiting_jobs, job_space))
+    keys = [key for schedule_keys in found for key in schedule_keys]
+    keys += [
+        SpawnedBy(run_key(name, run.number, run.due_unix_ms))
+        for name, runs in unfinished.items()
+        for run in runs
+        if isinstance(run.id, JobId)
+    ]
+    return [(*parse_run_key(key), key) for key in keys]
 
 
 async def _read_order_key_jobs(
@@ -205,7 +255,10 @@ async def end_started(
 
 
 async def stop_one(job_space: JobSpace, run_id: str, reason: str) -> StoppedRuns:
-    """Cancel a pipeline or a job, also a dead one."""
+    """Cancel a pipeline or a job, also a dead one; or stop the jobs that a run has spawned."""
+    if isinstance(run_id, SpawnedBy):
+        await stop_spawned_jobs(job_space, run_id, reason)
+        return StoppedRuns()
     if (state := await cancel_run(job_space, run_id, reason)) is State.DEAD:
         state = await cancel_dead(job_space, JobId.parse(run_id), reason)
     return StoppedRuns(cancelled=1) if state is State.CANCELLED else StoppedRuns(ending=1)
@@ -215,7 +268,7 @@ async def cancel_run(job_space: JobSpace, run_id: str, reason: str) -> State | N
     """Cancel a job or a pipeline; return the state of a job afterwards, if that is known."""
     with suppress(UnknownJob, UnknownPipeline, PipelineEnded):  # it has just ended
         if isinstance(run_id, JobId):
-            return await cancel(job_space, run_id, reason)
+            return await cancel(job_space, run_id, reason, stops_run=True)
         await PipelineStore(job_space.client, job_space.places, job_space.timer).cancel(
             run_id, reason
         )

@@ -14,7 +14,9 @@ from coord.workers.jobs.activity import recorded
 from coord.workers.jobs.calls.checks import check_whole
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.interfaces import user_of
+from coord.workers.jobs.lifecycle.run_jobs import ResumeKind
 from coord.workers.jobs.operations.receipts import Receipts, check_key, created_id
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import plain_params
 from coord.workers.pipelines.store import stage_names
 from coord.workers.schedules import stop_runs
@@ -36,7 +38,13 @@ from coord.workers.schedules.schedule import (
 from coord.workers.schedules.scheduler.firing import active_job
 from coord.workers.schedules.scheduler.intervals import IntervalRecord
 from coord.workers.schedules.scheduler.outdated import with_outdated
+from coord.workers.schedules.scheduler.requested_runs import request_stop
 from coord.workers.schedules.scheduler.runs import RunRecord, read_firings, read_runs
+from coord.workers.schedules.scheduler.spawned_jobs import (
+    find_resumable_run,
+    resume_spawned_jobs,
+    with_progress,
+)
 from coord.workers.schedules.scheduler.unfinished_runs import (
     ALL_RUNS,
     StoppedRuns,
@@ -235,7 +243,7 @@ class ScheduleRuns(ScheduleReads):
 
         The schedule may have been removed. The caller needs permission to edit it. If the caller
         may not write to queues, the steward cancels the jobs. The call reads all unfinished jobs,
-        and is safe to repeat.
+        and is safe to repeat. `continue_run` starts the spawned jobs later.
 
         Raises:
             UnknownSchedule: there never was a schedule of this name.
@@ -246,6 +254,38 @@ class ScheduleRuns(ScheduleReads):
         stopped = await stop_runs.stop_runs(self._context, {name: ALL_RUNS}, by)
         return stopped.get(name, StoppedRuns())
 
+    @recorded("schedule", "continue run", is_rare=True)
+    async def continue_run(
+        self, name: str, run: str = "", *, failed: bool = False, by: str = ""
+    ) -> StartedId:
+        """Start the spawned jobs that a stop has held back, even if the schedule is paused.
+
+        The jobs keep their arguments. No job that has succeeded runs again. A worker enqueues them
+        in the background; `runs` shows the progress.
+
+        Args:
+            name: the name of the schedule.
+            run: the ID of the run; by default, the last run that has spawned jobs.
+            failed: retry only its failed jobs instead. A stopped run then stays stopped.
+            by: who decides it; by default, the user of the cluster.
+
+        Returns:
+            The ID of the run.
+
+        Raises:
+            UnknownSchedule: there is no schedule of this name.
+            Refused: the run has no such jobs, or its scheduled time was run again since.
+        """
+        await self.find(name)
+        job_space = job_space_of(self._context)
+        kind: ResumeKind = "failed" if failed else "stopped"
+        fired = await find_resumable_run(job_space, name, run, kind)
+        with if_permitted():
+            await resume_spawned_jobs(job_space, name, fired, kind)
+            return fired.job_id
+        await request_stop(job_space, name, fired.number, "", resume=kind)
+        return fired.job_id
+
     async def runs(self, name: str, limit: int = KEEP_RUNS) -> tuple[RunRecord, ...]:
         """Return the last `limit` runs of a schedule with their states, in the order of starting.
 
@@ -255,7 +295,9 @@ class ScheduleRuns(ScheduleReads):
         check_whole("limit", limit, 1, 2**31)
         schedule = (await self.find(name)).schedule
         firings = await self._last_firings(name, limit)
-        return tuple(await read_runs(job_space_of(self._context), schedule, firings))
+        job_space = job_space_of(self._context)
+        runs = await read_runs(job_space, schedule, firings)
+        return tuple(await with_progress(job_space, name, runs))
 
     async def intervals(
         self,

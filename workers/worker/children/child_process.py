@@ -47,6 +47,7 @@ from coord.workers.child_protocol import (
     ProgressReport,
     Recalled,
     RequestStack,
+    SpawnPage,
     Spoiled,
     Stack,
     Started,
@@ -608,6 +609,8 @@ class ChildProcess(asyncio.SubprocessProtocol):
             self._owner.on_started(held)
         elif isinstance(event, LogChunk):
             self._owner.on_log(held, event)
+        elif isinstance(event, SpawnPage):
+            held.add_spawn_page(event.page)
         elif isinstance(event, Stack):
             held.stop.stack = event.text
             self._after_stack.get(held.run, lambda: None)()

@@ -52,8 +52,8 @@ from coord.workers.worker.committing.settlement import (
     build_storable_txn,
     bulk_record,
     cancel_request,
+    draft_pages_prefix,
     is_woken,
-    result_pages_prefix,
     settlement_result,
     size_bytes,
     spawned_bytes,
@@ -73,6 +73,7 @@ from coord.workers.worker.held_job import (
     cancelled,
     dead_letter,
 )
+from coord.workers.worker.spawn_pages import SpawnPages
 
 # The second transaction travels while the first is answered, which hides a round trip. More would
 # only split the same outcomes into smaller transactions, as the second does in a busy worker.
@@ -272,6 +273,8 @@ class Committer:
         for index, entry in enumerate(singles):
             if isinstance(entry.decision, End) and entry.decision.pages:
                 await self._write_draft_pages(entry, entry.decision.pages)
+            elif isinstance(entry.decision, End) and entry.decision.fan_out:
+                await self._write_draft_pages(entry, entry.held.spawn_pages or ())
             is_contested = _mark_contested_keys(entry, unique_keys)
             step = await self._build_entry_txn(entry, now_unix_ms)
             size += size_bytes(step) + spawned_bytes(entry.decision)
@@ -313,7 +316,9 @@ class Committer:
         if len(entries) < ROWS_MIN:
             return []
         wants_success = cache(self._wants_success)
-        rows_by_kind: defaultdict[tuple[str, bool, int], dict[_Entry, bytes]] = defaultdict(dict)
+        rows_by_kind: defaultdict[tuple[str, bool, int, str], dict[_Entry, bytes]] = defaultdict(
+            dict
+        )
         handover = self._handover if self._handover and self._handover.is_permitted else None
         for entry in entries:
             held = entry.held
@@ -323,15 +328,16 @@ class Committer:
             if handover and job.limits and handover.has_permit(job.limits):
                 continue
             if (record := bulk_record(held, entry.decision)) is not None:
-                rows_by_kind[held.id.queue, bool(job.limits), job.result_ttl_ms][entry] = record
+                kind = held.id.queue, bool(job.limits), job.result_ttl_ms, job._spawned_in
+                rows_by_kind[kind][entry] = record
         bulks = []
-        for (queue, _, kept_ms), rows in rows_by_kind.items():
+        for (queue, _, kept_ms, run), rows in rows_by_kind.items():
             if len(rows) >= ROWS_MIN:
                 lease = await self._leases.lease_for(kept_ms, len(rows)) if kept_ms else 0
                 kvs = [entry.held.kv for entry in rows]
                 records = list(rows.values())
                 limits = [entry.held.job.limits for entry in rows]
-                op = end_many(self._places, queue, limits, self._worker, kvs, records, lease)
+                op = end_many(self._places, queue, limits, self._worker, kvs, records, lease, run)
                 bulks.append((unless_counted(self._places, queue, op), rows))
         return bulks
 
@@ -371,10 +377,12 @@ class Committer:
             held.reset_attempts()
         return PutBack()
 
-    async def _write_draft_pages(self, entry: _Entry, pages: tuple[bytes, ...]) -> None:
-        """Write the missing pages of a result."""
+    async def _write_draft_pages(
+        self, entry: _Entry, pages: tuple[bytes, ...] | SpawnPages
+    ) -> None:
+        """Write the missing pages of a result or of a fan-out."""
         held = entry.held
-        prefix = result_pages_prefix(self._places, held)
+        prefix = draft_pages_prefix(self._places, held)
         entry.drafts = entry.drafts or 0
         for number in range(entry.drafts, len(pages)):
             step = build_write_page_txn(prefix, number, pages[number], held.kv, self._session.lease)
@@ -384,7 +392,7 @@ class Committer:
 
     async def _discard_drafts(self, held: HeldJob) -> None:
         """Delete the draft pages of a result, unless its stored outcome has kept them."""
-        step = build_discard_pages_txn(result_pages_prefix(self._places, held), self._session.lease)
+        step = build_discard_pages_txn(draft_pages_prefix(self._places, held), self._session.lease)
         try:
             await self._client.txn(step.compare, step.success)
         except CoordError as error:

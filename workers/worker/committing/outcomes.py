@@ -20,10 +20,12 @@ from coord.workers.child_protocol import (
 )
 from coord.workers.flows.recorder import Recorder
 from coord.workers.jobs.fields import cause_codes
+from coord.workers.jobs.fields.headers import RUN
 from coord.workers.jobs.fields.stored_fields import DEFAULTS_LEVEL, NEWEST_LEVEL
 from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.job import decode_job, encode_job
 from coord.workers.jobs.lifecycle import attempts, retry_time
+from coord.workers.jobs.lifecycle.run_jobs import RUN_JOBS_LEVEL
 from coord.workers.jobs.states import State
 from coord.workers.limits.pauses import pause_limit
 from coord.workers.worker.claiming.intake import Intake
@@ -89,8 +91,19 @@ class Outcomes:
                 decision = decide_next_step(held, outcome, self._name, now_unix_ms, self._draw)
                 if outcome.spawned:
                     self._runaways.add(held, outcome.spawned)
-                if outcome.data_version or (
-                    outcome.spawned and (held.job.feeds or _needs_newest_level(outcome))
+                elif outcome.fan_out:
+                    self._runaways.add_fan_out(held, outcome.fan_out)
+                if (
+                    outcome.data_version
+                    or outcome.fan_out
+                    or (
+                        outcome.spawned
+                        and (
+                            held.job.feeds
+                            or RUN in held.job.headers
+                            or _needs_newest_level(outcome)
+                        )
+                    )
                 ):
                     held.decide(decision)
                     self._context.spawn(self._check_and_settle(held, outcome, decision))
@@ -122,8 +135,16 @@ class Outcomes:
             and not await until_answered(partial(self._levels.is_reached, DEFAULTS_LEVEL))
         ):  # the jobs of later stages are stored as templates
             decision = replace(decision, spawned=tuple(map(_without_patience, decision.spawned)))
+        if (
+            outcome.spawned
+            and isinstance(decision, End)
+            and not await until_answered(partial(self._levels.is_reached, RUN_JOBS_LEVEL))
+        ):  # an older worker would not update the index of their run
+            decision = replace(decision, spawned=tuple(map(_without_run_index, decision.spawned)))
         feature = "spawning a job with a new option"
         try:
+            if outcome.fan_out:
+                await self._check_fan_out(held)
             if _needs_newest_level(outcome):
                 await until_answered(partial(self._levels.require, NEWEST_LEVEL, feature))
         except Refused as error:
@@ -132,6 +153,13 @@ class Outcomes:
                 held, failure, self._name, self._timer.now_unix_ms(), self._draw
             )
         self._settle(held, decision)
+
+    async def _check_fan_out(self, held: HeldJob) -> None:
+        """Raise `Refused` if a page is missing, or an older steward would ignore the pages."""
+        if held.spawn_pages is not None and held.spawn_pages.error:
+            raise Refused(held.spawn_pages.error)
+        feature = "spawning more than 900 jobs"
+        await until_answered(partial(self._levels.require, RUN_JOBS_LEVEL, feature))
 
     def _refuse_misfit(self, held: HeldJob, outcome: Failed) -> None:
         """Refuse a job whose arguments were rejected, recording which signatures reject them."""
@@ -223,6 +251,12 @@ def _without_patience(spawned: Spawned) -> Spawned:
     assert job is not None, "a child encoded it"
     job = replace(job, backoff=retry_time.without_patience(job.backoff))
     return replace(spawned, value=encode_job(job))
+
+
+def _without_run_index(spawned: Spawned) -> Spawned:
+    job = decode_job(spawned.value)
+    assert job is not None, "a child encoded it"
+    return replace(spawned, value=encode_job(replace(job, _spawned_in="")))
 
 
 def _may_be_our_fault(held: HeldJob, failure: Failed) -> bool:

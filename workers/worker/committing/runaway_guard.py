@@ -26,6 +26,7 @@ from typing import NamedTuple
 import structlog
 
 from coord.errors import MaybeDone, Unavailable
+from coord.recipes.mirror import read_all
 from coord.workers.child_protocol import Spawned
 from coord.workers.flows.recorder import Held
 from coord.workers.jobs.admission.quota_guard import DUTY_PARTS, FRESH_MS
@@ -33,6 +34,7 @@ from coord.workers.jobs.admission.quota_usage import measure_prefixes, measure_q
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.interfaces import user_of
 from coord.workers.jobs.job import decode_job
+from coord.workers.jobs.lifecycle.run_jobs import FanOut, SpawnedKeys, decode_fan_out
 from coord.workers.jobs.queries.queues import PAUSE
 from coord.workers.jobs.quota import SPACE, Quota, QuotaView, Usage, quotas_over
 from coord.workers.jobs.store import JobStore
@@ -67,6 +69,12 @@ class RunawayGuard:
             _Kind(child.queue, job.name) for child in spawned if (job := decode_job(child.value))
         }
         self._record_spawns(parent, children, len(spawned))
+
+    def add_fan_out(self, parent: Held, fan_out: FanOut) -> None:
+        """Note the jobs that a job has spawned in pages."""
+        functions = fan_out.functions
+        children = {_Kind(queue, name) for queue in functions for name in functions[queue]}
+        self._record_spawns(parent, children, fan_out.waiting)
 
     def add_children(self, parent: Held, children: Iterable[NewJob]) -> None:
         """Note the children that a durable function has enqueued."""
@@ -135,6 +143,10 @@ class RunawayGuard:
                             client, places, queue, quotas[name], with_pending=False
                         )
                     usage_by_quota[name] += usage_cache[queue, name]
+            for fan_out in await self._read_fan_outs():
+                if kind.function in fan_out.functions.get(kind.queue, ()):
+                    for name in quotas_over(kind.queue, quotas):
+                        usage_by_quota[name] += Usage(fan_out.waiting)
             for pages in sorted(kinds[kind]) if SPACE in quotas else ():
                 usage_by_quota[SPACE] += await self._read_stage_usage(pages, quotas[SPACE])
             for name, usage in usage_by_quota.items():
@@ -143,6 +155,12 @@ class RunawayGuard:
                         kind, QuotaView(name, quotas[name], usage.jobs, usage.size_bytes)
                     )
         return bool(quotas)
+
+    async def _read_fan_outs(self) -> list[FanOut]:
+        """Return the fan-outs. Their jobs wait for room in a quota, but take memory meanwhile."""
+        prefix = SpawnedKeys(self._store.places).folder("fan-out")
+        kvs, _ = await read_all(self._store.client, prefix, prefix=True)
+        return [decode_fan_out(kv.value) for kv in kvs.values()]
 
     async def _read_stage_usage(self, pages: bytes, quota: Quota) -> Usage:
         """Return the usage of the jobs that wait for a stage; they are in no queue yet."""

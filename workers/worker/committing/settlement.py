@@ -5,7 +5,7 @@ the others are still applied, and its reply shows whether an earlier send had al
 """
 
 import contextlib
-from collections.abc import Container, Sequence
+from collections.abc import Collection, Sequence
 
 import msgspec
 
@@ -22,6 +22,7 @@ from coord.workers.jobs.lifecycle import attempts
 from coord.workers.jobs.lifecycle.bulk_transitions import ROW_VALUE_BYTES_MAX, can_end_many
 from coord.workers.jobs.lifecycle.durable import FlowKeys, signal_name
 from coord.workers.jobs.lifecycle.partition_records import delete_version
+from coord.workers.jobs.lifecycle.run_jobs import FanOut, SpawnedKeys, build_added_op, run_key_of
 from coord.workers.jobs.lifecycle.transitions import (
     PendingTxn,
     admission_entry,
@@ -33,9 +34,9 @@ from coord.workers.jobs.lifecycle.transitions import (
     snooze,
 )
 from coord.workers.jobs.operations.debounce import build_supersede_ops
-from coord.workers.jobs.operations.enqueue import build_enqueue_txn, limited
+from coord.workers.jobs.operations.fan_outs import build_start_ops
 from coord.workers.jobs.operations.spawns import KEYS_BYTES as SPAWN_KEYS_BYTES
-from coord.workers.jobs.operations.spawns import merge_duplicate_spawns, spawning
+from coord.workers.jobs.operations.spawns import build_spawn_ops
 from coord.workers.jobs.states import State
 from coord.workers.limits.ledger import refund_op
 from coord.workers.pipelines.keys import PipelinePlaces
@@ -122,7 +123,7 @@ def bulk_record(held: HeldJob, decision: Decision) -> bytes | None:
     """Return the encoded record if `end_many` can store this outcome; otherwise None."""
     if type(decision) is not End or decision.ending.state is not _DONE:
         return None
-    if decision.spawned or decision.pages or not can_end_many(held.job):
+    if decision.spawned or decision.pages or decision.fan_out or not can_end_many(held.job):
         return None
     if held.job.limits and held.was_left:
         return None  # `end_many` cannot delete an admission that has a lease
@@ -367,18 +368,37 @@ def _build_end_txn(
             txn.compare,
             (
                 *txn.ops,
-                build_keep_pages_txn(result_pages_prefix(places, held), len(decision.pages)),
+                build_keep_pages_txn(draft_pages_prefix(places, held), len(decision.pages)),
             ),
         )
+    now_unix_ms = decision.ending.ended_unix_ms
+    if decision.fan_out is not None:
+        fan_out_ops = _build_fan_out_ops(places, held, decision.fan_out, now_unix_ms)
+        return PendingTxn(txn.compare, (*txn.ops, *fan_out_ops))
     if not decision.spawned:
         return txn
-    now_unix_ms = decision.ending.ended_unix_ms
     spawn_ops = spawn_steps(places, held.job, decision.spawned, decision.contested, now_unix_ms)
     return PendingTxn(txn.compare, (*txn.ops, *spawn_ops))
 
 
-def result_pages_prefix(places: Places, held: HeldJob) -> bytes:
-    """Return the prefix for the pages of a result that are written under this claim."""
+def _build_fan_out_ops(
+    places: Places, held: HeldJob, fan_out: FanOut, now_unix_ms: int
+) -> list[TxnOp]:
+    """Build the operations that keep the pages of a fan-out, and hand it to the steward."""
+    run = run_key_of(held.job)
+    group = "" if held.job.has_parent else held.job.group
+    fan_out = msgspec.structs.replace(fan_out, parent=str(held.id), token=held.token, group=group)
+    return [
+        build_keep_pages_txn(draft_pages_prefix(places, held), fan_out.pages),
+        *build_start_ops(places, run, fan_out),
+        *([build_added_op(places, run, fan_out.waiting, now_unix_ms)] if run else []),
+    ]
+
+
+def draft_pages_prefix(places: Places, held: HeldJob) -> bytes:
+    """Return the prefix for this claim's pages: a result in a pipeline, and else a fan-out."""
+    if not held.job.is_staged:
+        return SpawnedKeys(places).pages(held.id, held.token)
     return pages_prefix(places, held.job.group, str(held.id), held.token)
 
 
@@ -419,7 +439,7 @@ def spawn_steps(
     places: Places,
     parent: Job,
     spawned: Sequence[Spawned],
-    contested: Container[str],
+    contested: Collection[str],
     now_unix_ms: int,
 ) -> list[TxnOp]:
     """Build the operations that enqueue the jobs that `parent` has spawned.
@@ -440,16 +460,9 @@ def spawn_steps(
         page = (new_job.job.group, new_job.job.unique or index)
         if page not in staged_jobs or new_job.when_taken.prefers_later:
             staged_jobs[page] = new_job
-    steps: list[TxnOp] = []
-    used_keys = {parent.unique}
-    for new_job in merge_duplicate_spawns(immediate_jobs).values():
-        if unique := new_job.job.unique:
-            is_contested = unique in used_keys or unique in contested
-            steps.append(spawning(places, new_job, now_unix_ms, is_contested=is_contested))
-            used_keys.add(unique)
-        else:
-            behind_limit = build_enqueue_txn(places, limited(new_job), now_unix_ms).nested()
-            steps.append(build_enqueue_txn(places, new_job, now_unix_ms).nested(behind_limit))
+    steps = build_spawn_ops(places, immediate_jobs, {parent.unique, *contested}, now_unix_ms)
+    if immediate_jobs and (run := immediate_jobs[0].job._spawned_in):
+        steps.append(build_added_op(places, run, len(immediate_jobs), now_unix_ms))
     for new_job in staged_jobs.values():
         steps.append(
             adding(places, new_job.queue, new_job.priority, new_job.job, new_job.when_taken)

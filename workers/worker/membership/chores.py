@@ -11,14 +11,17 @@ from coord.workers.gates.chore import GateChore
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.quotas.chore import QuotaChore
 from coord.workers.pipelines.chore import PipelineChore
+from coord.workers.recovery.run_jobs import ResumeChore
 from coord.workers.schedules.bulk_actions.abandoned_actions import AbandonedActionChore
 from coord.workers.schedules.scheduler.chore import ScheduleChore
 from coord.workers.schedules.scheduler.deadlines import DeadlineChore
 from coord.workers.schedules.scheduler.requested_runs import RunRequestChore
 from coord.workers.steward.chore import Chore
 from coord.workers.steward.due import DueChore
+from coord.workers.steward.fan_outs import FanOutChore
 from coord.workers.steward.log_retention import LogRetentionChore
 from coord.workers.steward.receipts import ReceiptChore
+from coord.workers.steward.run_jobs import RunJobsChore
 from coord.workers.steward.spawns import SpawnChore
 
 
@@ -27,6 +30,9 @@ def all_chores(timer: Timer) -> Sequence[Chore]:
     return (
         DueChore(timer),
         SpawnChore(timer),
+        FanOutChore(timer),
+        RunJobsChore(timer),
+        ResumeChore(timer),
         EventChore(timer),
         AdmissionChore(timer),
         GateChore(timer),

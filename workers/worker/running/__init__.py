@@ -8,6 +8,6 @@ claim_records, start_reports  record starts and checkpoints; tell the steward of
 job_requests, canceller       watch requests about running jobs, and cancel them
 progress_watch                stops attempts that exceed their `progress_timeout`
 log_writer                    stores the pages of long logs
-pipeline_stops                holds back the jobs of pipelines that were stopped
+pipeline_stops, run_stops     hold back the jobs of pipelines and of runs that were stopped
 outage, grace_period          what becomes of jobs in an outage, and at a shutdown
 """

@@ -23,6 +23,7 @@ from coord.workers.worker.running.log_writer import LogWriter
 from coord.workers.worker.running.outage import OutageGuard
 from coord.workers.worker.running.pipeline_stops import PipelineStops
 from coord.workers.worker.running.progress_watch import watch_progress
+from coord.workers.worker.running.run_stops import RunStops
 from coord.workers.worker.running.start_reports import StartReports
 from coord.workers.worker.session_context import SessionContext
 
@@ -67,6 +68,7 @@ class Runner:
         self._log_feeds = LogFeeds(client, places, name, self._request_log)
         self.log_writer = LogWriter(client, places, timer)
         self.stops = PipelineStops(client, places, held, self._on_checked, self._abort)
+        self.run_stops = RunStops(client, places, held, self._abort)
         self.gatherer = Gatherer(client, places, name, pool, timer, self)
         self.records = ClaimRecords(client, pool, self._on_recorded)
         self.outages = OutageGuard(client, context.lease, context.settings, pool)
@@ -89,7 +91,7 @@ class Runner:
 
     async def enter(self, stack: contextlib.AsyncExitStack) -> None:
         """Read the requests about jobs, and follow them until the stack is closed."""
-        for part in (self._reporter, self._cancels, self.stops, self._log_feeds):
+        for part in (self._reporter, self._cancels, self.stops, self.run_stops, self._log_feeds):
             await stack.enter_async_context(part)
 
     def start(self, on_lease_confirmed: Callable[[], None]) -> None:
@@ -97,6 +99,7 @@ class Runner:
         self._context.keep_running(
             self.canceller.run(),
             self.stops.follow(),
+            self.run_stops.follow(),
             self._log_feeds.follow(),
             self.log_writer.run(),
             self._starts.send(),

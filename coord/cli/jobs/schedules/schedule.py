@@ -29,6 +29,7 @@ from coord.workers.timetable.times import iso
 _IN_OTHER_MODULES = {
     "actions": "schedule_undo:actions",
     "backfill": "schedule_runs:backfill",
+    "continue": "schedule_acts:continue_",
     "day": "schedule_day:day",
     "edit": "schedule_sheets:edit",
     "expire": "schedule_acts:expire",

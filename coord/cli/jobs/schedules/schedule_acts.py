@@ -1,9 +1,10 @@
-"""The `coord schedule` commands pause, resume, skip, stop-runs, remove and expire.
+"""The `coord schedule` commands pause, resume, skip, stop-runs, continue, remove and expire.
 
 With several names, one of them is an action on many, which has one undo.
 """
 
 import click
+import msgspec
 
 from coord.cli.jobs.parts.confirmation import YES, confirm
 from coord.cli.jobs.parts.schedule_store import STOP_RUNS, print_edit, signed, warn, with_schedules
@@ -77,11 +78,39 @@ async def stop_runs_(store: ScheduleStore, form: Format, name: str) -> None:
     """
     stopped = await store.stop_runs(name)
     if form is Format.JSON:
-        print_json({"name": name, "cancelled": stopped.cancelled, "ending": stopped.ending})
+        print_json({"name": name, **msgspec.structs.asdict(stopped)})
     elif form is Format.TABLE:
         print_table(("name", "cancelled", "ending"), [(name, stopped.cancelled, stopped.ending)])
     else:
         click.echo(f"{name}: {stopped.cancelled} cancelled, {stopped.ending} asked to end")
+    if stopped.stopped and form is not Format.JSON:
+        warn(stopped.warning)
+
+
+@click.command(name="continue")
+@click.argument("name")
+@click.option("--run", default="", metavar="ID", help="Default: the last run that spawned jobs.")
+@click.option("--failed", is_flag=True, help="Retry only the run's failed jobs instead.")
+@write_out()
+@with_schedules
+async def continue_(store: ScheduleStore, form: Format, name: str, run: str, failed: bool) -> None:
+    """Start the remaining jobs of a stopped run.
+
+    These are the jobs that the run has spawned. They keep their arguments, and finished jobs do not
+    run again. A paused schedule stays paused. `coord schedule runs` shows the progress.
+
+    \b
+    Example:
+        coord schedule continue newsletter
+        coord schedule continue newsletter --failed
+    """
+    run_id = str(await store.continue_run(name, run, failed=failed))
+    if form is Format.JSON:
+        print_json({"name": name, "run": run_id})
+    elif form is Format.TABLE:
+        print_table(("name", "run"), [(name, run_id)])
+    else:
+        click.echo(f"{name}: starting the {'failed' if failed else 'stopped'} jobs of run {run_id}")
 
 
 @click.command(name="skip")

@@ -10,6 +10,7 @@ from attrs import evolve
 from coord.cli.jobs.parts.schedule_store import with_schedules
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.workers.doctor.approvals import describe_awaited_signals
+from coord.workers.formatting.run_text import progress_text
 from coord.workers.jobs.run_info import local_time
 from coord.workers.schedules.edits.edits import job_space_of
 from coord.workers.schedules.queries.day_list import OUTCOMES, DayPage, DueTime
@@ -110,7 +111,8 @@ def _row(due: DueTime, zone: str) -> tuple[str, ...]:
     ended = local_time(due.ended_unix_ms, zone)
     late = f"ended {ended:%H:%M}" if ended.date() == at.date() else f"ended {ended:%Y-%m-%d %H:%M}"
     is_late = due.ended_unix_ms > due.at_unix_ms + LATE_MS
-    notes = [late if is_late else "", due.note, due.by and f"by {due.by}", due.why]
+    progress = progress_text(due.progress) if due.progress else ""
+    notes = [late if is_late else "", progress, due.note, due.by and f"by {due.by}", due.why]
     if due.moved_to_unix_ms:
         notes.insert(0, f"to {local_time(due.moved_to_unix_ms, zone):%Y-%m-%d %H:%M}")
     elif due.original_unix_ms:

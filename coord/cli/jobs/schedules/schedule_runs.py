@@ -24,6 +24,7 @@ from coord.workers.formatting.run_text import (
     due_lines,
     interval_json,
     interval_row,
+    progress_text,
     record_json,
     record_row,
     runs_text,
@@ -126,7 +127,8 @@ async def run(
 async def runs(store: ScheduleStore, form: Format, name: str, limit: int) -> None:
     """List a schedule's recent runs.
 
-    Shows each run's scheduled time and state, and the schedule's backfill.
+    Shows each run's scheduled time and state, the progress of the jobs that it has spawned, and
+    the schedule's backfill.
 
     \b
     Example:
@@ -147,6 +149,10 @@ async def runs(store: ScheduleStore, form: Format, name: str, limit: int) -> Non
     else:
         for record in records:
             click.echo(f"{record.due.isoformat()} {record.state} {record.id}")
+    for record in records:
+        if record.progress is not None:
+            line = f"{due_text(record.due)} {progress_text(record.progress)}"
+            click.echo(line, err=form is not Format.TABLE)
     if filling is not None:
         click.echo(backfill_text(filling), err=form is not Format.TABLE)
 

@@ -128,7 +128,7 @@ def test_removing_stops_the_jobs_that_a_run_has_spawned_and_its_pipelines() -> N
         app.schedules.remove("staged", stop_runs=True)
         app.schedules.remove("fan", by="ann", warn=(told := list[str]()).append)
         assert told == ["other jobs of its runs continue unless you stop its runs: at least 1"]
-        assert app.schedules.stop_runs("fan") == StoppedRuns(cancelled=1)
+        assert app.schedules.stop_runs("fan") == StoppedRuns(cancelled=1, stopped=1)
         is_down.clear()
         kit.advance(hours=2)
         assert sent == ["bob"]

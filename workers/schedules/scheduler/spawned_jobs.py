@@ -1,0 +1,104 @@
+"""Stops and resumes the jobs that a run has spawned; see `jobs.lifecycle.run_jobs`."""
+
+from collections.abc import Sequence
+
+import msgspec
+from attrs import evolve
+
+from coord.client import ops
+from coord.errors import Refused
+from coord.protocol.requests import TxnOp
+from coord.recipes.parts.paging import Pages
+from coord.workers.jobs.job_space import JobSpace
+from coord.workers.jobs.lifecycle.run_jobs import Pace, ResumeKind, SpawnedKeys, run_key
+from coord.workers.jobs.queries.run_progress import read_progress
+from coord.workers.schedules.scheduler.runs import RunRecord
+from coord.workers.timetable.intervals import PAGE_RUNS, Fired, read_fired
+
+
+class SpawnedBy(str):
+    """The `run_key` of a run, in a list of things to stop: it stands for the spawned jobs."""
+
+    __slots__ = ()
+
+
+async def with_progress(
+    job_space: JobSpace, name: str, runs: Sequence[RunRecord]
+) -> list[RunRecord]:
+    """Return some runs of a schedule with their `progress`."""
+    keys = [run_key(name, run.number, run.due_unix_ms) for run in runs]
+    progresses = await read_progress(job_space, keys)
+    return [evolve(run, progress=progress) for run, progress in zip(runs, progresses, strict=True)]
+
+
+async def find_runs_with_waiting_jobs(job_space: JobSpace, name: str) -> list[SpawnedBy]:
+    """Return a schedule's runs whose spawned jobs can still start, also beyond its history."""
+    keys = SpawnedKeys(job_space.places)
+    pages = Pages(job_space.client, keys.folder("added") + name.encode() + b"/", limit=PAGE_RUNS)
+    runs = sorted({keys.run_in(kv.key) async for page in pages for kv in page.kvs})
+    progresses = zip(runs, await read_progress(job_space, runs), strict=True)
+    return [SpawnedBy(run) for run, progress in progresses if progress and progress.waiting]
+
+
+async def stop_spawned_jobs(job_space: JobSpace, run: str, reason: str) -> None:
+    """Keep the steward from enqueuing a run's jobs, and all workers from starting them."""
+    keys = SpawnedKeys(job_space.places)
+    withdrawals = (ops.delete(keys.resume(run, kind)) for kind in ("stopped", "failed"))
+    await job_space.client.txn(success=[ops.put(keys.stop(run), reason), *withdrawals])
+
+
+async def find_resumable_run(
+    job_space: JobSpace, name: str, run_id: str, kind: ResumeKind
+) -> Fired:
+    """Return the run with this ID, or for "" the last one that has spawned jobs.
+
+    Raises:
+        Refused: there is no such run, it has no such jobs, or they might be sent twice.
+    """
+    firings = await read_fired(job_space.client, job_space.places, name)
+    candidates = [fired for fired in firings if run_id in ("", fired.job_id)]
+    progresses = await read_progress(job_space, [_key_of(name, fired) for fired in candidates])
+    found = [pair for pair in zip(candidates, progresses, strict=True) if pair[1]]
+    if not found:
+        subject = f"run {run_id} that" if run_id else "run that"
+        raise Refused(f"the history of schedule {name} has no {subject} has spawned jobs")
+    fired, progress = found[-1]
+    assert progress is not None
+    if not (progress.stopped if kind == "stopped" else progress.failed):
+        raise Refused(f"run {fired.job_id} of {name} has no {kind} jobs: {progress}")
+    occurrence = fired.firing.occurrence_unix_ms
+    for later in firings:
+        if (
+            occurrence
+            and later.number > fired.number
+            and later.firing.occurrence_unix_ms == occurrence
+        ):
+            raise Refused(
+                f"run {fired.job_id} of {name} was repeated as {later.job_id}, so its {kind} jobs "
+                "would repeat that work; nothing was done"
+            )
+    return fired
+
+
+async def resume_spawned_jobs(
+    job_space: JobSpace, name: str, fired: Fired, kind: ResumeKind
+) -> None:
+    """Ask the steward to enqueue a run's stopped or failed jobs. Only the former ends a stop."""
+    keys = SpawnedKeys(job_space.places)
+    run = _key_of(name, fired)
+    (progress,) = await read_progress(job_space, [run])
+    if progress is None:
+        return
+    now_unix_ms = job_space.timer.now_unix_ms()
+    resumed = progress.stopped if kind == "stopped" else progress.failed
+    steps: list[TxnOp] = [
+        ops.put(keys.resume(run, kind)),
+        ops.put(keys.pace(run), msgspec.json.encode(Pace(progress.waiting + resumed, now_unix_ms))),
+    ]
+    if kind == "stopped":
+        steps += (ops.delete(keys.stop(run)), ops.put(keys.continued(run), b"%d" % now_unix_ms))
+    await job_space.client.txn(success=steps)
+
+
+def _key_of(name: str, fired: Fired) -> str:
+    return run_key(name, fired.number, fired.firing.due_unix_ms)
