@@ -28,7 +28,9 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.functions.job_progress": "JobProgress",
         "coord.workers.jobs.errors": "NotRelayed",
         "coord.workers.functions.handle": "AsyncJobHandle JobHandle JobResult",
-        "coord.workers.functions.hooks": "EndedJob Hooks Loss RunningStep process_index",
+        "coord.workers.functions.hooks": (
+            "EndedJob Hooks Loss RunningStep process_index replace_process"
+        ),
         "coord.workers.functions.log_fields": "JobLogFields",
         "coord.workers.codecs.codec": "Codec StorageMisconfigured StorageUnavailable Undecodable",
         "coord.workers.codecs.compression": "Compression",

@@ -68,6 +68,7 @@ from coord.workers.functions.hooks import Hooks as Hooks
 from coord.workers.functions.hooks import Loss as Loss
 from coord.workers.functions.hooks import RunningStep as RunningStep
 from coord.workers.functions.hooks import process_index as process_index
+from coord.workers.functions.hooks import replace_process as replace_process
 from coord.workers.functions.job_log import AttemptLog as AttemptLog
 from coord.workers.functions.job_progress import JobProgress as JobProgress
 from coord.workers.functions.json_form import as_json as as_json

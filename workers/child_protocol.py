@@ -425,7 +425,13 @@ class ProgramMark(msgspec.Struct, frozen=True, array_like=True, tag=53):
 
 
 class Spoiled(msgspec.Struct, frozen=True, array_like=True, tag=54):
-    """The child has ended a program that later jobs may need, so it must be replaced."""
+    """The child has ended a program that later jobs may need, so it must be replaced.
+
+    With `is_requested`, the application has called `replace_process` instead. The outcome of the
+    attempt follows this message, and the replacement begins then.
+    """
+
+    is_requested: bool = False
 
 
 class Checkpoint(msgspec.Struct, frozen=True, array_like=True, tag=20):

@@ -38,11 +38,14 @@ async def test_bad_input_kills_no_job_that_needs_a_lock_of_its_process(store, fo
 
 
 @in_loop
-async def test_jobs_succeed_after_a_process_of_their_pool_was_killed(store):
+async def test_jobs_succeed_after_a_process_of_their_pool_was_killed(store, monkeypatch):
+    # Default retries last for hours, and so outlast the interval. Both are shortened here.
+    monkeypatch.setattr("coord.workers.worker.children.failure_streaks.INTERVAL_S", 0.5)
+    patient = Job("recognize", backoff=Backoff(base_ms=100, max_ms=1000), attempts_max=100)
     async with working(store.client, "stateful_app:plain"):
         os.kill(result(await ended(store, job("recognize"))), signal.SIGKILL)
         with guaranteed():
-            assert await states_of(store, [job("recognize")] * 10) == {State.DONE}
+            assert await states_of(store, [patient] * 10) == {State.DONE}
 
 
 @in_loop

@@ -25,11 +25,13 @@ from coord.workers.child_protocol import (
     FromChild,
     Lingering,
     Outcome,
+    Spoiled,
     StoreDeclarations,
     ToChild,
     pack,
     to_child,
 )
+from coord.workers.functions.hooks import replacement_is_requested
 
 READ_BYTES = 64 * 1024  # the capacity of a pipe
 POLL_S = 0.01
@@ -59,6 +61,8 @@ class Channel:
     def __init__(self, asked_fd: int, answers_fd: int) -> None:
         self.on_store_request: Callable[[StoreDeclarations], None] = lambda _: None
         """Gets that message instead of the reader, because it may also precede `Configure`."""
+        self.has_requested_replacement = False
+        """Whether the worker was told of `replace_process`, so that no further job may start."""
         self._requests_fd = asked_fd
         self._answers_fd = answers_fd
         self._frames = Frames()
@@ -77,6 +81,9 @@ class Channel:
         elif type(message) is Lingering and type(message.outcome) is Failed:
             message = msgspec.structs.replace(message, outcome=_mark_if_terminated(message.outcome))
         data = pack(message)
+        if replacement_is_requested.is_set() and isinstance(message, Outcome):
+            self.has_requested_replacement = True
+            data = pack(Spoiled(is_requested=True)) + data
         with self._send_lock:
             sent_bytes = os.write(self._answers_fd, data)
             while sent_bytes < len(data):

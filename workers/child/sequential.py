@@ -245,14 +245,14 @@ class SequentialRunner:
             self._stop_requests[request.run] = request
 
     def _start_next(self, now_s: float) -> RunJob | None:
-        """Dequeue the next job, or return None; recall all jobs if it has waited too long."""
+        """Dequeue the next job, or return None; recall all jobs if it must not start here."""
         with self._guard:
             if not self._waiting:
                 return None
-            if now_s <= self._waiting[0][1]:
+            if now_s <= self._waiting[0][1] and not self._channel.has_requested_replacement:
                 self._current_run, _ = self._waiting.popleft()
                 return self._current_run
-        # The worker is stalled, so it would not notice if these jobs were cancelled.
+        # After a long wait, the worker is stalled, and would not notice a cancellation.
         self._take([Recall()])
         return None
 

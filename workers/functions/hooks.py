@@ -200,6 +200,20 @@ def process_index() -> int:
     return int(os.environ.get("COORD_PROCESS_INDEX", "0"))
 
 
+replacement_is_requested = threading.Event()
+
+
+def replace_process() -> None:
+    """Ask the worker to replace this child process after the current attempt.
+
+    Call this from a job or a hook that knows its process to be unusable, for example because a
+    token has expired. It does not change the attempt's outcome. The process gets no further jobs,
+    finishes those that it is running, and leaves its `around_process` hooks. Outside a worker, and
+    in the test kit, this has no effect.
+    """
+    replacement_is_requested.set()
+
+
 def enter_process(
     hooks: Iterable[Hooks], run: Callable[[Coroutine[Any, Any, Any]], Any]
 ) -> ExitStack:

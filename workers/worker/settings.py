@@ -122,15 +122,13 @@ class PoolSettings(_PoolSettingsAliases):
         child_memory_bytes_kill: a child whose resident memory exceeds this while a job runs is
             killed, and the attempt fails; 0 for never.
         job_log_bytes: how much of the end of an attempt's output is kept, 1 KiB to 256 KiB.
-        overlap_hooks: in a reload or replacement, enter the new `around_process` hooks before
+        overlap_hooks: in a reload, enter the new `around_process` hooks before
             the old child exits. The hooks must not need a fixed port, lock or device.
         skips_hooks: do not enter `around_process` hooks, because the children will run no jobs.
         leftover_wait: how long a failed attempt waits for the work that it has started, while
             other jobs run in the shared child. After that, the work can overlap the retry.
         job_log_head_bytes: how much of the beginning of a longer output is also kept, up to 32 MiB;
             0 to keep only the end.
-        no_trial_child: never start an extra child for jobs that keep failing, because two children
-            cannot exist at once. The old child then exits first.
     """
 
     app: str = field(validator=matches_re(APP_PATTERN))
@@ -150,7 +148,6 @@ class PoolSettings(_PoolSettingsAliases):
     overlap_hooks: bool = False
     leftover_wait_ms: int = field(default=600_000, validator=ge(0))
     skips_hooks: bool = field(default=False, kw_only=True)
-    no_trial_child: bool = field(default=False, kw_only=True)
     job_log_head_bytes: int = field(
         default=LOG_HEAD_BYTES, validator=and_(ge(0), le(JOB_LOG_HEAD_BYTES_MAX))
     )

@@ -3,7 +3,17 @@
 import asyncio
 
 from coord.process.echo import Echo
-from coord.workers.child_protocol import Failed, Finished, Loaded, Recall, Recalled, RunJob, Started
+from coord.workers.child_protocol import (
+    Failed,
+    Finished,
+    Interrupt,
+    Loaded,
+    Recall,
+    Recalled,
+    RunJob,
+    Started,
+    Stopped,
+)
 from coord.workers.errors import AppNotLoaded
 from coord.workers.jobs.fleet.functions import Batching, Parameters
 from coord.workers.worker.children.child_process import ChildProcess
@@ -14,7 +24,6 @@ IMPOSSIBLE_PID = 1 << 30  # above that of any real process, because the pool sig
 IMPORT_S = 0.4
 MODEL_S = 12.0
 JOB_S = 0.05
-BACKGROUND_S = 20.0  # for which the program of a successful `other` job continues
 DATABASE_DOWN = "psycopg.OperationalError: connection failed: Connection refused"
 MISSING_MODULE = "ModuleNotFoundError: No module named 'missing'"
 ERRORS = {
@@ -46,7 +55,7 @@ class Machine:
     async def check_import(self):
         await pause(IMPORT_S)
         if self.world.is_release_broken:
-            raise AppNotLoaded(MISSING_MODULE)
+            raise AppNotLoaded(self.world.disguise(MISSING_MODULE))
 
     def try_lock(self, child):
         if self.holder is None or self.holder.pid is None:
@@ -67,7 +76,7 @@ class ModelChild(ChildProcess):
         self.device = index
         self.born_s = self.loop.time()
         self.is_poisoned = False
-        self.background_until_s = 0.0
+        self.is_in_hook = False
         self.runs = []
         self.loop.call_later(IMPORT_S, self._enter_hook)
 
@@ -79,12 +88,12 @@ class ModelChild(ChildProcess):
         if self.pid is None:
             return
         if self.world.is_release_broken:
-            self.has_import_error = True
             self._refuse(MISSING_MODULE)
         elif error := self._find_hook_error():
             self._refuse(f"its hook around_process failed: {error}")
         else:
             self.machine.has_folder = True
+            self.is_in_hook = True
             self.loop.call_later(MODEL_S if self.scenario.hook == "model" else 0, self._report)
 
     def _find_hook_error(self):
@@ -98,11 +107,12 @@ class ModelChild(ChildProcess):
         return ""
 
     def _refuse(self, why):
-        self.not_loaded = why
-        self._end(why)
+        self.not_loaded = self.world.disguise(why)
+        self._end(self.not_loaded)
 
     def _report(self):
         if self.pid is not None:
+            self.world.on_ready()
             names = ("work", "other")
             self._take(
                 Loaded(
@@ -123,13 +133,21 @@ class ModelChild(ChildProcess):
             elif isinstance(message, Recall) and not self.concurrent and self.runs[1:]:
                 self.loop.call_soon(self._take, Recalled(tuple(self.runs[1:])))
                 del self.runs[1:]
+            elif isinstance(message, Interrupt):
+                self.loop.call_soon(self._stop, message.run)
+
+    def _stop(self, run):
+        self.runs.remove(run)
+        self.world.on_interruption(self.assigned[run])
+        self._on_outcomes([Stopped(run, 1)])
+        self.retire()
 
     def _start(self, run):
         if run not in self.assigned:
             return
         held = self.assigned[run]
         for member in jobs_of(held):
-            self.world.on_call(member)
+            self.world.on_call(member, self.index)
             if member.job.metered:
                 self._take(Started(member.run))
         if not held.job.args.get("is_endless"):
@@ -143,14 +161,12 @@ class ModelChild(ChildProcess):
         why = self._find_failure(held.job.name, members)
         for member in members:
             self.world.on_answer(member, why)
-        if held.job.name == "other" and not why:
-            self.background_until_s = self.loop.time() + BACKGROUND_S
         self.runs.remove(run)
         if self.runs and not self.concurrent:
             self.loop.call_soon(self._start, self.runs[0])
         took_us = int(JOB_S * 1e6)
         if why:
-            self._on_outcomes([Failed(run, took_us, ERRORS[why])])
+            self._on_outcomes([Failed(run, took_us, self.world.disguise(ERRORS[why]))])
         else:
             runs = dict.fromkeys([*(member.run for member in members), run])
             self._on_outcomes([Finished(number, took_us) for number in runs])
@@ -179,14 +195,13 @@ class ModelChild(ChildProcess):
 
     def retire(self):
         self.retiring = True
-        if not self.assigned and getattr(self, "skips_cleanup", False):  # 0.10.0 lacks it
-            self.kill("its trial has ended")
-        elif not self.assigned:
+        if not self.assigned:
             self.loop.call_later(JOB_S, self._clean_up)
 
     def _clean_up(self):
         if self.pid is not None:
             self.machine.has_folder = False
+            self.is_in_hook = False
             self._end("child process exited with code 0")
 
     def kill(self, reason):
@@ -208,6 +223,6 @@ class ModelChild(ChildProcess):
         self._over.set_result(None)
         jobs = list(self.assigned.values())
         self.assigned.clear()
-        self.world.on_exit(len(jobs) + (self.background_until_s > self.loop.time()))
+        self.world.on_exit(has_skipped_cleanup=self.is_in_hook)
         if not self.is_candidate:
             self._owner.on_died(self, jobs, cause)

@@ -21,7 +21,6 @@ HOOKS = {
     "scratch": "creates a folder that the jobs need, and deletes it in its cleanup",
     "lazy-lock": "no hook, but the failing function opens a file that only one process can have",
 }
-EXCLUSIVE_HOOKS = ("lock", "licence", "lazy-lock")
 FAULTS = {
     "bad-job": "one job always fails",
     "flaky": "every fifth attempt fails at random",
@@ -32,7 +31,7 @@ FAULTS = {
     "release+bad-job": "for a while, no new child can import the application",
     "release+expired": "the same, while the old children are broken",
 }
-JOB_GAPS_S = {"lone": None, "quiet": 25.0, "busy": 4.0}
+JOB_GAPS_S = {"lone": None, "quiet": 120.0, "busy": 25.0}
 
 HOOKS_OF_KINDS = {
     "plain": HOOKS,
@@ -46,14 +45,17 @@ CELLS = [(kind, hook, fault) for kind in KINDS for hook in HOOKS_OF_KINDS[kind] 
 
 @frozen
 class Scenario:
-    """One run. `lasts_s` is the length of the outage or of the broken release."""
+    """One run. `lasts_s` is the length of the outage or of the broken release.
+
+    `attempts` is None for the default retries.
+    """
 
     kind: str
     hook: str
     fault: str
     seed: int
     load: str
-    attempts: int
+    attempts: int | None
     has_rate: bool
     workers: int
     lasts_s: int
@@ -67,10 +69,10 @@ class Scenario:
             fault,
             seed,
             load=choose(list(JOB_GAPS_S)),
-            attempts=choose([1, 2, 3, 5, 5, 5]),
+            attempts=choose([1, 3, None, None, None, None]),
             has_rate=choose([False, True]),
             workers=choose([1, 1, 1, 2]),
-            lasts_s=choose([8, 25, 50]),
+            lasts_s=choose([25, 400, 3600]),
         )
 
     @property

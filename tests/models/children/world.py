@@ -2,22 +2,22 @@
 
 import asyncio
 import itertools
-import math
 import os
 import random
+from collections import Counter
 from contextlib import closing
 from types import SimpleNamespace
 from unittest.mock import Mock, patch
 
-from attrs import define
+from attrs import Factory, define
 
 from coord.testing.local import LocalCluster
-from coord.workers import Job, JobStore, Limit, PoolSettings, Worker, WorkerSettings
-from coord.workers.jobs.keys import Places
-from coord.workers.limits.ledger import units_in
+from coord.workers import Backoff, Job, JobStore, Limit, PoolSettings, State, Worker, WorkerSettings
+from coord.workers.jobs.calls.checks import DEFAULT_BACKOFF
 from coord.workers.limits.store import LimitStore
 from coord.workers.worker.children.child_pool import ChildPool
 from coord.workers.worker.children.run_times import RunTimes
+from coord.workers.worker.running import dispatcher
 from coord.workers.worker.shutdown import Urgency
 from simulation.cluster.virtual_loop import VirtualLoop, pause
 from simulation.jobs.schedule_programs import LoopTimer
@@ -26,71 +26,84 @@ from tests.models.children.scenarios import JOB_GAPS_S
 
 FIRST_JOB_S = 30.0
 FAULT_S = 40.0
-LAST_JOB_S = 115.0
-END_S = 230.0
-OTHER_GAP_S = 8.0
+LAST_JOB_S = 500.0
+BAD_JOB_END_S = 2600.0  # long enough for two recyclings that do not help
+END_S = 7 * 3600.0
+OTHER_GAP_S = 60.0
 BURST = 4  # jobs that arrive together soon after the fault, under a busy load
 LEFTOVER_WAIT_S = 60
-REPORT_WITHIN_S = 12.0
+STEP_S = 10.0
+SWEEP_S = 2.0  # instead of ten times a second, which would make hours of a running job slow
 QUOTA = Limit(rate=1, period_ms=86_400_000, burst=100_000)
 
 
 @define
 class Measures:
-    """What a run has cost.
+    """What has happened in a run.
 
     Attributes:
-        dead: good jobs that have failed permanently.
-        broken: those of them whose every attempt has failed only because of its child.
-        waiting: good jobs that are unfinished at the end.
-        killed: running attempts and background programs that have ended with their child.
-        delay_s: the longest wait of a job that the fault does not concern.
-        tokens: the tokens of the rate that were spent without a call.
-        silent_s: for how long jobs have waited without a warning from any worker.
+        dead, waiting: good jobs that have failed permanently, and that are unfinished at the end.
+        held_back: how often a worker has kept a job from a ready child that had room for it.
+        misplaced: how often a job was given to another child than the first one with room.
         processes: the most children that a worker has had at once.
-        starts: how many children were launched after the fault.
+        recycling: the most places of a worker that were being recycled at once.
+        starts: how many children have become ready after the first ones.
+        skipped_cleanups: children that have ended without leaving their hook.
+        interrupted: jobs with one attempt that were interrupted.
+        childless_s: for how long a worker has had no ready child while the release was broken.
+        warnings: the kinds of the workers' warnings.
+        calls: the time, job, attempt and process index of each call.
     """
 
     dead: int = 0
-    broken: int = 0
     waiting: int = 0
-    killed: int = 0
-    delay_s: int = 0
-    tokens: int = 0
-    silent_s: int = 0
+    held_back: int = 0
+    misplaced: int = 0
     processes: int = 0
+    recycling: int = 0
     starts: int = 0
+    skipped_cleanups: int = 0
+    interrupted: int = 0
+    childless_s: float = 0
+    warnings: set[str] = Factory(set)
+    calls: list[tuple[float, int, int, int]] = Factory(list)
 
 
-@define
-class _Fate:
-    """What has happened to one job; `due_s` is infinite unless it waits for an attempt."""
+class ObservedPool(ChildPool):
+    """Compares each placement with one that knows nothing of failures."""
 
-    job: Job
-    due_s: float
-    failures: list[str]
-    is_done: bool = False
+    measures: Measures
 
-    @property
-    def is_dead(self):
-        # An attempt that the old child has obstructed does not count, so one more may succeed.
-        return not self.is_done and len(self.failures) >= self.job.attempts_max
+    def _room_for(self, held, depths):
+        with_room = [
+            child
+            for child in sorted(self._children, key=lambda child: child.index)
+            if child.is_ready and (child.concurrent or not child.assigned)
+        ]
+        room = super()._room_for(held, depths)
+        if with_room and self.running < self.slots:
+            chosen = next(room, None)
+            self.measures.held_back += chosen is None
+            self.measures.misplaced += chosen not in (None, with_room[0])
+            return itertools.chain([chosen] if chosen else [], room)
+        return room
 
-    @property
-    def is_open(self):
-        return not (self.is_done or self.is_dead or self.job.args.get("is_endless"))
+    def recycle(self, child):
+        super().recycle(child)
+        group = self._group_of(child)
+        self.measures.recycling = max(self.measures.recycling, group.size - len(group.ready))
 
 
 class World:
-    """The jobs, the faults and the workers of one run."""
+    """The jobs, the faults and the workers of one run. `disguise` changes the text of errors."""
 
-    def __init__(self, scenario, **pool_options):
+    def __init__(self, scenario, disguise=str):
         self.scenario = scenario
+        self.disguise = disguise
         self.measures = Measures()
-        self._pool_options = pool_options
         self._cluster = LocalCluster()
-        self._fates = []
-        self._metered_calls = 0
+        self._job_ids = {}
+        self._open_jobs = set()
         self._now_s = 0.0
         self._is_over = False
 
@@ -98,6 +111,7 @@ class World:
         refuse = Mock(side_effect=AssertionError("the model must not signal a real process"))
         with (
             patch.multiple(os, kill=refuse, killpg=refuse),
+            patch.object(dispatcher, "SWEEP_S", SWEEP_S),
             closing(VirtualLoop(lambda: self._now_s, lambda: None)) as loop,
         ):
             task = loop.create_task(self._run())
@@ -129,28 +143,22 @@ class World:
 
     def on_launch(self, process_count):
         self.measures.processes = max(self.measures.processes, process_count)
+
+    def on_ready(self):
         self.measures.starts += self._now_s >= FAULT_S
 
-    def on_exit(self, killed_count):
-        self.measures.killed += 0 if self._is_over else killed_count
+    def on_exit(self, *, has_skipped_cleanup):
+        self.measures.skipped_cleanups += has_skipped_cleanup and not self._is_over
 
-    def on_call(self, held):
-        fate = self._fates[held.job.args["number"]]
-        self._metered_calls += held.job.metered
-        self._note_delay(fate)
-        fate.due_s = math.inf
+    def on_interruption(self, held):
+        self.measures.interrupted += held.job.attempts_max == 1
+
+    def on_call(self, held, index):
+        self.measures.calls.append((self._now_s, held.job.args["number"], held.attempt, index))
 
     def on_answer(self, held, why):
-        fate = self._fates[held.job.args["number"]]
-        fate.is_done = not why
-        if why:
-            fate.failures.append(why)
-            fate.due_s = self._now_s + 2 ** (held.attempt - 1)
-
-    def _note_delay(self, fate):
-        is_concerned = fate.job.name == "work" and not self.scenario.has_bad_job
-        if not (is_concerned or fate.job.args.get("is_bad")):
-            self.measures.delay_s = max(self.measures.delay_s, int(self._now_s - fate.due_s))
+        if not why or held.attempt == self.scenario.attempts:
+            self._open_jobs.discard(held.job.args["number"])
 
     # --- the run ---
 
@@ -159,29 +167,33 @@ class World:
         await LimitStore(client).set("quota", QUOTA)
         workers = [self._build_worker(number) for number in range(self.scenario.workers)]
         tasks = [asyncio.create_task(worker.run()) for worker in workers]
-        await self._enqueue_all(JobStore(client, timer=LoopTimer()), workers)
-        while self._now_s < END_S and any(fate.is_open for fate in self._fates):
-            await self._pass_time(1, workers)
-        await self._pass_time(3, workers)  # in which the steward settles the ledger
+        store = JobStore(client, timer=LoopTimer())
+        await self._enqueue_all(store, workers)
+        is_patient_bad_job = self.scenario.has_bad_job and self.scenario.attempts is None
+        while self._now_s < END_S and (
+            self._open_jobs or (is_patient_bad_job and self._now_s < BAD_JOB_END_S)
+        ):
+            await self._pass_time(STEP_S, workers)
+        await self._pass_time(1, workers)
         self._is_over = True
-        ledger = await client.get(Places().ledger("quota"), prefix=True)
-        self._count_results(sum(units_in(kv.value) for kv in ledger.kvs))
+        states = Counter([(await store.find(job_id)).state for job_id in self._job_ids.values()])
+        self.measures.dead = states[State.DEAD]
+        self.measures.waiting = states.total() - states[State.DEAD] - states[State.DONE]
         for worker in workers:
             worker._pool.abandon("the run is over")  # a shutdown would signal busy children
             worker.shutdown.request(Urgency.NOW)
         await asyncio.gather(*tasks)
 
     def _build_worker(self, number):
-        settings = PoolSettings(
-            "model:app", self.scenario.slots, leftover_wait=LEFTOVER_WAIT_S, **self._pool_options
-        )
-        pool = ChildPool(settings, LoopTimer(), RunTimes())
+        settings = PoolSettings("model:app", self.scenario.slots, leftover_wait=LEFTOVER_WAIT_S)
+        pool = ObservedPool(settings, LoopTimer(), RunTimes())
+        pool.measures = self.measures
         machine = Machine(self, pool)
-        pool._launcher.start = machine.start_child
-        pool._launcher.check_import = machine.check_import
+        pool.launcher.start = machine.start_child
+        pool.launcher.check_import = machine.check_import
         return Worker(
             self._cluster.client(),
-            WorkerSettings(f"w{number}", settings),
+            WorkerSettings(f"w{number}", settings, ttl=600),
             LoopTimer(),
             crew=pool,
             draw=random.Random(self.scenario.name).random,
@@ -189,18 +201,23 @@ class World:
 
     async def _enqueue_all(self, store, workers):
         scenario = self.scenario
-        for arrival in sorted(self._list_arrivals(), key=lambda arrival: arrival.at_s):
+        arrivals = sorted(self._list_arrivals(), key=lambda arrival: arrival.at_s)
+        for number, arrival in enumerate(arrivals):
             while self._now_s < arrival.at_s:
-                await self._pass_time(min(1, arrival.at_s - self._now_s + 1e-6), workers)
+                await self._pass_time(min(STEP_S, arrival.at_s - self._now_s + 1e-6), workers)
             is_work = arrival.function == "work"
+            attempts = scenario.attempts if is_work else None
             job = Job(
                 arrival.function,
-                {"number": len(self._fates), **arrival.args},
-                attempts_max=scenario.attempts if is_work else 5,
+                {"number": number, **arrival.args},
+                attempts_max=attempts or 5,
+                backoff=Backoff() if attempts else DEFAULT_BACKOFF,
                 limits=("quota",) if is_work and scenario.has_rate else (),
             )
-            self._fates.append(_Fate(job, self._now_s, []))
-            await store.enqueue("default", job)
+            job_id = await store.enqueue("default", job)
+            if not any(arrival.args.values()):  # neither bad nor endless
+                self._job_ids[number] = job_id
+                self._open_jobs.add(number)
 
     def _list_arrivals(self):
         scenario = self.scenario
@@ -223,24 +240,8 @@ class World:
                 yield arrival(at_s, function)
 
     async def _pass_time(self, seconds, workers):
-        second = int(self._now_s)
         await pause(seconds)
-        overdue_s = self._now_s - REPORT_WITHIN_S
-        is_waiting = any(fate.due_s < overdue_s and fate.is_open for fate in self._fates)
-        if is_waiting and not any(worker.entry().warnings for worker in workers):
-            self.measures.silent_s += int(self._now_s) - second
-
-    def _count_results(self, spent_tokens):
-        measures = self.measures
-        assert spent_tokens >= self._metered_calls, "a refund has exceeded the rate"
-        open_count = sum(fate.is_open and bool(fate.job.limits) for fate in self._fates)
-        measures.tokens = max(0, spent_tokens - self._metered_calls - open_count)
-        for fate in self._fates:
-            if fate.is_open:
-                self._note_delay(fate)
-            if not fate.job.args.get("is_bad"):
-                measures.waiting += fate.is_open
-                measures.dead += fate.is_dead
-                measures.broken += fate.is_dead and not {"outage", "chance", "input"} & {
-                    *fate.failures
-                }
+        for worker in workers:
+            self.measures.warnings.update(worker._pool.warnings.values())
+            if self.is_release_broken and not worker._pool.is_ready:
+                self.measures.childless_s += seconds

@@ -12,10 +12,9 @@ from functools import cache
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from coord.workers import App, AsyncFlow, Context, Hooks, Retry
+from coord.workers import App, AsyncFlow, Context, Hooks, Retry, replace_process
 
 STEPS = 40
-imported_s = time.monotonic()
 connection_is_lost = threading.Event()
 all_steps_run = threading.Barrier(STEPS)
 
@@ -31,9 +30,6 @@ class Database(Hooks):
         if (switches / "down").exists():
             (switches / "refused").touch()
             raise RuntimeError((switches / "down").read_text() or "the database is down")
-        if (switches / "one seat").exists() and (switches / "scratch").exists():
-            (switches / "refused").touch()
-            raise RuntimeError("no seat")
         if (switches / "foreign loop").exists():  # as synchronous Playwright does
             asyncio._set_running_loop(asyncio.new_event_loop())
         with (switches / "device").open("w") as device, TemporaryDirectory(".own", dir=switches):
@@ -50,6 +46,9 @@ def query(then: str = "") -> int:
         raise ConnectionResetError
     if then == "disconnect":
         connection_is_lost.set()
+    if then == "replace":
+        connection_is_lost.set()
+        replace_process()
     if then == "retry":
         raise Retry("the connection is closed")
     if then == "reject":
@@ -57,16 +56,8 @@ def query(then: str = "") -> int:
     return os.getpid()
 
 
-def call_api(valid_from_s: float = 0) -> bool:
-    if imported_s < valid_from_s:
-        raise ValueError("bad input")  # the token has expired, but only a new process can tell
+def call_api() -> bool:
     return Path(os.environ["SWITCHES"], "scratch").exists()
-
-
-def flaky(ctx: Context) -> int:
-    if ctx.attempt < 3:
-        raise TimeoutError
-    return os.getpid()
 
 
 def pid() -> int:
@@ -75,7 +66,7 @@ def pid() -> int:
 
 plain = App(hooks=[Database()])
 shared = App(hooks=[Database()])
-for function in (query, call_api, flaky, pid):
+for function in (query, call_api, pid):
     plain.job(function)
     shared.job(run_in="thread")(function)
 
@@ -96,6 +87,20 @@ async def leave_call(ctx: Context, kind: str = "threads") -> int:
     if ctx.attempt == 1:
         small_pool(kind).submit(time.sleep, 600)
         raise TimeoutError
+    return os.getpid()
+
+
+def is_first_run() -> bool:
+    with Path(os.environ["SWITCHES"], "runs").open("a") as runs:
+        runs.write(".")
+        return runs.tell() == 1
+
+
+@shared.job
+async def wait_once(ctx: Context) -> int:
+    if is_first_run():
+        ctx.progress(0, message="running")
+        await asyncio.Event().wait()
     return os.getpid()
 
 

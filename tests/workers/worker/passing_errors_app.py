@@ -3,16 +3,12 @@
 import os
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
-from coord.workers import App, Context, Retry, Snooze, process_index
+from coord.workers import App, Context, Retry
 
 app = App()
 pool = ThreadPoolExecutor(1)
 calls = {}
-
-if (broken := os.environ.get("BROKEN_IF")) and Path(broken).exists():
-    raise ImportError("a package is missing")
 
 
 def count_call(path: str) -> int:
@@ -27,28 +23,10 @@ def pid() -> int:
 
 
 @app.job
-def report(ctx: Context, failures: int, leave: str = "", uses_index: bool = False) -> int:
-    if uses_index:
-        process_index()
+def report(ctx: Context, failures: int) -> int:
     if ctx.attempt <= failures:
         raise ValueError("the provider has answered 502")
-    if leave:
-        os.mkfifo(leave)
-        ctx.progress(0, message="running")
-        Path(leave).read_text()
     return os.getpid()
-
-
-@app.job
-def convert(counter: str) -> bool:
-    """Fail twice, start something, snooze, and return whether that is still there."""
-    call_number = count_call(counter)
-    if call_number <= 2:
-        raise ValueError("the provider has answered 502")
-    if call_number == 3:
-        calls[counter] = None
-        raise Snooze(after=0)
-    return counter in calls
 
 
 def download(counter: str) -> None:

@@ -11,11 +11,8 @@ fork_servers, forked_transport   the processes that fork, and a forked child for
 forked_program                   the relay, as a further fork
 edit_gate                        lets one child try the code after an edit
 reloads, candidate               switch to a new release, after one child has tried it
-attempt_evidence                 reads what an outcome says about its child
-failure_streaks                  decides whether a child with failing jobs may be broken
-trial_rules                      decides which jobs need a new child
-suspicions, effort               keep those jobs away from a suspect child, and condemn it
-replacements, start_errors       start the new child, and decide when the old one exits
+failure_streaks, recycler        replace a child in which a function keeps failing
+successor                        starts a new shared child before the old one is killed
 leftover_policy, leftover_watch  limit the wait for the work that an attempt has left running
 owned_programs                   ends the programs of a child's unfinished attempts
 loop_watch                       decides what to do about a blocked event loop

@@ -1,4 +1,4 @@
-"""A child on trial, as in a reload. It stays outside the pool until it has started successfully."""
+"""A new child, as in a reload. It stays outside the pool until it has started successfully."""
 
 from contextlib import AbstractContextManager
 from typing import Protocol
@@ -9,6 +9,8 @@ from coord.client.concurrency.shield import outlasting
 from coord.workers.child_protocol import Loaded
 from coord.workers.worker.children.child_process import ChildProcess
 from coord.workers.worker.children.fork_servers import Preloader
+
+START_S_MAX = 300.0  # a child that takes longer may be waiting for a lock, or for a server
 
 
 class CandidatePool(Protocol):
@@ -31,29 +33,23 @@ class CandidatePool(Protocol):
     def reserve_index(self, lowest: int = 0) -> AbstractContextManager[int]:
         """Reserve the lowest unused process index while a child starts."""
 
-    def add_trial(self, child: ChildProcess) -> None:
-        """Let a candidate that is ready run jobs, without taking the place of another child."""
-
     def adopt(self, child: ChildProcess, index: int, *, concurrent: bool) -> None:
-        """Make a candidate that is ready, or a trial child, a regular child."""
+        """Make a candidate that is ready a regular child."""
 
-    def replace(
-        self, child: ChildProcess, *, shared_exit_s: float = 0.0, after: ChildProcess | None = None
-    ) -> None:
+    def recycle(self, child: ChildProcess) -> None:
+        """Let a child exit, and only then start another; interrupt the jobs of a shared child."""
+
+    def replace(self, child: ChildProcess, *, shared_exit_s: float = 0.0) -> None:
         """Let a child finish its jobs and exit, and start another.
 
         With a process hook, the new child starts after that exit. It waits at most `shared_exit_s`
-        for a busy shared child, whose jobs may never end. With `after`, it waits for the exit of
-        that child instead.
+        for a busy shared child, whose jobs may never end.
         """
-
-    async def wait_for_starts(self) -> None:
-        """Wait until each child that is due to start is ready or has failed."""
 
 
 @define
 class Candidate:
-    """A child on trial and, with preloading, the server that has forked it."""
+    """A new child and, with preloading, the server that has forked it."""
 
     child: ChildProcess | None = None
     server: Preloader | None = None

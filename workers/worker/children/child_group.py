@@ -19,6 +19,8 @@ class ChildGroup:
         is_needed: whether any function of the application runs in this kind of child.
         starts: one task for each child that is about to be launched.
         start_error: why the last child has exited before it was ready; "" once one was ready.
+        failing_since_s: when the first of those children exited.
+        ready_count: how many of its children have become ready so far.
         empty_since_s: since when none is ready although one is due; infinite otherwise.
     """
 
@@ -30,22 +32,20 @@ class ChildGroup:
         self.is_needed = False
         self.starts: set[asyncio.Task[None]] = set()
         self.start_error = ""
+        self.failing_since_s = 0.0
+        self.ready_count = 0
         self.empty_since_s = math.inf
         self._all_children = all_children
 
     @property
     def children(self) -> list[ChildProcess]:
-        """Its live children, including those that are starting or retiring, but no trial child."""
-        return [
-            child
-            for child in self._all_children
-            if child.concurrent is self.concurrent and not child.is_trial
-        ]
+        """Its live children, including those that are starting or retiring."""
+        return [child for child in self._all_children if child.concurrent is self.concurrent]
 
     @property
     def ready(self) -> list[ChildProcess]:
-        """The children that can be given jobs."""
-        return [child for child in self.children if child.is_ready]
+        """The children that can be given jobs, by index, so that a successor inherits the work."""
+        return sorted((child for child in self.children if child.is_ready), key=attrgetter("index"))
 
     @property
     def wanted(self) -> int:
@@ -70,9 +70,18 @@ class ChildGroup:
         """Note that one of its children has become ready."""
         self.start_error = ""
         self.empty_since_s = math.inf
+        self.ready_count += 1
+
+    def on_start_error(self, cause: str) -> None:
+        """Note that one of its children has exited before it was ready."""
+        if not self.start_error:
+            self.failing_since_s = asyncio.get_running_loop().time()
+        self.start_error = cause
 
     def describe_wait(self, now_s: float) -> str:
-        """Return why its jobs have had no child for a while, or ""; any thread may ask."""
+        """Return why it has lacked a child for a while, or ""; any thread may ask."""
+        if self.start_error and self.ready and now_s - self.failing_since_s >= EMPTY_S_MAX:
+            return f"it lacks a child process, which cannot start: {self.start_error}"
         if now_s - self.empty_since_s < EMPTY_S_MAX or self.start_error or not self.is_needed:
             return ""
         if any(child.retiring for child in self.children):
@@ -81,5 +90,5 @@ class ChildGroup:
 
     def retire_surplus(self) -> None:
         """Retire the ready children beyond its size, highest indexes first."""
-        for child in sorted(self.ready, key=attrgetter("index"))[self.size :]:
+        for child in self.ready[self.size :]:
             child.retire()

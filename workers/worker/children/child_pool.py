@@ -49,11 +49,12 @@ from coord.workers.worker.children.edit_gate import EditGate
 from coord.workers.worker.children.hook_reports import HookReports
 from coord.workers.worker.children.launcher import Launcher
 from coord.workers.worker.children.placement import STUCK_S, Placement, is_used_up, place
+from coord.workers.worker.children.recycler import Recycler
 from coord.workers.worker.children.reloads import RELOADED, Reloads
 from coord.workers.worker.children.run_times import RunTimes as RunTimes
 from coord.workers.worker.children.stop_outcomes import final_outcome, outcomes_after_death
 from coord.workers.worker.children.stopper import STOPPED, AttemptStopper
-from coord.workers.worker.children.suspicions import Suspicions
+from coord.workers.worker.children.successor import Successor
 from coord.workers.worker.held_call import HeldCall, jobs_of, run_of
 from coord.workers.worker.held_job import Answer, HeldJob
 from coord.workers.worker.settings import SLOTS_MAX, PoolSettings
@@ -63,6 +64,7 @@ RESTART_S = 1.0  # delay after a child that ended before it had done anything
 RESTART_S_MAX = 30.0  # the delay grows while children keep failing to start
 ASK_S = 5.0  # interval of checks whether a busy child still has its jobs
 
+RECYCLED = "its child process was recycled"
 _NOT_STOPPING = AttemptStop()
 
 log = structlog.get_logger("workers")
@@ -115,15 +117,13 @@ class ChildPool:
         """The calls of batch functions that were given to children and are not answered."""
         self.with_rules: Callable[[RunJob], RunJob] = lambda run: run
         """Adds the rules of the space to the message that starts a job."""
-        self.app_path = settings.app
-        self.slots = settings.slots
         self.has_progress_timeouts = asyncio.Event()
         """Set once a child has reported a function with a progress timeout."""
         self.mark_guard = MarkGuard()
-        self._starts_failing_since_s = 0.0
         self._settings = settings
         self._timer = timer
-        self._pace = pace
+        self.pace = pace
+        """The measured run times of the pool's jobs."""
         self._children: list[ChildProcess] = []
         self._plain = ChildGroup(self._children, concurrent=False, size=1)
         self._demand = Demand(self._plain, settings)
@@ -131,30 +131,25 @@ class ChildPool:
         self._groups = (self._plain, self._shared)
         self._stopping = False
         self._last_run = 0
-        self._launcher = Launcher(settings, self)
-        self.fork_program = self._launcher.fork_program
-        self.store_declarations = self._launcher.store_declarations
-        self.keep_template = self._launcher.keep_template
+        self.launcher = Launcher(settings, self)
         self.edits = EditGate()
         self._starting_indexes: set[int] = set()
         self._is_loaded = asyncio.Event()
         self._is_started = False
         self._load_error = ""
         self._memory_warning = ""
-        self._suspicions = {
-            group: Suspicions(self, group, self._launcher, settings, self._now_unix_ms)
-            for group in self._groups
-        }
+        self._recycler = Recycler(self, self.launcher, settings)
+        self._successor = Successor(self, self.launcher, settings)
         self._loop_time: Callable[[], float] = lambda: 0.0  # other threads have no loop to ask
         self.stopper = AttemptStopper(
             self._children,
             settings,
             self.on_spoiled,
             self.on_progress,
-            self._suspicions[self._shared].prepare_kill,
+            self._successor.prepare_kill,
         )
         self.hooks = HookReports(self._children, lambda: self.application, self._now_unix_ms)
-        self._reloads = Reloads(self, self._children, self._launcher)
+        self._reloads = Reloads(self, self._children, self.launcher)
 
     # --- lifetime ---
 
@@ -166,9 +161,14 @@ class ChildPool:
         return self._timer.now_unix_ms()
 
     @property
-    def pace(self) -> RunTimes:
-        """The measured run times of the pool's jobs."""
-        return self._pace
+    def app_path(self) -> str:
+        """The application, as "module:attribute"."""
+        return self._settings.app
+
+    @property
+    def slots(self) -> int:
+        """How many jobs may run at the same time."""
+        return self._settings.slots
 
     async def start(self) -> None:
         """Start the children and wait until each has imported the application, unless that is done.
@@ -179,7 +179,7 @@ class ChildPool:
         if self._is_started:
             return
         self._loop_time = asyncio.get_running_loop().time
-        async with self._launcher.first_children():
+        async with self.launcher.first_children():
             await self._start_child(concurrent=False)
             await self._is_loaded.wait()
             self._demand.report_idle_processes(self.functions.values())
@@ -218,12 +218,12 @@ class ChildPool:
         for child in children:
             child.kill(STOPPED)
         await asyncio.gather(*(child.over() for child in children))
-        await self._launcher.close()
+        await self.launcher.close()
         self.mark_guard.close()
 
     async def _cancel_replacements(self) -> None:
-        for suspicions in self._suspicions.values():
-            await suspicions.cancel()
+        await self._recycler.cancel()
+        await self._successor.cancel()
 
     @property
     def is_stopping(self) -> bool:
@@ -254,8 +254,6 @@ class ChildPool:
             AppNotLoaded: the import or a hook has failed in the new child.
         """
         await self._cancel_replacements()
-        for trial in [child for child in self._children if child.is_trial and not child.assigned]:
-            await trial.over()  # its cleanup could undo the setup of the new release
         if not self.application.has_process_hook:
             await self._reloads.switch(prepare, index=0)
         elif self._settings.overlap_hooks:
@@ -264,25 +262,12 @@ class ChildPool:
         else:
             await self._reloads.switch_in_place(prepare, on_postponed)
 
-    def add_trial(self, child: ChildProcess) -> None:
-        """Let a candidate that is ready run jobs, without taking the place of another child."""
-        # Hooks that have never overlapped may share a resource, which a cleanup would take away.
-        may_overlap = self._settings.overlap_hooks or len(self._group_of(child).ready) > 1
-        child.skips_cleanup = child.application.has_process_hook and not may_overlap
-        child.is_candidate = False
-        child.is_trial = True
-        child.record.ready_s = asyncio.get_running_loop().time()
-        self._children.append(child)
-        child.begin(self._build_child_config(child.concurrent))
-
     def adopt(self, child: ChildProcess, index: int, *, concurrent: bool) -> None:
-        """Make a candidate that is ready, or a trial child, a regular child."""
+        """Make a candidate that is ready a regular child."""
         child.concurrent = concurrent
         child.index = index
         child.is_candidate = False
-        child.skips_cleanup = False
-        if not child.is_trial:
-            self._children.append(child)
+        self._children.append(child)
         self.on_loaded(child)
 
     @property
@@ -295,6 +280,7 @@ class ChildPool:
         """Whether no child is starting, failing to start, or exiting."""
         if self._stopping or self._starting_indexes or self._has_start_error:
             return False
+        # A retired child may run a job for hours, which must not keep broken siblings in service.
         return all(child.is_ready or child.assigned for child in self._children)
 
     @property
@@ -308,21 +294,10 @@ class ChildPool:
     def _group_of(self, child: ChildProcess) -> ChildGroup:
         return self._shared if child.concurrent else self._plain
 
-    def _group_for(self, job: Job) -> ChildGroup:
-        return self._plain if self.needs_process(job) else self._shared
-
-    async def wait_for_starts(self) -> None:
-        """Wait until each child that is due to start is ready or has failed."""
-        if starts := self._starts:
-            await asyncio.wait(starts)
-        for child in list(self._children):
-            await child.imported()
-
     def resize(self, slots: int) -> None:
         """Change the number of slots, without disturbing running jobs."""
         has_grown = slots > self.slots
         self._settings = evolve(self._settings, slots=min(slots, SLOTS_MAX))
-        self.slots = self._settings.slots
         self._demand.resize(self._settings.process_count)
         self._drop_spare_children()
         if has_grown and "thread" in self.functions.values():  # its threads are limited
@@ -371,7 +346,7 @@ class ChildPool:
     @property
     def is_ready(self) -> bool:
         """Whether any child can be given jobs."""
-        return any(child.is_ready and not child.is_trial for child in self._children)
+        return any(child.is_ready for child in self._children)
 
     @property
     def has_few_processes(self) -> bool:
@@ -386,7 +361,7 @@ class ChildPool:
         """
         if not self.has_few_processes:
             return wanted
-        backlog_max = self._plain.size + self._pace.ahead(self._plain.size)
+        backlog_max = self._plain.size + self.pace.ahead(self._plain.size)
         if self._shared.is_needed:
             if not waiting and any(not child.assigned for child in self._plain.ready):
                 return wanted
@@ -421,18 +396,17 @@ class ChildPool:
     def warnings(self) -> dict[str, str]:
         """Human-readable descriptions of the children's current problems, each with its kind."""
         busy_children = (child for child in self._children if child.assigned)
+        now_s = self._loop_time()
         kinds = {
             self.fault: "no_child",
-            **dict.fromkeys(map(self._describe_wait, self._groups), "child_wait"),
+            **{group.describe_wait(now_s): "child_wait" for group in self._groups},
+            self._successor.warning: "child_wait",
+            self._recycler.describe(now_s): "recycling",
             **{child.loop_watch.trouble: "event_loop" for child in busy_children},
             self.stopper.leftovers.warning: "leftovers",
             self._memory_warning: "memory",
         }
         return {text: kind for text, kind in kinds.items() if text}
-
-    def _describe_wait(self, group: ChildGroup) -> str:
-        now_s = self._loop_time()
-        return self._suspicions[group].describe_wait(now_s) or group.describe_wait(now_s)
 
     @property
     def fault(self) -> str:
@@ -508,11 +482,6 @@ class ChildPool:
                 self.replace(child)  # it may never be idle
         return sum(map(len, runs_by_child.values()))
 
-    def postpone(self, held: HeldJob) -> bool:
-        """Return whether a job that `give` has not taken must wait for a new child."""
-        suspicions = self._suspicions[self._group_for(held.job)]
-        return suspicions.postpone(held, has_free_slot=self.running < self.slots)
-
     def cancel(self, held: HeldJob, reason: str) -> None:
         """Ask a job to stop because it was cancelled; see `AttemptStopper.cancel`."""
         self.stopper.cancel(held, reason)
@@ -580,11 +549,11 @@ class ChildPool:
     def _room_for(self, held: HeldJob, depths: dict[ChildProcess, int]) -> Iterator[ChildProcess]:
         """Yield a child for each job like `held` that has room now; see `placement.FindRoom`."""
         free_slots = self._settings.slots - self.running
-        group = self._group_for(held.job)
-        ready_children = self._suspicions[group].choose_children(held)
+        group = self._plain if self.needs_process(held.job) else self._shared
+        ready_children = group.ready
         if group.concurrent:
             return repeat(ready_children[0], free_slots) if ready_children else iter(())
-        placement = Placement(self._pace, self.application, self._settings, depths)
+        placement = Placement(self.pace, self.application, self._settings, depths)
         return placement.fill(ready_children, held.job, free_slots, self._timer.now_unix_ms())
 
     def _assign(self, held: HeldJob, child: ChildProcess, now_unix_ms: int) -> RunJob:
@@ -620,7 +589,7 @@ class ChildPool:
         self.edits.on_loaded()
         self.functions = child.functions
         self.application = child.application
-        child.record.ready_s = child.record.ready_s or asyncio.get_running_loop().time()
+        self._recycler.on_loaded(child)
         if child.application.progress_timeouts_ms:
             self.has_progress_timeouts.set()
         if self.application.parameters != self.known.functions:
@@ -628,9 +597,7 @@ class ChildPool:
         self._update_needed_kinds()
         if is_first_child:
             child.concurrent = not self._plain.is_needed
-        if not child.is_trial:
-            child.begin(self._build_child_config(child.concurrent))
-        child.is_trial = False
+        child.begin(self._build_child_config(child.concurrent))
         self._check_memory(child.application.rss_bytes)
         self.hooks.send()
         self._is_loaded.set()
@@ -662,8 +629,8 @@ class ChildPool:
                 child.is_spoiled |= outcome.replace
                 if outcome.is_misfit and self._is_outdated(child, held.job):
                     unfit_jobs.append(held)
-        unfit_jobs += self._suspicions[self._group_of(child)].record(child, answers)
-        self._pace.record_all(answers)
+        self._recycler.record(child, answers)
+        self.pace.record_all(answers)
         self._reloads.make_room(child)
         is_finished = is_used_up(child, self._settings) and not child.assigned
         if child.is_spoiled or is_unclean or is_finished or unfit_jobs:
@@ -672,8 +639,7 @@ class ChildPool:
             held, outcome = max(answers, key=lambda answer: answer[1].rss_bytes)
             self._retire_if_grown(child, held, outcome.rss_bytes)
         if unfit_jobs:
-            # An outdated child has rejected these jobs, or a trial child could not get what the old
-            # one holds. Recording that would blame the jobs, so they are returned instead.
+            # An outdated child has rejected these jobs. Recording that would blame them.
             self._notify_ended([answer for answer in answers if answer[0] not in unfit_jobs])
             self._return_to_owner(unfit_jobs)
         else:
@@ -742,8 +708,6 @@ class ChildPool:
     def on_died(self, child: ChildProcess, jobs: list[HeldJob], cause: str) -> None:
         """Report a dead child's running jobs, return its waiting ones, and replace the child."""
         self._children.remove(child)
-        if child.skips_cleanup:
-            child.delete_temporary_folders()
         group = self._group_of(child)
         if child.functions is None and not self._is_started:
             self._load_error = cause
@@ -751,9 +715,7 @@ class ChildPool:
             return
         if child.functions is None and child.killed_for not in (STOPPED, RELOADED):
             log.error("a child exited before it was ready", cause=cause)
-            if not self._has_start_error:
-                self._starts_failing_since_s = asyncio.get_running_loop().time()
-            group.start_error = cause
+            group.on_start_error(cause)
             if child.not_loaded:
                 self.edits.on_failed()
             else:
@@ -769,11 +731,10 @@ class ChildPool:
     def _restart_delay_s(self, child: ChildProcess, *, had_jobs: bool) -> float:
         """Return the delay before a dead child is replaced; it grows while starts fail."""
         if child.functions is None:
-            failing_s = asyncio.get_running_loop().time() - self._starts_failing_since_s
+            group = self._group_of(child)
+            failing_s = asyncio.get_running_loop().time() - group.failing_since_s
             # After an edit, `edits` holds children back, and the next edit must apply promptly.
-            backoff_s = (
-                failing_s / 2 if self._has_start_error and not self.edits.is_untried else 0.0
-            )
+            backoff_s = failing_s / 2 if group.start_error and not self.edits.is_untried else 0.0
             return min(max(RESTART_S, backoff_s), RESTART_S_MAX)
         # A new child that dies without a job has a cause that will also end the next one.
         return 0.0 if child.ended or had_jobs or child.killed_for else RESTART_S
@@ -811,22 +772,27 @@ class ChildPool:
             log.warning("replacing a child that uses too much memory", **log_fields)
             self.replace(child)
 
-    def replace(
-        self, child: ChildProcess, *, shared_exit_s: float = 0.0, after: ChildProcess | None = None
-    ) -> None:
+    def recycle(self, child: ChildProcess) -> None:
+        """Let a child exit, and only then start another; interrupt the jobs of a shared child."""
+        child.retire()
+        if child.concurrent:
+            self.stopper.vacate(child, RECYCLED)
+        else:
+            child.send([Recall()])
+        self._spawn_child(self._group_of(child), after=child)
+
+    def replace(self, child: ChildProcess, *, shared_exit_s: float = 0.0) -> None:
         """Let a child finish its jobs and exit, and start another; see `CandidatePool.replace`."""
         if child.retiring:
             return
         child.retire()
-        if child.is_trial:
-            return
         # A process hook may hold a device for its process index, so the successor waits for the
         # exit. The wait for a shared child is limited, so that long async jobs do not block others.
         wait_s_max = shared_exit_s if child.concurrent and child.assigned else None
         waits_for_exit = child.application.has_process_hook and wait_s_max != 0
         self._spawn_child(
             self._group_of(child),
-            after=(after or child) if waits_for_exit else None,
+            after=child if waits_for_exit else None,
             wait_s_max=wait_s_max,
         )
 
@@ -876,7 +842,7 @@ class ChildPool:
         """Launch a child process and add it to the pool, without waiting for its import."""
         generation = self._reloads.generation
         with self.reserve_index() as index:
-            child = await self._launcher.start(concurrent=concurrent, index=index)
+            child = await self.launcher.start(concurrent=concurrent, index=index)
         child.index = index
         self._children.append(child)
         # A reload completed during the launch, so this may be a fork of the old application.
@@ -887,10 +853,7 @@ class ChildPool:
     def reserve_index(self, lowest: int = 0) -> Iterator[int]:
         """Reserve the lowest unused process index, from `lowest`, while a child starts."""
         has_hook = self.application.has_process_hook
-        index_holders = (child for child in self._children if has_hook or not child.retiring)
-        # Unless the application reads its number, a trial child shares that of the old child.
-        uses_index = self.application.uses_index
-        indexes = {child.index for child in index_holders if uses_index or not child.is_trial}
+        indexes = {child.index for child in self._children if has_hook or not child.retiring}
         used_indexes = self._starting_indexes | indexes
         index = min(set(range(lowest, lowest + len(used_indexes) + 1)) - used_indexes)
         self._starting_indexes.add(index)

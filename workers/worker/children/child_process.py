@@ -6,13 +6,11 @@ running one. If the child dies, that job has failed, with the cause of death as 
 
 import asyncio
 import os
-import shutil
 import signal
 import sys
 from asyncio.subprocess import PIPE
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from functools import partial
 from typing import Protocol, cast
 
 import msgspec
@@ -61,7 +59,6 @@ from coord.workers.child_protocol import (
 )
 from coord.workers.flows.messages import Collect, Peek, decode_question
 from coord.workers.jobs.fields import cause_codes
-from coord.workers.worker.children.failure_streaks import ChildRecord
 from coord.workers.worker.children.loop_watch import LoopAction, LoopWatch
 from coord.workers.worker.children.owned_programs import OwnedPrograms
 from coord.workers.worker.held_call import HeldCall, jobs_of
@@ -176,7 +173,6 @@ class ChildProcess(asyncio.SubprocessProtocol):
         application: everything the child reported about the application.
         killed_for: why the worker killed it; "" if it did not.
         not_loaded: why it could not import the application; "" if it could.
-        has_import_error: whether the import itself has raised an exception, and not a hook.
     """
 
     def __init__(
@@ -192,24 +188,18 @@ class ChildProcess(asyncio.SubprocessProtocol):
         self.application = Loaded({})
         self.killed_for = ""
         self.not_loaded = ""
-        self.has_import_error = False
         self.index = 0
         self.is_candidate = is_candidate
         """Whether it tries a new release; its owner is then not told of its start or its end."""
-        self.is_trial = False
-        """Whether it is an extra child, which runs only jobs that keep failing in the others."""
-        self.skips_cleanup = False
-        """Whether it is killed when it has retired, because its hooks must not clean up."""
         self._declaration_report: asyncio.Future[DeclarationReport] | None = None
         self.cause_of_death = ""
         self.is_overgrown = False
         """Whether it was killed for its memory, which any of its jobs may have taken."""
-        self.record = ChildRecord(started_s=asyncio.get_running_loop().time())
         self.output = Tail()
         """The last output since its last answer."""
         self.loop_watch = LoopWatch()
         self.is_spoiled = False
-        """Whether a job has left something running in it, which ends only with it."""
+        """Whether it must be replaced, for what a job has left running or on request."""
         self._programs = OwnedPrograms(owner.mark_guard)
         self._after_stack: dict[int, Callable[[], None]] = {}
         self._owner = owner
@@ -316,9 +306,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
         # The pipe stays open while it has jobs, which may still be cancelled or interrupted.
         if self.assigned:
             return
-        if self.skips_cleanup:
-            self.terminate("its trial has ended")
-        elif self._stdin is not None and not self._stdin.is_closing():
+        if self._stdin is not None and not self._stdin.is_closing():
             self._stdin.close()
             kill_timer = asyncio.get_running_loop().call_later(
                 EXIT_S, self.kill, "the child did not exit"
@@ -334,12 +322,6 @@ class ChildProcess(asyncio.SubprocessProtocol):
         if report.done():
             return report.result()
         return DeclarationReport(StoreResult.CRASHED, error=self.cause_of_death)
-
-    def delete_temporary_folders(self) -> None:
-        """Delete, in the background, the folders that a killed child would have deleted on exit."""
-        delete = partial(shutil.rmtree, ignore_errors=True)
-        for folder in self.application.temporary_folders:
-            asyncio.get_running_loop().run_in_executor(None, delete, os.fsdecode(folder))
 
     def watch_loop(self, now_s: float) -> None:
         """Probe the child's event loop, or dump its stacks, if either is due."""
@@ -555,6 +537,8 @@ class ChildProcess(asyncio.SubprocessProtocol):
             self._on_lingering(message)
         elif isinstance(message, ProgramMark):
             self._programs.update(message.mark, is_owned=message.is_owned)
+        elif isinstance(message, Spoiled) and message.is_requested:
+            self.is_spoiled = True
         elif isinstance(message, Spoiled):
             self._owner.on_spoiled(self)
         elif isinstance(message, Probed):
@@ -576,7 +560,6 @@ class ChildProcess(asyncio.SubprocessProtocol):
                 self._owner.on_loaded(self)
         elif isinstance(message, NotLoaded):
             self.not_loaded = message.why
-            self.has_import_error = message.is_import_error
         elif isinstance(message, DeclarationReport) and self._declaration_report is not None:
             self._declaration_report.set_result(message)
             self._declaration_report = None

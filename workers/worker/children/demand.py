@@ -29,6 +29,8 @@ class Demand:
         self._is_default = settings.processes == 0
         self._size_max = settings.process_count
         self._busy_since_s = math.inf
+        self._awaited_count = 0  # the `ready_count` of the group once its last growth has started
+        self._child_bytes = 0
         self._has_reported_memory = False
         group.size = 1 if self._is_automatic else self._size_max
 
@@ -51,7 +53,11 @@ class Demand:
         """
         group = self._group
         children = group.ready
-        if len(children) < group.size or not all(child.assigned for child in children):
+        if children:
+            self._child_bytes = max(child.application.rss_bytes for child in children)
+        # A child that is being replaced counts as busy, as with `jobs_per_child_max`.
+        is_growing = group.ready_count < self._awaited_count or group.start_error
+        if is_growing or not all(child.assigned for child in children):
             self._busy_since_s = math.inf
             return
         self._busy_since_s = min(self._busy_since_s, now_s)
@@ -59,8 +65,9 @@ class Demand:
             return
         # It doubles at most, because the jobs may end before many children have started.
         wanted_count = min(waiting_count, group.size, self._size_max - group.size)
-        child_bytes = max(child.application.rss_bytes for child in children)
-        group.size += self._limit_by_memory(wanted_count, child_bytes)
+        added_count = self._limit_by_memory(wanted_count, self._child_bytes)
+        group.size += added_count
+        self._awaited_count = group.ready_count + added_count
 
     def _limit_by_memory(self, count: int, child_bytes: int) -> int:
         """Return for how many of `count` new children the machine has memory."""

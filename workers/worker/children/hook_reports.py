@@ -65,9 +65,7 @@ class HookReports:
 
     def send(self) -> None:
         """Send the waiting reports, if a child is ready."""
-        ready_children = [
-            child for child in self._children if child.is_ready and not child.is_trial
-        ]
+        ready_children = [child for child in self._children if child.is_ready]
         if ready_children and self._reports:
             # A child that runs one job at a time would call the hooks only after that job.
             receiver = min(

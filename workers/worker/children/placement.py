@@ -41,11 +41,7 @@ def place(
 
 def _placement_key(held: HeldJob) -> object:
     """Return a value that is equal for jobs that may go to the same children."""
-    job = held.job
-    has_run = held.attempt > 1 or job.snoozes or job.failed_step is not None
-    if has_run or type(held) is not HeldJob:
-        return held  # it may need a new child, or be a batch call with such a job
-    return job.name, job.expires_unix_ms, job.attempts_max
+    return held.job.name, held.job.expires_unix_ms
 
 
 def is_used_up(child: ChildProcess, settings: PoolSettings) -> bool:

@@ -162,7 +162,7 @@ class Reloads:
         vacancy = self._vacancy
         if vacancy is None or vacancy.phase is not _Phase.NEEDED:
             return
-        if child.retiring or child.is_trial:
+        if child.retiring:
             return
         if self._pool.is_retrying_start:  # that retry will offer its place
             return

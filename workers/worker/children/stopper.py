@@ -180,6 +180,16 @@ class AttemptStopper:
                 if held not in spared:
                     self._interrupt(child, held, WORKER_STOPPED)
 
+    def vacate(self, child: ChildProcess, reason: str) -> None:
+        """Interrupt the jobs of a retired shared child after the grace time, and then kill them."""
+
+        def interrupt(held: HeldJob, child: ChildProcess) -> None:
+            self._interrupt(child, held, reason)
+            self._kill_after_grace(held, "the job did not stop, and was killed")
+
+        for held in child.assigned.values():
+            self._call_later_if_running(self._grace_s, held, partial(interrupt, held))
+
     def terminate_others(self, spared: Container[HeldJob]) -> None:
         """After `interrupt`, end the busy children that run none of the spared jobs."""
         for child in list(self._children):

@@ -217,8 +217,6 @@ class Dispatcher:
                 break
             if (early_decision := before_start(backlog[0], self._name, now_unix_ms)) is not None:
                 self._settle(backlog.popleft(), early_decision)
-            elif self._must_postpone(backlog[0]):
-                self._defer(backlog.popleft())
             else:
                 break
         if backlog and backlog[0].needs_record:
@@ -248,10 +246,6 @@ class Dispatcher:
             calls.remove(given_call)
             self._on_given(given_call.members)
             self._on_slots_freed()  # its jobs now take only one slot
-        if postponed_jobs := self._gatherer.take_calls(self._must_postpone):
-            for held in postponed_jobs:
-                self._defer(held)
-            self.dispatch_soon()
         return count == len(waiting_calls)
 
     def _record_starts(self, waiting: Iterable[HeldJob]) -> None:
@@ -324,10 +318,6 @@ class Dispatcher:
         self.add(admitted_jobs)
         for held in overdue_jobs:
             self._defer(held)
-
-    def _must_postpone(self, job_or_call: HeldJob) -> bool:
-        """Return whether a job waits for a new child, and would hold up the jobs behind it."""
-        return not self._is_being_recorded(job_or_call) and self._pool.postpone(job_or_call)
 
     def _defer(self, held: HeldJob) -> None:
         """Release a job for about DEFER_MS, without counting an attempt or spending a token."""

@@ -273,7 +273,7 @@ class DeclarationKeeper:
             return None
         name = self._worker.entry().name
         request = StoreDeclarations(self._connection, self._places.space, release.digest, name)
-        return await self._pool.store_declarations(self._application, request)
+        return await self._pool.launcher.store_declarations(self._application, request)
 
     async def _run_program(self, release: Release) -> int:
         process = await asyncio.create_subprocess_exec(

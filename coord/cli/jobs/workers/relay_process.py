@@ -88,7 +88,7 @@ class RelayProcess:
         if home := os.environ.get("COORD_HOME"):  # the application may have named it
             variables["COORD_HOME"] = home
         command = ("coord.cli", "outbox", "relay", *self._options)
-        if (process := await pool.fork_program(command, variables)) is None:
+        if (process := await pool.launcher.fork_program(command, variables)) is None:
             return None
         self._note_start(process)
         try:

@@ -142,7 +142,6 @@ def _settings(
         preload=options["preload"],
         processes=options["processes"] or 0,
         overlap_hooks=options["overlap_hooks"],
-        no_trial_child=options["no_trial_child"],
         skips_hooks=only_steward,
     )
     return WorkerSettings(
@@ -319,7 +318,7 @@ def _with_declared_queues(settings: WorkerSettings, pool: ChildPool) -> WorkerSe
 def _create_pool(settings: WorkerSettings, *, reload: bool) -> ChildPool:
     pool = ChildPool(settings.crew, SteadyTimer(), RunTimes())
     if reload:
-        pool.keep_template()
+        pool.launcher.keep_template()
     return pool
 
 

@@ -150,14 +150,8 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
 @click.option(
     "--overlap-hooks",
     is_flag=True,
-    help="In a reload or replacement, enter the new around_process hooks before the old child "
+    help="In a reload, enter the new around_process hooks before the old child "
     "exits. Do not use this if a hook holds a port, lock or GPU.",
-)
-@click.option(
-    "--no-trial-child",
-    is_flag=True,
-    help="Start no extra child for jobs that keep failing; restart the old child instead. Use "
-    "this if there is no memory or licence for another child.",
 )
 @click.option(
     "-n",

@@ -39,10 +39,9 @@ class Fleet:
         while starts and len(self.children) < self.group.size:
             application = SimpleNamespace(rss_bytes=CHILD_BYTES)
             self.children.append(
-                SimpleNamespace(
-                    concurrent=False, is_trial=False, is_ready=True, application=application
-                )
+                SimpleNamespace(concurrent=False, index=0, is_ready=True, application=application)
             )
+            self.group.on_ready()
         for child in self.children:
             child.assigned = is_busy
         for _ in range(round(10 * seconds)):
@@ -80,6 +79,13 @@ def test_nothing_more_starts_while_a_child_is_not_ready():
     fleet = Fleet()
     assert fleet.observe(1, waiting=100) == 2
     assert fleet.observe(600, waiting=100, starts=False) == 2
+
+
+def test_a_child_that_is_being_replaced_counts_as_busy():
+    fleet = Fleet()
+    fleet.observe(0.2, waiting=100)
+    fleet.children.clear()
+    assert fleet.observe(0.3, waiting=100, starts=False) == 2
 
 
 def test_children_start_only_while_memory_is_left(monkeypatch):

@@ -1,27 +1,30 @@
-"""Broken children are replaced promptly, but lasting failures cause few replacements."""
+"""A child is due after three failures over five minutes, and less often if that does not help."""
 
-from coord.workers.worker.children.failure_streaks import ChildRecord, ReplacementBackoff
+import pytest
 
+from coord.workers.worker.children.failure_streaks import Streak
 
-def test_only_failures_in_a_row_count():
-    child = ChildRecord()
-    assert not any(child.add("send", has_failed=bool(number % 3)) for number in range(30))
-    assert child.add("send", has_failed=True)
+pytestmark = pytest.mark.quick
 
 
-def test_one_job_with_a_bug_costs_no_process():
-    child = ChildRecord()
-    assert [child.add("send", has_failed=True) for _ in range(6)] == [False] * 5 + [True]
+@pytest.mark.parametrize(
+    ("times_s", "is_due"), [((0, 1, 300), True), ((0, 900), False), (range(300), False)]
+)
+def test_both_the_number_and_the_duration_of_the_failures_count(times_s, is_due):
+    streak = Streak()
+    for time_s in times_s:
+        streak.add_failure(time_s)
+    assert streak.is_due is is_due
 
 
-def test_an_outage_replaces_each_child_less_and_less_often_and_is_then_forgotten():
-    backoff = ReplacementBackoff()
-    children = [ChildRecord() for _ in range(8)]
-    replaced_s = []
-    for now_s in range(1, 7200, 5):
-        for child in children:
-            if backoff.request(child, now_s):
-                child.ready_s = now_s
-                replaced_s.append(now_s)
-    assert replaced_s == sorted([1, 16, 76, 316, 1216, 4816] * 8)
-    assert backoff.request(ChildRecord(ready_s=20_000), 20_001)
+def test_the_interval_doubles_up_to_an_hour_and_is_then_forgotten():
+    streak = Streak()
+    intervals_s = []
+    for now_s in range(0, 12_000, 10):
+        streak.add_failure(now_s)
+        if streak.is_due:
+            intervals_s.append(now_s - streak.first_s)
+            streak.note_recycling()
+    assert intervals_s == [300, 600, 1200, 2400, 3600, 3600]
+    streak.add_failure(30_000)
+    assert streak.recyclings == 0

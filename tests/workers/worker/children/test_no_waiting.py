@@ -14,7 +14,6 @@ from coord.workers import Job, JobStore, State
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.testing.running_worker import shows, working
 from coord.workers.worker.children.child_pool import ChildPool, RunTimes
-from coord.workers.worker.children.failure_streaks import ChildRecord
 from coord.workers.worker.children.placement import STUCK_S
 from coord.workers.worker.settings import PoolSettings
 from coord.workers.worker.shutdown import Urgency
@@ -33,7 +32,7 @@ async def test_no_job_is_put_behind_one_that_has_turned_out_to_be_long(
     pace.record(job.name, 10)
     pool = ChildPool(PoolSettings("a:b"), WallTimer(), pace)
     since_s = asyncio.get_running_loop().time() - busy_s + STUCK_S * 1000 * has_room
-    child = Mock(concurrent=False, is_trial=False, record=ChildRecord(), busy_since_s=since_s)
+    child = Mock(concurrent=False, busy_since_s=since_s)
     child.assigned = {1: Mock(job=job)}
     pool._children.append(child)
     assert (next(pool._room_for(Mock(job=job), {}), None) is not None) is has_room

@@ -128,7 +128,8 @@ async def test_a_hung_job_cleans_up_and_continues_from_its_checkpoint(store, pat
 
 
 @in_loop
-async def test_a_child_with_broken_state_is_replaced(store):
+async def test_a_child_with_broken_state_is_replaced(store, monkeypatch):
+    monkeypatch.setattr("coord.workers.worker.children.failure_streaks.INTERVAL_S", 0.0)
     async with working(store.client, APP):
         broken = result(await ended(store, Job("use_connection", {"breaks": True})))
         outcome = await ended(store, Job("use_connection", backoff=NO_WAIT, attempts_max=1000))

@@ -1,15 +1,13 @@
-"""Real children stay in service until a replacement is both needed and ready."""
+"""Real children are replaced when that is needed and possible, and always leave their hooks."""
 
 import asyncio
-import time
 
 import pytest
 
 from coord.testing.local import in_loop
 from coord.workers import Backoff, Job, State
 from coord.workers.testing.running_worker import ended, result, shows, working
-from coord.workers.worker.children import effort, replacements
-from coord.workers.worker.shutdown import Urgency
+from coord.workers.worker.children import failure_streaks, recycler, successor
 from tests.waiting import until_async
 from tests.workers.worker.failing_app import STEPS
 
@@ -25,17 +23,25 @@ both_kinds = pytest.mark.parametrize("target", ["failing_app:plain", "failing_ap
 @pytest.fixture
 def switches(tmp_path, monkeypatch):
     monkeypatch.setenv("SWITCHES", str(tmp_path))
-    monkeypatch.setattr(replacements, "RETRY_S_MIN", 0.0)
+    monkeypatch.setattr(successor, "PAUSE_S", 0.0)
     return tmp_path
 
 
-def query(then=""):
-    return Job("query", {"then": then}, backoff=Backoff(base_ms=0))
+@pytest.fixture
+def short_interval(monkeypatch):
+    """Three failures make a child due. tests/models/children checks the real interval."""
+    monkeypatch.setattr(failure_streaks, "INTERVAL_S", 0.0)
+    monkeypatch.setattr(recycler, "RECHECK_S", 0.0)
+
+
+def query(then="", attempts_max=5):
+    backoff = Backoff(base_ms=0) if attempts_max <= 5 else Backoff(base_ms=100, max_ms=100)
+    return Job("query", {"then": then}, attempts_max=attempts_max, backoff=backoff)
 
 
 @both_kinds
 @in_loop
-async def test_requested_retries_replace_nothing(store, target):
+async def test_requested_retries_replace_nothing(store, target, short_interval):
     async with working(store.client, target):
         pid = result(await ended(store, query()))
         for _ in range(6):
@@ -45,28 +51,15 @@ async def test_requested_retries_replace_nothing(store, target):
 
 @both_kinds
 @in_loop
-async def test_a_child_keeps_working_while_its_replacement_cannot_start(store, switches, target):
-    async with working(store.client, target) as worker:
-        pid = result(await ended(store, query("disconnect")))
-        (switches / "down").touch()
-        await store.enqueue("default", query())
-        await until_async((switches / "refused").exists)
-        assert result(await ended(store, Job("pid"))) == pid
-        assert not worker.fault
-        await until_async(lambda: "the database is down" in "".join(worker.entry().warnings))
-        (switches / "down").unlink()
-        assert (await ended(store, query())).state is State.DONE
-        await until_async(lambda: pid not in worker.pids)
-
-
-@both_kinds
-@in_loop
-async def test_a_broken_child_exits_first_if_its_hook_holds_a_lock(store, switches, target):
+async def test_a_broken_child_leaves_its_hook_before_its_successor_starts(
+    store, switches, target, short_interval
+):
     (switches / "exclusive").touch()
     async with working(store.client, target):
-        await ended(store, query("disconnect"))
-        outcome = await ended(store, query())
-    assert (outcome.state, outcome.attempt) == (State.DONE, 4)
+        pid = result(await ended(store, query("disconnect")))
+        assert result(await ended(store, query(attempts_max=1000))) != pid
+        assert (switches / f"{pid}.cleaned").exists()
+        assert result(await ended(store, Job("call_api"))) is True
 
 
 @both_kinds
@@ -75,99 +68,53 @@ async def test_bad_input_replaces_no_child_and_undoes_no_setup(store, switches, 
     async with working(store.client, target) as worker:
         pid = result(await ended(store, query()))
         assert (await ended(store, query("reject"))).state is State.DEAD
-        await until_async(lambda: worker.pids == (pid,))
+        assert worker.pids == (pid,)
         assert result(await ended(store, Job("call_api"))) is True
-        await until_async(lambda: len(list(switches.glob("*.own"))) == 1)
-
-
-def flaky():
-    return Job("flaky", attempts_max=3, backoff=Backoff(base_ms=0))
 
 
 @both_kinds
 @in_loop
-async def test_a_trial_child_cleans_up_after_a_success(store, switches, target, monkeypatch):
-    monkeypatch.setattr(effort, "TRIAL_IDLE_S", 2.0)
-    async with working(store.client, target, crew={"leftover_wait_ms": 0}) as worker:
-        old_pid = result(await ended(store, Job("pid")))
-        trial_pid = result(await ended(store, flaky()))
-        assert trial_pid != old_pid
-        await until_async(lambda: trial_pid not in worker.pids)
-        assert (switches / f"{trial_pid}.cleaned").exists()
-        assert result(await ended(store, Job("call_api"))) is True
-
-
-@in_loop
-async def test_a_trial_child_cleans_up_when_the_worker_stops(store, switches):
-    async with working(store.client, "failing_app:plain", urgency=Urgency.DRAIN) as worker:
-        # The failure of another job keeps the trial child in use after the bad job is dead.
-        await ended(store, Job("query", {"then": "reject"}, attempts_max=1))
-        await ended(store, query("reject"))
-        pids = worker.pids
-    assert len(pids) == 2
-    assert {int(path.stem) for path in switches.glob("*.cleaned")} == set(pids)
-
-
-@in_loop
-async def test_a_bad_job_does_not_wait_indefinitely_for_a_busy_child(store, switches, monkeypatch):
-    monkeypatch.setattr(replacements, "WAIT_S_MAX", 0.0)
-    (switches / "exclusive").touch()
-    async with working(store.client, "failing_app:shared", slots=2):
-        neighbour = await store.enqueue("default", Job("neighbour"))
-        await shows(store, "running")
-        assert (await ended(store, query("reject"))).state is State.DEAD
-        (switches / "leave").write_text("")
-        assert (await store.wait(neighbour)).attempt == 1
-
-
-@in_loop
-async def test_without_a_trial_child_the_old_one_exits_first(store, switches):
-    (switches / "one seat").touch()
-    async with working(store.client, "failing_app:plain", crew={"no_trial_child": True}):
-        await ended(store, query("disconnect"))
-        outcome = await ended(store, query())
-    assert (outcome.state, outcome.attempt) == (State.DONE, 4)
-    assert not (switches / "refused").exists()
-
-
-@pytest.mark.parametrize(("kind", "slots"), [("plain", 1), ("plain", 3), ("shared", 1)])
-@in_loop
-async def test_a_single_job_reaches_a_new_child_whose_setup_is_intact(store, switches, kind, slots):
-    async with working(store.client, f"failing_app:{kind}", slots=slots) as worker:
-        await ended(store, Job("call_api"))
-        old_pids = set(worker.pids)
-        job = Job("call_api", {"valid_from_s": time.monotonic()}, backoff=Backoff(base_ms=0))
-        outcome = await ended(store, job)
-        assert (result(outcome), outcome.attempt) == (True, 4)
-        await until_async(lambda: old_pids - set(worker.pids) and not worker.entry().warnings)
-        await until_async((switches / "scratch").exists)
-        assert result(await ended(store, job)) is True
-
-
-@in_loop
-async def test_no_start_error_keeps_a_broken_child_permanently(store, switches, monkeypatch):
-    monkeypatch.setattr(replacements, "OUTAGE_S_MAX", 0.0)
-    async with working(store.client, "failing_app:plain", crew={"leftover_wait_ms": 0}) as worker:
+async def test_a_child_keeps_working_while_the_release_on_disk_is_broken(
+    store, switches, target, short_interval
+):
+    async with working(store.client, target) as worker:
         pid = result(await ended(store, query("disconnect")))
-        (switches / "down").write_text("too many connections")
-        job_id = await store.enqueue("default", query())
-        await until_async(lambda: pid not in worker.pids)
-        (switches / "down").unlink()
-        assert (await store.wait(job_id)).state is State.DONE
+        (switches / "broken release").touch()
+        job_id = await store.enqueue("default", query(attempts_max=10_000))
+        await until_async(lambda: "a package is missing" in "".join(worker.entry().warnings))
+        assert result(await ended(store, Job("pid"))) == pid
+        (switches / "broken release").unlink()
+        assert result(await store.wait(job_id)) != pid
+
+
+@in_loop
+async def test_a_long_job_of_a_recycled_child_runs_again_without_losing_an_attempt(
+    store, switches, short_interval
+):
+    crew = {"cancel_grace_ms": 500, "leftover_wait_ms": 0}
+    async with working(store.client, "failing_app:shared", slots=2, crew=crew):
+        job_id = await store.enqueue("default", Job("wait_once", attempts_max=2))
+        await shows(store, "running")
+        pid = result(await ended(store, query("disconnect")))
+        await store.enqueue("default", query(attempts_max=1000))
+        outcome = await store.wait(job_id)
+    assert (outcome.state, outcome.attempt) == (State.DONE, 1)
+    assert result(outcome) != pid
 
 
 @both_kinds
 @in_loop
-async def test_a_child_keeps_working_while_the_release_on_disk_is_broken(store, switches, target):
-    async with working(store.client, target, crew={"leftover_wait_ms": 0}) as worker:
-        pid = result(await ended(store, query()))
-        (switches / "broken release").touch()
-        await store.enqueue("default", query("reject"))
-        for _ in range(2):
-            await until_async((switches / "refused").exists)
-            (switches / "refused").unlink()
-        assert pid in worker.pids
-        assert result(await ended(store, Job("pid"))) == pid
+async def test_a_job_can_have_its_process_replaced_before_the_next_job(store, switches, target):
+    (switches / "exclusive").touch()
+    async with working(store.client, target):
+        for _ in range(20):  # so that the worker learns to send these jobs ahead
+            await ended(store, query())
+        jobs = [query("replace", attempts_max=1), *[query(attempts_max=1)] * 10]
+        job_ids = [await store.enqueue("default", job) for job in jobs]
+        old_pid, *new_pids = [result(await store.wait(job_id)) for job_id in job_ids]
+        assert len(set(new_pids) - {old_pid}) == 1
+        assert (switches / f"{old_pid}.cleaned").exists()
+        assert result(await ended(store, Job("call_api"))) is True
 
 
 def leave_call(kind="threads"):
@@ -189,20 +136,6 @@ async def test_a_kill_for_leftover_work_waits_until_an_outage_is_over(store, swi
         assert pid not in worker.pids
 
 
-@pytest.mark.parametrize(("error", "is_kept"), [("connection refused", True), ("no seat", False)])
-@in_loop
-async def test_only_a_recognised_outage_delays_an_overdue_kill(store, switches, error, is_kept):
-    crew = {"cancel_grace_ms": 0, "leftover_wait_ms": 0}
-    async with working(store.client, "failing_app:shared", crew=crew) as worker:
-        pid = result(await ended(store, Job("pid")))
-        (switches / "down").write_text(error)
-        await store.enqueue("default", leave_call())
-        for _ in range(2):
-            await until_async((switches / "refused").exists)
-            (switches / "refused").unlink()
-        assert (pid in worker.pids) is is_kept
-
-
 @in_loop
 async def test_a_cancelled_jobs_work_does_not_stop_a_busy_child_during_an_outage(store, switches):
     crew = {"cancel_grace_ms": 0}
@@ -222,9 +155,10 @@ async def test_a_cancelled_jobs_work_does_not_stop_a_busy_child_during_an_outage
 
 
 @in_loop
-async def test_leftover_work_is_killed_first_if_the_hook_holds_a_lock(store, switches):
+async def test_leftover_work_is_killed_in_the_end_if_the_hook_holds_a_lock(store, switches):
     (switches / "exclusive").touch()
-    async with working(store.client, "failing_app:shared", crew={"cancel_grace_ms": 0}):
+    crew = {"cancel_grace_ms": 0, "leftover_wait_ms": 0}
+    async with working(store.client, "failing_app:shared", crew=crew):
         assert (await ended(store, leave_call())).state is State.DONE
 
 

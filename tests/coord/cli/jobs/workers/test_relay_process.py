@@ -39,14 +39,16 @@ async def test_a_reload_replaces_a_starting_relay_and_only_a_crash_is_an_error(
         return forks[-1]
 
     with structlog.testing.capture_logs() as logs, pytest.raises(asyncio.CancelledError):
-        await relay.run(Mock(edits=Mock(is_untried=False), fork_program=fork, is_stopping=False))
+        await relay.run(
+            Mock(edits=Mock(is_untried=False), launcher=Mock(fork_program=fork), is_stopping=False)
+        )
     assert [each["exit_code"] for each in logs] == [7]  # that of the second
 
 
 @in_loop
 async def test_a_fork_that_dies_with_its_stopping_worker_is_no_error():
     fork = AsyncMock(side_effect=[Mock(wait=AsyncMock(return_value=-signal.SIGKILL))])
-    pool = Mock(edits=Mock(is_untried=False), fork_program=fork, is_stopping=True)
+    pool = Mock(edits=Mock(is_untried=False), launcher=Mock(fork_program=fork), is_stopping=True)
     with structlog.testing.capture_logs() as logs:
         await relay_process.RelayProcess("sqlite:///shop.db", []).run(pool)
     assert logs == []
