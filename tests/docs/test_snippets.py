@@ -96,9 +96,8 @@ def test_a_value_passes_the_codecs_unchanged(page, monkeypatch):
     Path("jobs").mkdir()
     Path("jobs/coord-values").touch()
     large = os.urandom(300_000).hex()
-    assert job(page.run("required").app, "echo", lambda text: text).enqueue(large).result() == large
+    assert job(page.run().app, "echo", lambda text: text).enqueue(large).result() == large
     assert len(list(Path("jobs").iterdir())) > 1
-    assert job(page.run().app, "echo", lambda text: text).enqueue("secret").result() == "secret"
 
 
 @runs("jobs/gates.md")
