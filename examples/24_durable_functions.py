@@ -14,7 +14,7 @@ from pathlib import Path
 
 from coord.workers import App, AsyncFlow, Done, Flow, JobFailed, Kit, NoRetry, Unique
 
-app = App(strict=True)
+app = App()
 
 
 # --- the outside world: plain functions, which become steps ---------------------------------------

@@ -29,7 +29,7 @@ from coord.workers import (
 )
 
 SHOPS = ("north", "south", "west")
-app = App(strict=True)
+app = App()
 
 
 def write(name: str, value: object) -> None:

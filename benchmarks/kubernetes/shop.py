@@ -31,7 +31,7 @@ def read(kind: str) -> list[str]:
         return sorted(value for (value,) in rows)
 
 
-app = App(strict=True)
+app = App()
 outbox = Outbox(app, database=connect)
 app.declare_limit("provider", Limit(rate=600, period=60))
 

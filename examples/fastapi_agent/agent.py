@@ -49,7 +49,7 @@ class Notice:
 
 engine = create_async_engine("sqlite+aiosqlite:///chats.db")
 sessions = async_sessionmaker(engine)
-app = App(strict=True)
+app = App()
 outbox = Outbox(app, database=engine)
 outbox.define_table(Base.metadata)
 app.declare_limit("model.*", Limit(concurrency=2, rate=60, period="1m"))

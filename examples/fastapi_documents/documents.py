@@ -31,7 +31,7 @@ class Document(Base):
 
 engine = create_async_engine(os.getenv("DATABASE_URL", "sqlite+aiosqlite:///documents.db"))
 sessions = async_sessionmaker(engine)
-jobs = App(strict=True)
+jobs = App()
 outbox = Outbox(jobs, database=engine)
 outbox.define_table(Base.metadata)
 

@@ -41,7 +41,7 @@ provider.add_span_processor(SimpleSpanProcessor(spans))
 trace.set_tracer_provider(provider)
 
 engine = create_engine(f"sqlite:///{Path(__file__).with_name('shop.db')}")
-jobs = App(strict=True, space="fastapi-shop/", hooks=[OpenTelemetry()])
+jobs = App(space="fastapi-shop/", hooks=[OpenTelemetry()])
 outbox = Outbox(jobs, database=engine)
 
 

@@ -28,7 +28,7 @@ class Base(DeclarativeBase):
 
 
 db = SQLAlchemy(model_class=Base)
-jobs = App(strict=True)
+jobs = App()
 outbox = Outbox(jobs)
 outbox.define_table(db.metadata)
 views = Blueprint("exports", __name__, cli_group=None)

@@ -16,7 +16,7 @@ from msgspec import Meta
 
 from coord.workers import App, Context, Limit
 
-app = App(strict=True)
+app = App()
 app.declare_limit("provider", Limit(rate=500, period="1s"))
 
 

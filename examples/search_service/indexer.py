@@ -8,7 +8,7 @@ from pathlib import Path
 
 from coord.workers import App, Context
 
-app = App(strict=True)
+app = App()
 
 
 @app.build(blobs=os.environ["BLOBS"], queue="index", hard_limit=timedelta(minutes=30))

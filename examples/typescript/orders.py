@@ -2,7 +2,7 @@
 
 from coord.workers import App, Flow
 
-app = App(strict=True)
+app = App()
 
 
 @app.job(name="total")

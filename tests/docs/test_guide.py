@@ -27,13 +27,13 @@ def test_a_wrong_excerpt_is_noticed(text: str) -> None:
     assert not is_excerpt(text, "a\n    b\nc\n")
 
 
-def test_every_application_for_newcomers_is_strict() -> None:
+def test_every_application_for_newcomers_needs_no_option_to_be_safe() -> None:
     patterns = ("README.md", "docs/guide/*.md", "docs/coming-from/*.md", "examples/**/*.py")
-    lax = [
+    strict = [
         f"{path.name}: {line}"
         for pattern in patterns
         for path in ROOT.glob(pattern)
         for line in re.findall(r"= App\(.*", path.read_text())
-        if "strict=True" not in line
+        if "strict" in line
     ]
-    assert lax == []
+    assert strict == []

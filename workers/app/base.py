@@ -132,8 +132,9 @@ class AppBase:
                 only the unique keys, order keys and groups that belong to those queues. None allows
                 everything; with `strict`, it allows the queues and keys that your functions
                 declare.
-            strict: turn on all protections: `bind_queues`, `outbox_queues`, the Encryption options
-                `required` and `covers_output`, and `--known` for commands that load this App.
+            strict: turn on the restrictions that some correct programs cannot follow:
+                `bind_queues`, `outbox_queues`, the Encryption option `required`, and `--known` for
+                commands that load this App.
             access: `user`, `password`, `cacert` and so on, as for `coord.connect`.
 
         Workers and commands import the application and use its addresses, login and certificates.

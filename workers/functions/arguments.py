@@ -170,7 +170,7 @@ class Signature:
         hint = self._hints.declared(parameter)
         if allowed_by(hint).is_plain and name == parameter and name in self._hints.found:
             self._plain_names.add(name)
-        if hint is Any:  # `_warn_of_change` or `Hints` has warned
+        if hint is Any:  # `_check_unchanged` or `Hints` has dealt with it
             return ""
         if type(value) in (date, datetime) and has_validators(hint):
             # Such as a FutureDatetime, which is no longer valid when its job is due.
@@ -424,13 +424,24 @@ class Signature:
                 self._with_number_sets.add(name)
         except (TypeError, ValueError, OverflowError, RecursionError) as error:
             raise BadArguments(f"{self._name}: argument {name!r}: {error}") from None
-        if not self._hints.is_written(self._get_parameter_name(name)) and name not in self._warned:
-            self._warn_of_change(name, value, plain)
+        if not self._hints.is_written(self._get_parameter_name(name)):
+            self._check_unchanged(name, value, plain)
         return plain
 
-    def _warn_of_change(self, name: str, value: object, plain: object) -> None:
-        """Log once that the function will get an argument in another form than it was given."""
-        if isinstance(value, tuple) or plain != value:
+    def _check_unchanged(self, name: str, value: object, plain: object) -> None:
+        """Refuse an argument without an annotation if the function would get another value.
+
+        A tuple that becomes a list only causes a warning. So does a call in a durable function,
+        whose waiting jobs must be able to replay it.
+        """
+        is_changed = not _is_equal(plain, value)
+        if is_changed and body_here.get() is None:
+            raise BadArguments(
+                f"{self._name}: argument {name!r} ({type(value).__name__}) would be converted to "
+                f"built-in types such as strings and lists; annotate the parameter {name!r} with "
+                "its type, or with Any to accept that"
+            )
+        if (is_changed or isinstance(value, tuple)) and name not in self._warned:
             self._warned.add(name)
             log.warning(
                 "job %s: argument %r (%s) is converted to built-in types such as strings and"

@@ -34,7 +34,7 @@ APPLICATION = """
 import os, signal, time
 from coord.workers import App, Limit
 
-app = App(strict=True)
+app = App()
 app.declare_limit("default", Limit(concurrency=1))  # a mistake, which the worker reports
 
 @app.job

@@ -195,7 +195,8 @@ def test_the_page_repeats_the_steps_of_a_good_day_only_on_request(
     page.click("summary", "Run past days again")
     page.choose("[name=first]", "2020-01-01")
     page.click("button", "Backfill these days")
-    page.wait_for("body", "Nothing was started")
+    page.wait_for("dialog", "have succeeded, and are skipped")
+    page.run("document.querySelector('dialog').close()")
     page.choose("[name=steps]", "repeat")
     page.run("document.querySelector('form.backfill').remove()")  # as during somebody's backfill
     page.run("dispatchEvent(new PopStateEvent('popstate'))")

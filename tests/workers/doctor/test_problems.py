@@ -116,7 +116,9 @@ async def test_a_missed_run_is_a_problem_until_it_is_caught_up(shop):
     await shop.kit.advance(days=1)
     await shop.miss()
     assert await shop.words() == ["missed"]
-    await shop.kit.schedules.run("morning", due="2026-01-07")  # another day mends nothing
+    await shop.kit.schedules.run(
+        "morning", due="2026-01-07", again=True
+    )  # another day mends nothing
     await shop.kit.run()
     assert await shop.words() == ["missed"]
     await shop.kit.schedules.run("morning", due=shop.offers["Send now"].body["due"])

@@ -146,6 +146,17 @@ def test_a_number_of_any_library_is_a_number_where_nothing_is_annotated(
     assert (found, type(found)) == (plain, type(plain))
 
 
+@pytest.mark.parametrize("value", [Decimal(10), {"due": date(2027, 1, 1)}, {1}])
+def test_a_value_that_would_change_needs_an_annotation(value: Any) -> None:
+    def function(x): ...
+
+    def accepting(x: Any): ...
+
+    with pytest.raises(BadArguments, match="annotate the parameter 'x'"):
+        called(function, value)
+    called(accepting, value)
+
+
 def test_arguments_are_named_defaults_left_out_and_kinds_kept() -> None:
     def function(a: int, /, b: int, *, c: int = 3, **rest: int) -> tuple[Any, ...]:
         return a, b, c, rest

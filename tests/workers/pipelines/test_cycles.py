@@ -82,7 +82,7 @@ def live(kit, days=1):
 def test_the_runs_of_a_backfill_take_turns_whatever_their_times(kit, options, stage):
     release(**options)
     live(kit)
-    app.schedules.start_backfill("cycle", DAY, stage=stage)
+    app.schedules.start_backfill("cycle", DAY, stage=stage, again=not stage)
     for count in range(1, 5):
         kit.advance(hours=4, minutes=1)
         assert ran == ["model 00", "model 06", "model 12", "model 18"][:count]
@@ -155,7 +155,7 @@ def test_a_run_of_a_backfill_times_out_from_its_turn_on(kit, limit):
     live(kit)
     release(gate=AllOf((PREVIOUS, Signal("data"))), **limit)
     app.schedules.signal("cycle", "data", due=f"{DAY}T00:00")
-    app.schedules.start_backfill("cycle", DAY)
+    app.schedules.start_backfill("cycle", DAY, again=True)
     kit.advance(hours=8, minutes=59)
     assert states() == ["done", "waiting", "waiting", "waiting"]
     kit.advance(minutes=2)
@@ -215,7 +215,7 @@ async def stalled() -> list[str]:
 def test_a_long_backfill_is_stalled_only_once_and_by_its_failed_run(kit):
     release(gate=PREVIOUS)
     live(kit, days=3)
-    app.schedules.start_backfill("cycle", DAY)
+    app.schedules.start_backfill("cycle", DAY, again=True)
     kit.advance(hours=25)
     assert stalled.enqueue().result() == []
     broken.add("model 18")
@@ -228,7 +228,7 @@ def test_the_current_run_does_not_time_out_behind_a_backfill(kit):
     release(gate=PREVIOUS, gate_timeout="5h")
     kit.advance(days=1)
     ran.clear()
-    app.schedules.start_backfill("cycle", DAY)
+    app.schedules.start_backfill("cycle", DAY, again=True)
     kit.advance(hours=25)
     assert ran == ["model 00", "model 06", "model 12", "model 18", "model 00", "model 06"]
     assert not app.schedules.intervals("cycle", holes=True)
