@@ -6,6 +6,7 @@ import typing
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from datetime import date, datetime
+from enum import Enum
 from types import MappingProxyType
 from typing import Any
 
@@ -431,11 +432,13 @@ class Signature:
     def _check_unchanged(self, name: str, value: object, plain: object) -> None:
         """Refuse an argument without an annotation if the function would get another value.
 
-        A tuple that becomes a list only causes a warning. So does a call in a durable function,
-        whose waiting jobs must be able to replay it.
+        With `Any`, or for a tuple that becomes a list, there is only a warning. The same holds in a
+        durable function, whose waiting jobs must be able to replay the call.
         """
         is_changed = not _is_equal(plain, value)
-        if is_changed and body_here.get() is None:
+        is_number = isinstance(plain, int | float) and not isinstance(value, Enum)
+        is_unannotated = self._hints.is_missing(self._get_parameter_name(name))
+        if is_changed and is_unannotated and not is_number and body_here.get() is None:
             raise BadArguments(
                 f"{self._name}: argument {name!r} ({type(value).__name__}) would be converted to "
                 f"built-in types such as strings and lists; annotate the parameter {name!r} with "

@@ -69,6 +69,7 @@ class Hints:
         unchecked = getattr(function, "__no_type_check__", False)
         self._job = job
         self._written = {} if unchecked else _drop_missing_hints(annotations)
+        self._is_unchecked = unchecked
         self._globals: dict[str, Any] = getattr(innermost, "__globals__", {})
         if isinstance(function, type) and function.__module__ in sys.modules:
             self._globals = vars(sys.modules[function.__module__])
@@ -81,6 +82,10 @@ class Hints:
     def is_written(self, name: str) -> bool:
         """Return whether a parameter has an annotation other than Any."""
         return self._written.get(name, Any) is not Any
+
+    def is_missing(self, name: str) -> bool:
+        """Return whether a parameter of a checked function has no annotation at all."""
+        return not self._is_unchecked and name not in self._written
 
     def find(self, name: str) -> Any:
         """Return the hint, or Any if it is missing, cannot be resolved, or cannot be checked.

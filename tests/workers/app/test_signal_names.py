@@ -7,6 +7,8 @@ import pytest
 from coord.testing.local import in_loop
 from coord.workers import App, AsyncKit, Flow, Kit, Unique
 
+pytestmark = pytest.mark.filterwarnings("error")
+
 
 def order(flow: Flow, number: int) -> int:
     return flow.wait("paid", int) + flow.wait("returned", int)

@@ -124,7 +124,7 @@ async def test_a_missed_run_is_a_problem_until_it_is_caught_up(shop):
     await shop.kit.schedules.run("morning", due=shop.offers["Send now"].body["due"])
     await shop.kit.run()
     assert (await shop.words(), len(shop.sent)) == ([], 3)
-    await shop.kit.schedules.run("morning", due="2026-01-07")
+    await shop.kit.schedules.run("morning", due="2026-01-07", again=True)
     await shop.kit.run()
     await shop.kit.schedules.pause("morning")
     await shop.kit.advance(days=2)

@@ -7,7 +7,7 @@ import logging
 import math
 import os
 from collections.abc import Callable
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime
 from decimal import Decimal
 from fractions import Fraction
 from numbers import Real
@@ -237,7 +237,7 @@ def test_a_context_may_be_left_out_in_a_call_and_is_no_later_parameter() -> None
 def test_an_argument_whose_type_is_converted_warns_once(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    def function(when, pair, words, at: datetime) -> None: ...
+    def function(when: Any, pair, words, at: datetime) -> None: ...
 
     signature = Signature("f", function)
     now = datetime(2026, 1, 2, tzinfo=UTC)
