@@ -233,8 +233,8 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         return Call(name, stored, options, Any, fits, self.app.codecs)
 
     def check_arguments(self, task: Any, args: Any, kwargs: Any) -> None:
-        """With `strict`, raise BadArguments for a call that a worker would certainly refuse."""
-        if self.app.strict and (why := misfit(task, args, kwargs, below_decorators=False)):
+        """Raise BadArguments for a call that a worker would certainly refuse."""
+        if why := misfit(task, args, kwargs, below_decorators=False):
             raise BadArguments(f"{task.module_path}: {why}")
 
     def _checked_call(self, task: Any, args: Any, kwargs: Any) -> Call[Any]:

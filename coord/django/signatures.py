@@ -4,9 +4,9 @@
 were passed. Stages, schedules, sheets and forms store them by name, as for any job. A task without
 a name for each argument, such as one with `*args`, has only the packed form.
 
-If you enqueue a task with arguments that do not match its signature in your own release, the task
-fails in the worker with `TypeError`. With the `"strict"` option, `enqueue` raises `BadArguments`
-instead. It cannot make this check if a decorator of the task accepts arbitrary arguments.
+If you enqueue a task with arguments that do not match its signature in your own release, `enqueue`
+raises `BadArguments`. It cannot make this check if a decorator of the task accepts arbitrary
+arguments; the task then fails in the worker with `TypeError`.
 """
 
 import inspect

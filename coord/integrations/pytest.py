@@ -7,7 +7,6 @@ import logging
 import sys
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext
-from functools import cached_property
 from importlib.machinery import ModuleSpec, PathFinder
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, cast
@@ -126,12 +125,7 @@ class _Guard:
     """
 
     _has_refused = False
-
-    @cached_property
-    def _scratch(self) -> "LocalCluster":
-        from coord.testing.local import LocalCluster
-
-        return LocalCluster()
+    _scratch: "LocalCluster | None" = None
 
     @contextmanager
     def reaching(self, store: Any) -> Iterator[None]:
@@ -142,6 +136,9 @@ class _Guard:
 
     async def scratch(self, connections: "Connections") -> "JobStore":
         """Return a store in memory."""
+        from coord.testing.local import LocalCluster
+
+        self._scratch = self._scratch or LocalCluster()
         return connections.store_on(self._scratch.client())
 
     async def _refuse(self, _: "Connections") -> None:

@@ -152,7 +152,6 @@ def test_loader():
 """
 
 
-@pytest.mark.real_start
 def test_pytest_does_not_compile_coord_again_or_import_what_a_suite_does_not_use(start, tmp_path):
     (tmp_path / "test_shop.py").write_text(LOADERS)
     command = "-m", "pytest", "-q", "-p", "coord.integrations.pytest"

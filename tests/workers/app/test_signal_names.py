@@ -1,4 +1,4 @@
-"""A strict application reports a misspelt signal, in the line that sends it."""
+"""An application reports a misspelt signal, in the line that sends it."""
 
 from collections.abc import Callable
 

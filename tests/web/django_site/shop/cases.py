@@ -201,8 +201,12 @@ class Results(InKit, SimpleTestCase):
                 assert error.exception_class is tasks.OutOfStock
 
     def test_a_call_that_fits_no_release_fails(self):
+        with self.assertRaises(BadArguments):
+            tasks.echo_async.enqueue(1, 2, 3, tenant="a")
         for task in (tasks.echo_async, tasks.for_tenant):
-            (error,) = self.ended(task.enqueue(1, 2, 3, tenant="a")).errors
+            with mock.patch("coord.django.backend.Backend.check_arguments"):  # as another release
+                result = task.enqueue(1, 2, 3, tenant="a")
+            (error,) = self.ended(result).errors
             assert error.exception_class is TypeError
             assert error.traceback.startswith(f"bad arguments: {task.module_path}: ")
 
