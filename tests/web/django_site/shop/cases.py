@@ -289,7 +289,9 @@ class Settings(SimpleTestCase):
 
         with with_options(defaults={"unique": Unique()}):
             assert key(tasks.fail, 1) == key(tasks.fail, how=1) != key(tasks.fail, how=2)
-            assert key(tasks.own_id, 1) == key(tasks.own_id, text=1) != key(tasks.own_id, other=1)
+            assert key(tasks.own_id, 1) == key(tasks.own_id, text=1) != key(tasks.own_id, text=2)
+            with self.assertRaises(BadArguments):
+                key(tasks.own_id, other=1)
 
     def test_a_partition_is_declared_and_filled_in(self):
         with with_options(defaults={"partition": "{kwargs[how]}/web", "latest_wins": False}):
