@@ -203,7 +203,6 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
         progress_timeouts_ms: the `progress_timeout` of each function that has one.
         uses_index: whether the import or a hook has called `process_index`.
         unmatched_names: warnings about declarations that seem to apply to nothing.
-        temporary_folders: the path of each `TemporaryDirectory` of the import and the hooks.
     """
 
     functions: dict[str, str]
@@ -228,7 +227,6 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
     progress_timeouts_ms: dict[str, int] = {}
     uses_index: bool = False
     unmatched_names: tuple[str, ...] = ()
-    temporary_folders: tuple[bytes, ...] = ()
 
 
 class NotLoaded(msgspec.Struct, frozen=True, array_like=True, tag=18):
@@ -236,11 +234,9 @@ class NotLoaded(msgspec.Struct, frozen=True, array_like=True, tag=18):
 
     Attributes:
         why: the reason, in one line.
-        is_import_error: whether the import itself has raised an exception, and not a hook.
     """
 
     why: str
-    is_import_error: bool = False
 
 
 class Started(msgspec.Struct, frozen=True, array_like=True, tag=40):
@@ -331,7 +327,6 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
         reported_by: see `Running.reported_by`.
         got_term: whether its process got TERM meanwhile, as its programs then probably did.
         is_requested: whether the job has raised `Retry`.
-        uses_index: whether the process has called `process_index` by now.
         is_bug: whether the error indicates a bug, so that waiting does not help.
         error_class: the path of the exception's class, if its function reports that.
         is_deliberate: whether the application has failed on purpose; see `flows.replay.failures`.
@@ -353,7 +348,6 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
     reported_by: frozenset[str] = frozenset()
     got_term: bool = False
     is_requested: bool = False
-    uses_index: bool = False
     is_bug: bool = False
     is_deliberate: bool = False
     error_class: str = ""
@@ -370,8 +364,6 @@ class Snoozed(msgspec.Struct, frozen=True, array_like=True, tag=15):
     progress: tuple[int, int, str] | None = None
     pause: str = ""
     """The limit that admits no job meanwhile."""
-    uses_index: bool = False
-    """As in `Failed`; a durable function snoozes until the retry of a failed step."""
 
 
 class Stopped(msgspec.Struct, frozen=True, array_like=True, tag=19):

@@ -17,6 +17,7 @@ PAIRS = [
     for owner in (App, JobType, Outbox, Pending)
     for name in dir(owner)
     if hasattr(owner, f"{name}_async") and name not in ("applying", "create_table")
+    if not name.startswith("_")
 ]
 
 

@@ -42,7 +42,7 @@ from coord.workers.child.crash_stacks import show_crash_stacks
 from coord.workers.child.declarations import DeclarationWriter
 from coord.workers.child.exception_text import import_failure
 from coord.workers.child.fork_server import run_program, serve_forks
-from coord.workers.child.inheritance import Inheritance, list_temporary_folders
+from coord.workers.child.inheritance import Inheritance
 from coord.workers.child.job_functions import loaded
 from coord.workers.child.log_lines import JobLogHandler
 from coord.workers.child.process import (
@@ -114,16 +114,10 @@ def main(arguments: list[str]) -> None:
             _limit_memory(int(memory_limit[0]), app, channel)
         loaded_message = loaded(functions)
         gc.collect()
-        folders = list_temporary_folders() if loaded_message.has_process_hook else ()
         gc.freeze()  # imported modules stay, so the garbage collector need not scan them
         uses_index = process_index_was_read.is_set()
         channel.send(
-            msgspec.structs.replace(
-                loaded_message,
-                rss_bytes=rss_bytes(),
-                uses_index=uses_index,
-                temporary_folders=folders,
-            )
+            msgspec.structs.replace(loaded_message, rss_bytes=rss_bytes(), uses_index=uses_index)
         )
         config = channel.first()
         if isinstance(config, Configure):
@@ -196,7 +190,7 @@ def _load_app_or_exit(app: str, include: str, channel: Channel) -> App:
         loaded._prepare_for_worker()
         return loaded
     except Exception as error:  # noqa: BLE001 - importing user code may raise anything
-        _exit_not_loaded(channel, *import_failure(error), is_import_error=True)
+        _exit_not_loaded(channel, *import_failure(error))
 
 
 def _enter_process_hooks(hooks: Iterable[Hooks], loop: ReusedLoop, channel: Channel) -> ExitStack:
@@ -208,12 +202,10 @@ def _enter_process_hooks(hooks: Iterable[Hooks], loop: ReusedLoop, channel: Chan
         _exit_not_loaded(channel, f"its hook around_process failed: {reason}", trace)
 
 
-def _exit_not_loaded(
-    channel: Channel, reason: str, trace: str = "", *, is_import_error: bool = False
-) -> NoReturn:
+def _exit_not_loaded(channel: Channel, reason: str, trace: str = "") -> NoReturn:
     """Tell the worker why the application could not be loaded, and exit with NOT_LOADED."""
     sys.stderr.write(trace or f"{reason}\n")
-    channel.send(NotLoaded(sendable(reason), is_import_error))
+    channel.send(NotLoaded(sendable(reason)))
     sys.exit(NOT_LOADED)
 
 

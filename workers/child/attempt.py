@@ -52,7 +52,6 @@ from coord.workers.functions.context import (
     Skip,
     Snooze,
 )
-from coord.workers.functions.hooks import process_index_was_read
 from coord.workers.functions.runnable import is_coroutine as is_coroutine
 from coord.workers.jobs.calls.checks import TIME_MS_MAX
 from coord.workers.jobs.fleet.space_rules import SpaceRules
@@ -302,7 +301,6 @@ class Execution:
             is_misfit,
             is_lost,
             reported_by=frozenset(self.context.reported_by),
-            uses_index=process_index_was_read.is_set(),
             error_class=sendable(self.context.error_class),
         )
 
@@ -311,15 +309,7 @@ class Execution:
         self.tail.finish(SNOOZE_LOG_CHARS_MAX)
         log = self._finish_log()
         progress = self.context.last_report
-        return Snoozed(
-            self.run.run,
-            self._took_us(),
-            after_ms,
-            log,
-            self._rss_bytes(),
-            progress,
-            uses_index=process_index_was_read.is_set(),
-        )
+        return Snoozed(self.run.run, self._took_us(), after_ms, log, self._rss_bytes(), progress)
 
     def enable_log_paging(self, send: Send, head_bytes: int) -> None:
         """Enable paging, which sends the beginning and end of a log too long for the outcome."""

@@ -158,15 +158,6 @@ def _native_threads() -> Iterator[str]:
                 yield name
 
 
-def list_temporary_folders() -> tuple[bytes, ...]:
-    """Return the path of each `TemporaryDirectory` that this process will delete when it exits."""
-    return tuple(
-        os.fsencode(os.path.abspath(folder.name))
-        for folder in _find_instances("tempfile", "TemporaryDirectory")
-        if getattr(folder, "_delete", True) and folder._finalizer.alive
-    )
-
-
 def _find_instances(module: str, name: str) -> list[Any]:
     """Return all objects of a class, without importing its module."""
     wanted_class = getattr(sys.modules.get(module), name, None)
