@@ -135,7 +135,8 @@ class JobType(Generic[P, R]):
 
         - `queue`: the job's queue; by default "default".
         - `priority`: 0 to 9, where higher runs sooner; by default 4.
-        - `max_attempts`: the number of attempts; by default 5, which take about 15 seconds.
+        - `max_attempts`: the number of attempts. By default, a job is retried for six hours, or
+          gets five attempts if its error indicates a bug.
         - `retry_for`: keep retrying for this duration, instead of counting attempts.
         - `delay`, `at`: start after this duration, or at this `datetime` with a time zone.
         - `expires_after`: do not run the job if it has not started within this duration.
