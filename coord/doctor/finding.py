@@ -26,6 +26,8 @@ class Finding:
         problem: its kind, such as "dead", which identifies it in alerts and acknowledgements; "" if
             it cannot be acknowledged.
         extent: numbers that grow when the problem gets worse or happens again.
+        count: the number of jobs or runs that are waiting because of it; 0 for other problems.
+            Unlike `extent`, it may grow without ending an acknowledgement.
         acknowledged_by: who acknowledged the finding, which turns it into a note; "" if nobody did.
         cause: the subject of the finding that explains this one and is listed before it; "" for
             none.
@@ -46,6 +48,7 @@ class Finding:
     cause: str = ""
     scope: str = ""
     safe_text: str = ""
+    count: int = 0
 
     def named(self, problem: str, *extent: int) -> "Finding":
         """Return this finding with its kind and extent."""

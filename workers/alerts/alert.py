@@ -1,11 +1,13 @@
 """One problem or waiting approval, as it is stored and sent."""
 
 from collections.abc import Sequence
+from typing import Annotated
 
 import msgspec
 from msgspec.structs import replace
 
 from coord.workers.doctor.approvals import APPROVAL
+from coord.workers.jobs.fields.stored_fields import Since
 
 SEVERITIES = ("error", "warning", APPROVAL)
 EXAMPLES = 3  # how many similar things a message names
@@ -16,12 +18,12 @@ class Alert(msgspec.Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         severity: one of SEVERITIES. A cause is as severe as its worst effect.
-        about, problem, cause: as in `Finding`.
+        about, problem, cause, count: as in `Finding`.
         extent: the numbers of its findings and of their effects, then the first finding's extent.
             An approval has only the extent of its finding.
         text: what is wrong and what to do next, without user data.
         is_acknowledged: whether somebody has marked the problem as known.
-        errors: the hashes of its kinds of errors; empty if they are unknown.
+        kinds: the hashes of its kinds of errors; empty if they are unknown.
         series: the same for all runs of a pipeline that have failed in the same stages; else "".
         expires_unix_ms: when the first of its runs may be deleted without a repair; 0 for never.
     """
@@ -33,9 +35,10 @@ class Alert(msgspec.Struct, frozen=True, omit_defaults=True):
     extent: tuple[int, ...] = ()
     cause: str = ""
     is_acknowledged: bool = False
-    errors: tuple[str, ...] = ()
+    kinds: Annotated[tuple[str, ...], Since(8)] = ()
     series: str = ""
     expires_unix_ms: int = 0
+    count: Annotated[int, Since(8)] = 0
 
     @property
     def has_effects(self) -> bool:
@@ -46,6 +49,10 @@ class Alert(msgspec.Struct, frozen=True, omit_defaults=True):
     def own_extent(self) -> tuple[int, ...]:
         """The extent without the number of effects."""
         return self.extent[:1] + self.extent[2:]
+
+    def adds_kinds_to(self, known: "Alert") -> bool:
+        """Tell whether it has a kind of error that an earlier state is known to lack."""
+        return bool(known.kinds) and not set(self.kinds).issubset(known.kinds)
 
     def with_effects(self, subjects: Sequence[str], *, has_error: bool) -> "Alert":
         """Return the alert as the cause of some effects, given by their subjects."""

@@ -2,6 +2,9 @@
 
 There is no queue of messages. A record stays due until a message about it has been delivered, so
 a receiver that was down gets one message with everything that it has missed.
+
+An open alert is sent again if it has a new kind of error or a higher severity. It is also sent
+again if it affects more work than in its last message, after a pause that doubles each time.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -11,15 +14,10 @@ from attrs import frozen
 from msgspec.structs import replace
 
 from coord.workers.alerts.alert import SEVERITIES, Alert
-from coord.workers.alerts.records import Record, Trouble, Updates
+from coord.workers.alerts.records import FIRST_PAUSE_MS, Record, Updates
 from coord.workers.doctor.acknowledgements import is_within, problem_name
 from coord.workers.doctor.approvals import APPROVAL
-from coord.workers.doctor.backlog import HOUR_MS
 from coord.workers.jobs.job import DAY_MS
-
-SURGE_FACTOR = 10  # growth by this factor does not wait for the daily reminder
-TROUBLES_AT_ONCE = 3  # after that many messages about one alert's trouble, one an hour is sent
-NEXT_RUN_MS = DAY_MS // 2  # the next failure of a nightly pipeline does not wait either
 
 
 class Status(StrEnum):
@@ -35,17 +33,13 @@ class Status(StrEnum):
 
 @frozen
 class Change:
-    """One item of a message. If it `can_wait`, it is sent with the daily reminder.
-
-    `trouble` says what else has happened to an open alert: a new kind of error, or more failures
-    after a repair.
-    """
+    """One item of a message. If it `can_wait`, it is sent with the daily reminder."""
 
     name: str
     status: Status
     alert: Alert
     can_wait: bool = False
-    trouble: Trouble = ""
+    has_new_kind: bool = False
 
 
 def find_changes(
@@ -75,19 +69,22 @@ def find_open_alerts(records: Mapping[str, Record], alerts: Mapping[str, Alert])
 
 
 def mark_sent(
-    records: Mapping[str, Record], changes: Sequence[Change], now_unix_ms: int
+    records: Mapping[str, Record],
+    alerts: Mapping[str, Alert],
+    changes: Sequence[Change],
+    now_unix_ms: int,
 ) -> Updates:
     """Return the updates for a message that has been delivered."""
     subjects = {change.alert.about for change in changes if change.alert.has_effects}
-    updates: Updates = {
-        name: replace(record, sent_unix_ms=now_unix_ms)
-        for name, record in records.items()
-        if record.alert.cause in subjects
-    }
+    updates: Updates = {}
+    for name, record in records.items():
+        if record.alert.cause in subjects:  # the message has covered this effect and its errors
+            known = replace(record.alert, kinds=alerts.get(name, record.alert).kinds)
+            updates[name] = replace(record, alert=known, sent_unix_ms=now_unix_ms)
     for change in changes:
         record = records[change.name]
         if change.status is Status.ACKNOWLEDGED:
-            updates[change.name] = replace(record, is_silenced=True)
+            updates[change.name] = replace(record, is_silenced=True, pause_ms=FIRST_PAUSE_MS)
         elif change.status in (Status.RESOLVED, Status.MISSED):
             updates[change.name] = None
         else:
@@ -97,21 +94,14 @@ def mark_sent(
 
 def _as_sent(record: Record, change: Change, now_unix_ms: int) -> Record:
     """Return the record of an open alert that has just been sent."""
-    throttle_unix_ms = record.throttle_unix_ms
-    if change.trouble:
-        # Each such message moves the throttle an hour ahead, which allows a burst of
-        # TROUBLES_AT_ONCE messages and then one an hour.
-        ahead_ms = max(0, throttle_unix_ms - now_unix_ms) + HOUR_MS
-        throttle_unix_ms = now_unix_ms + min(ahead_ms, TROUBLES_AT_ONCE * HOUR_MS)
-    is_new = change.status is Status.NEW  # a pager closes no incident then
-    return Record(
-        change.alert,
-        sent_unix_ms=now_unix_ms,
-        has_ended=record.has_ended,
-        incidents=record.incidents if is_new else record.incidents[:1],
-        is_repaired=record.is_repaired and not is_new,
-        throttle_unix_ms=throttle_unix_ms,
-    )
+    sent = Record(change.alert, now_unix_ms, record.has_ended, incidents=record.incidents[:1])
+    if change.status is Status.NEW:  # a pager closes no incident then
+        return replace(sent, incidents=record.incidents)
+    if change.status is Status.REMINDER:
+        pause_unix_ms = record.pause_unix_ms or record.sent_unix_ms
+        return replace(sent, pause_ms=record.pause_ms, pause_unix_ms=pause_unix_ms)
+    factor = 1 if change.has_new_kind else 2
+    return replace(sent, pause_ms=min(factor * record.pause_ms, DAY_MS))
 
 
 def _iter_changes(
@@ -143,20 +133,15 @@ def _iter_changes(
 def _compare_with_sent(name: str, record: Record, alert: Alert, now_unix_ms: int) -> Change:
     """Return how an open alert differs from the one that was last sent."""
     sent = record.alert
-    has_grown = not is_within(alert.extent, sent.extent)
+    has_grown = not is_within(alert.extent, sent.extent) or alert.count > sent.count
     if has_grown and alert.severity == APPROVAL:
         return Change(name, Status.NEW, alert)
-    has_surged = any(
-        now > before and now >= SURGE_FACTOR * before
-        for now, before in zip(alert.own_extent, sent.own_extent, strict=False)
-    )
-    is_throttled = record.throttle_unix_ms - now_unix_ms > (TROUBLES_AT_ONCE - 1) * HOUR_MS
-    is_urgent = (
-        has_surged
+    has_paused = now_unix_ms - (record.pause_unix_ms or record.sent_unix_ms) >= record.pause_ms
+    is_due = (
+        (has_grown and has_paused)
+        or record.has_new_kind
         or SEVERITIES.index(alert.severity) < SEVERITIES.index(sent.severity)
-        or bool(record.trouble and not is_throttled)
-        or bool(alert.series and alert.extent[-1] - sent.extent[-1] >= NEXT_RUN_MS)
     )
-    status = Status.WORSE if is_urgent or has_grown or record.trouble else Status.REMINDER
-    can_wait = not (is_urgent or record.is_silenced)
-    return Change(name, status, alert, can_wait, record.trouble)
+    status = Status.WORSE if is_due or has_grown else Status.REMINDER
+    can_wait = not (is_due or record.is_silenced)
+    return Change(name, status, alert, can_wait, record.has_new_kind or alert.adds_kinds_to(sent))

@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 
-from attrs import field, frozen
+from attrs import frozen
 from msgspec.structs import replace
 
 from coord.doctor.finding import Finding, Severity
@@ -11,7 +11,7 @@ from coord.errors import CoordError
 from coord.workers.alerts.alert import EXAMPLES, Alert
 from coord.workers.alerts.blind_spots import BlindSpots
 from coord.workers.alerts.dead_flows import combine_dead_flows, read_dead_flows
-from coord.workers.alerts.errors import Error, find_errors, hash_of, with_errors
+from coord.workers.alerts.errors import find_kinds, hash_of, limit_kinds
 from coord.workers.doctor.acknowledgements import problem_name
 from coord.workers.doctor.approvals import APPROVAL
 from coord.workers.doctor.backlog import SEE
@@ -39,14 +39,12 @@ class Check:
         intervals: the number of regular intervals since the previous check; more than 1 if checks
             are slow.
         blind_spots: what could not be observed although the store answered.
-        errors: the errors behind some of the alerts, by the same names.
     """
 
     alerts: Mapping[str, Alert]
     is_complete: bool = True
     intervals: int = 1
     blind_spots: BlindSpots | None = None
-    errors: Mapping[str, list[Error]] = field(factory=dict)
 
     @property
     def failed_checks(self) -> frozenset[str]:
@@ -80,7 +78,6 @@ async def run_check(store: JobStore, *, with_approvals: bool = True) -> Check:
     if facts.trouble:
         # The acknowledgements are unknown, so only problems that cannot have one are reported.
         all_findings = [finding for finding in all_findings if not finding.problem]
-    errors = find_errors(facts)
     series = {
         problem_name(f"pipeline {pipeline}", "failed"): hash_of(
             run.name, run.schedule, *sorted(run.causes)
@@ -88,11 +85,13 @@ async def run_check(store: JobStore, *, with_approvals: bool = True) -> Check:
         for pipeline, run in facts.runs.failed
     }
     alerts = combine_dead_flows(build_alerts(all_findings, approvals, series), dead_flows)
+    for name, kinds in find_kinds(facts).items():
+        if name in alerts:
+            alerts[name] = replace(alerts[name], kinds=limit_kinds(kinds))
     return Check(
-        with_errors(_with_expiry(alerts, facts.runs.failed), errors),
+        _with_expiry(alerts, facts.runs.failed),
         is_complete=not facts.trouble,
         blind_spots=BlindSpots(facts, all_findings),
-        errors=errors,
     )
 
 
@@ -185,4 +184,5 @@ def _merge(group: list[Finding]) -> Alert:
         extent=(len(group), 0, *first.extent),
         cause=first.cause if all(finding.cause for finding in group) else "",
         is_acknowledged=all(finding.acknowledged_by for finding in group),
+        count=sum(finding.count for finding in group),
     )

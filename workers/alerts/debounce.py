@@ -18,7 +18,6 @@ class Debouncer:
         self._checks = checks
         self._present = Counter[str]()
         self._absent = Counter[str]()
-        self._unexplained = Counter[str]()
         # An alert does not depend on the checks that were failing when it was last found.
         self._found_without: dict[str, frozenset[str]] = {}
 
@@ -46,27 +45,38 @@ class Debouncer:
                     self._absent[name] = 0
                 else:
                     self._absent[name] += check.intervals if self._absent[name] else 1
-        begun = self._confirm(
-            {name: self._present[name] for name in check.alerts if name not in active}
+        begun = _confirm(
+            {name: self._present[name] for name in check.alerts if name not in active}, self._checks
         )
-        ended = self._confirm({name: self._absent[name] for name in missing if name in active})
+        ended = _confirm(
+            {name: self._absent[name] for name in missing if name in active}, self._checks
+        )
         for name in missing:
             if name in ended or self._absent[name] >= self._checks:
                 del self._present[name]
                 self._found_without.pop(name, None)
         return begun, ended
 
-    def observe_unexplained(self, check: Check, names: Set[str]) -> set[str]:
-        """Return those effects without a cause that enough checks in a row have shown."""
-        counts = self._unexplained
-        self._unexplained = Counter(
-            {name: counts[name] + (check.intervals if counts[name] else 1) for name in names}
-        )
-        return self._confirm(self._unexplained)
 
-    def _confirm(self, counts: Mapping[str, int]) -> set[str]:
-        """Return the names whose count is at most one short, once any count is sufficient."""
-        if max(counts.values(), default=0) < self._checks:
-            return set()
-        # An incident can begin during a check. Its alerts still belong in one message.
-        return {name for name, count in counts.items() if count >= max(1, self._checks - 1)}
+class Streaks:
+    """Confirms a condition of alerts once enough checks in a row have shown it."""
+
+    def __init__(self, checks: int) -> None:
+        self._checks = checks
+        self._counts: dict[str, int] = {}
+
+    def observe(self, check: Check, names: Set[str]) -> set[str]:
+        """Return the confirmed names among those that meet the condition in a check."""
+        counts = self._counts
+        self._counts = {
+            name: counts[name] + check.intervals if name in counts else 1 for name in names
+        }
+        return _confirm(self._counts, self._checks)
+
+
+def _confirm(counts: Mapping[str, int], checks: int) -> set[str]:
+    """Return the names whose count is at most one short, once any count is sufficient."""
+    if max(counts.values(), default=0) < checks:
+        return set()
+    # An incident can begin during a check. Its alerts still belong in one message.
+    return {name for name, count in counts.items() if count >= max(1, checks - 1)}

@@ -26,10 +26,6 @@ _HEADINGS = {
     Status.MISSED: "resolved before it could be sent",
     Status.ACKNOWLEDGED: "acknowledged",
 }
-_TROUBLES = {
-    "new_error": "with a new kind of error",
-    "after_repair": "again after a repair or an acknowledgement",
-}
 _PAGES = {
     "queue": "/queues/{}",
     "schedule": "/schedules/{}",
@@ -102,7 +98,7 @@ class Origin:
 
 def compose(changes: Sequence[Change], open_alerts: Sequence[Alert], origin: Origin) -> Message:
     """Return the message for some changes."""
-    changes = by_urgency([_explain_trouble(change) for change in changes])
+    changes = by_urgency([_mention_new_kind(change) for change in changes])
     counts = Counter(change.status for change in changes)
     summary = ", ".join(f"{count} {_HEADINGS[status]}" for status, count in counts.items())
     subject = changes[0].alert.about + (", ..." if len(changes) > 1 else "")
@@ -117,11 +113,10 @@ def compose(changes: Sequence[Change], open_alerts: Sequence[Alert], origin: Ori
     )
 
 
-def _explain_trouble(change: Change) -> Change:
-    """Return a change whose text says why the open alert counts as a new problem, if it does."""
-    if not change.trouble:
+def _mention_new_kind(change: Change) -> Change:
+    if not change.has_new_kind:
         return change
-    text = f"{change.alert.text} ({_TROUBLES[change.trouble]})"
+    text = f"{change.alert.text} (with a new kind of error)"
     return evolve(change, alert=replace(change.alert, text=text))
 
 

@@ -13,7 +13,7 @@ from attrs import evolve, field, frozen
 from coord.errors import CoordError
 from coord.workers.alerts.changes import Change, find_changes, find_open_alerts, mark_sent
 from coord.workers.alerts.check import Check, run_check
-from coord.workers.alerts.debounce import Debouncer
+from coord.workers.alerts.debounce import Debouncer, Streaks
 from coord.workers.alerts.election import SenderElection
 from coord.workers.alerts.ledger import Ledger
 from coord.workers.alerts.message import Origin
@@ -21,7 +21,7 @@ from coord.workers.alerts.receivers.base import Receiver
 from coord.workers.alerts.records import Updates
 from coord.workers.alerts.sender import Sender
 from coord.workers.alerts.series import combine_series
-from coord.workers.alerts.tracking import find_unexplained, follow, track
+from coord.workers.alerts.tracking import find_new_kinds, find_unexplained, follow, track
 from coord.workers.events.webhook import Webhook
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
@@ -108,7 +108,10 @@ class _Channel:
         self.election = SenderElection(places, receiver.id)
         self._ledger = Ledger(places, receiver.id, settings.state_dir)
         self._sender = Sender(receiver, settings.origin)
-        self._debouncer = Debouncer(1 + math.ceil(settings.delay_ms / settings.interval_ms))
+        checks = 1 + math.ceil(settings.delay_ms / settings.interval_ms)
+        self._debouncer = Debouncer(checks)
+        self._unexplained = Streaks(checks)
+        self._new_kinds = Streaks(checks)
         self._has_failed = False
 
     async def notify(self, store: JobStore, check: Check) -> bool:
@@ -124,14 +127,17 @@ class _Channel:
         acknowledged = {alert.about for alert in check.alerts.values() if alert.is_acknowledged}
         check = evolve(check, alerts=combine_series(check, known))
         begun, ended = self._debouncer.observe(check, active)
-        unexplained = self._debouncer.observe_unexplained(
+        unexplained = self._unexplained.observe(
             check, find_unexplained(records, check.alerts, acknowledged, now_unix_ms)
         )
+        new_kinds = self._new_kinds.observe(check, find_new_kinds(records, check.alerts))
         if may_send:
             self._ledger.update(track(records, check.alerts, begun, ended))
             absent = self._debouncer.absent
             self._ledger.update(
-                follow(self._ledger.records, check.alerts, absent, unexplained, now_unix_ms)
+                follow(
+                    self._ledger.records, check.alerts, absent, unexplained, new_kinds, now_unix_ms
+                )
             )
         changes = find_changes(self._ledger.records, check.alerts, now_unix_ms)
         if may_send:
@@ -163,7 +169,8 @@ class _Channel:
         open_alerts = find_open_alerts(records, check.alerts)
         try:
             async for sent in self._sender.send(changes, open_alerts, records):
-                await self._record(store, check, mark_sent(self._ledger.records, sent, now_unix_ms))
+                updates = mark_sent(self._ledger.records, check.alerts, sent, now_unix_ms)
+                await self._record(store, check, updates)
         except ConnectionError as error:
             log.warning("cannot send a message; will try again", error=str(error))
             await self.election.resign()  # another machine may be able to reach the receiver

@@ -1,13 +1,14 @@
 """The stored record of what one receiver knows about one alert."""
 
-from typing import Literal
+from typing import Annotated
 
 import msgspec
 
 from coord.workers.alerts.alert import Alert
+from coord.workers.doctor.backlog import HOUR_MS
+from coord.workers.jobs.fields.stored_fields import Since
 
-Trouble = Literal["", "new_error", "after_repair"]
-"""Why an open alert is sent again: it has a new error, or has grown again after a repair."""
+FIRST_PAUSE_MS = HOUR_MS
 
 
 class Record(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -16,18 +17,18 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
     An alert that another alert explains is an *effect* of that *cause*, and is sent with it.
 
     Attributes:
-        alert: the alert as it was last sent, or as it began if it was never sent. For an effect
-            that was never sent alone, its state when its cause last explained it.
+        alert: the alert as it was last sent, or as it began if it was never sent. A repair lowers
+            its extent and kinds. For an effect that was never sent alone, its state when its cause
+            last explained it.
         sent_unix_ms: when it was last sent, alone or as an effect of its cause; 0 for never.
         has_ended: whether the problem is over. The record stays until the receiver knows that.
         is_silenced: whether the alert was acknowledged after it was last sent.
         incidents: the names of its incidents in a pager, the current one first; none if the URL's
             key names the only one. The next message closes the others.
-        seen_extent, seen_errors: the problem's size and errors at the latest check; empty if they
-            equal those in `alert`.
-        is_repaired: whether the problem has shrunk, and has not grown since.
-        trouble: why the open alert counts as a new problem, until that is sent; "" if it does not.
-        throttle_unix_ms: each message about `trouble` moves this time an hour into the future.
+        seen_extent: the amount of lost work at the latest check; empty if it is that of `alert`.
+        has_new_kind: whether a new kind of error has lasted for the delay, and was not sent yet.
+        pause_ms: how long growth waits after the start of the pause.
+        pause_unix_ms: when the pause started, if a reminder has moved `sent_unix_ms` since; else 0.
     """
 
     alert: Alert
@@ -36,10 +37,9 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
     is_silenced: bool = False
     incidents: tuple[str, ...] = ()
     seen_extent: tuple[int, ...] = ()
-    seen_errors: tuple[str, ...] = ()
-    is_repaired: bool = False
-    trouble: Trouble = ""
-    throttle_unix_ms: int = 0
+    has_new_kind: Annotated[bool, Since(8)] = False
+    pause_ms: Annotated[int, Since(8)] = FIRST_PAUSE_MS
+    pause_unix_ms: Annotated[int, Since(8)] = 0
 
 
 Updates = dict[str, Record | None]

@@ -34,19 +34,19 @@ class Sender:
     def name_incidents(self, records: Mapping[str, Record], changes: Sequence[Change]) -> Updates:
         """Return the updates that name the incidents of a pager, before they are opened.
 
-        Trouble in an open alert gets another incident, because an open one pages nobody again.
+        An alert that has become worse gets another incident, because an open one pages nobody.
         """
         if not isinstance(self._receiver, Pager):
             return {}
         prefix = self._receiver.prefix_of_url
-        troubled = {change.name for change in changes if change.trouble}
+        worse = {change.name for change in changes if change.status is Status.WORSE}
         updates: Updates = {}
         for name, record in records.items():
             earlier = record.incidents or ((prefix,) if prefix else ())
             suffix = f"-{record.sent_unix_ms:x}"  # the same for each attempt to send
             if not earlier:
                 updates[name] = replace(record, incidents=(secrets.token_hex(8),))
-            elif name in troubled and not earlier[0].endswith(suffix):
+            elif name in worse and not earlier[0].endswith(suffix):
                 incident = (prefix or secrets.token_hex(8)) + suffix
                 updates[name] = replace(record, incidents=(incident, *earlier))
         return updates

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from coord.workers.alerts.alert import SEVERITIES, Alert
 from coord.workers.alerts.check import Check
-from coord.workers.alerts.errors import select_kinds
+from coord.workers.alerts.errors import limit_kinds
 from coord.workers.doctor.backlog import FIX
 
 
@@ -74,5 +74,5 @@ def _combine(check: Check, names: Sequence[str]) -> Alert:
         text=text,
         extent=(len(runs), 0, retries, failed_unix_ms),
         expires_unix_ms=min(filter(None, (run.expires_unix_ms for run in runs)), default=0),
-        errors=select_kinds(error for name in names for error in check.errors[name]),
+        kinds=limit_kinds(kind for run in runs for kind in run.kinds),
     )

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Set
 from msgspec.structs import replace
 
 from coord.workers.alerts.alert import Alert
-from coord.workers.alerts.records import Record, Trouble, Updates
+from coord.workers.alerts.records import FIRST_PAUSE_MS, Record, Updates
 from coord.workers.doctor.acknowledgements import is_within
 from coord.workers.doctor.problems import EVENTS
 from coord.workers.jobs.job import DAY_MS
@@ -21,7 +21,7 @@ def track(
     for name in ended:
         record = records[name]
         is_muted = record.alert.is_acknowledged or record.alert.cause
-        updates[name] = None if is_muted else replace(record, has_ended=True, is_repaired=True)
+        updates[name] = None if is_muted else replace(record, has_ended=True)
     return updates
 
 
@@ -35,7 +35,7 @@ def find_unexplained(
     """
 
     def is_covered(record: Record, alert: Alert) -> bool:
-        is_known = now - record.sent_unix_ms < DAY_MS and not record.trouble
+        is_known = now - record.sent_unix_ms < DAY_MS and not record.has_new_kind
         is_known = is_known and is_within(alert.own_extent, record.alert.own_extent)
         return alert.is_acknowledged or (is_known and record.alert.cause in acknowledged)
 
@@ -47,11 +47,18 @@ def find_unexplained(
     }
 
 
+def find_new_kinds(records: Mapping[str, Record], alerts: Mapping[str, Alert]) -> set[str]:
+    """Return the alerts that have a kind of error that their records lack."""
+    names = records.keys() & alerts.keys()
+    return {name for name in names if alerts[name].adds_kinds_to(records[name].alert)}
+
+
 def follow(
     records: Mapping[str, Record],
     alerts: Mapping[str, Alert],
     absent: Set[str],
     unexplained: Set[str],
+    new_kinds: Set[str],
     now_unix_ms: int,
 ) -> Updates:
     """Return the updates for the open alerts that a check shows to have changed.
@@ -60,6 +67,7 @@ def follow(
         records, alerts: by name.
         absent: the alerts that are gone, but not yet for long enough to be resolved.
         unexplained: the effects that now count as new problems.
+        new_kinds: the alerts whose new kind of error has lasted for the delay.
         now_unix_ms: the time of the check.
     """
     followed = {}
@@ -69,52 +77,47 @@ def follow(
         if name in unexplained:
             followed[name] = Record(alerts[name], incidents=record.incidents)
         elif name in alerts:
-            followed[name] = _follow_alert(record, alerts[name], now_unix_ms)
+            followed[name] = _follow_alert(record, alerts[name], name in new_kinds, now_unix_ms)
         elif name in absent and record.alert.problem in EVENTS:
-            followed[name] = replace(record, is_repaired=True)
-    # An effect is not sent, so its cause reports its trouble.
+            followed[name] = replace(record, pause_ms=FIRST_PAUSE_MS)
+    # An effect is not sent, so its cause reports its new kind of error.
     causes = {alert.about: name for name, alert in alerts.items() if alert.has_effects}
     for name, record in followed.items():
         cause = causes.get(alerts[name].cause) if name in alerts else None
-        if record.trouble and cause in followed:
-            followed[cause] = replace(followed[cause], trouble=record.trouble)
-            followed[name] = replace(record, trouble="")
+        if record.has_new_kind and cause in followed:
+            followed[cause] = replace(followed[cause], has_new_kind=True)
+            followed[name] = replace(record, has_new_kind=False)
     return {name: record for name, record in followed.items() if record != records[name]}
 
 
-def _follow_alert(record: Record, alert: Alert, now_unix_ms: int) -> Record:
-    """Return the record of an open alert after one more check.
-
-    An extent is a tuple of numbers that measure a problem, such as a count of dead jobs. `trouble`
-    is set if the alert has a new kind of error, or has grown again after a repair.
-    """
+def _follow_alert(record: Record, alert: Alert, has_new_kind: bool, now_unix_ms: int) -> Record:
+    """Return the record of an open alert after one more check."""
+    known = record.alert
     extent = alert.own_extent
-    seen_extent = record.seen_extent or record.alert.own_extent
-    seen_errors = record.seen_errors or record.alert.errors
-    has_grown = not is_within(extent, seen_extent)
-    has_shrunk = not is_within(seen_extent, extent)
+    seen_extent = record.seen_extent or known.own_extent
     # Lost work shrinks only by a repair or when it expires. Other extents may vary by themselves.
     is_event = alert.problem in EVENTS and len(extent) == len(seen_extent)
-    has_expired = 0 < record.alert.expires_unix_ms <= now_unix_ms
-    is_repaired = is_event and (record.is_repaired or (has_shrunk and not has_expired))
-    # A repair can reveal errors that `select_kinds` has omitted so far.
-    may_be_new = seen_errors and (has_grown or not has_shrunk)
-    trouble: Trouble = record.trouble
-    if alert.is_acknowledged:
-        trouble = ""
-    elif may_be_new and not set(alert.errors).issubset(seen_errors):
-        trouble = "new_error"
-    elif is_repaired and has_grown:
-        trouble = trouble or "after_repair"
-    is_effect = record.alert.cause and alert.cause
-    # The text is not updated, because it can change with every check.
-    known = replace(alert, text=record.alert.text) if is_effect else record.alert
-    errors = alert.errors or seen_errors
+    has_expired = 0 < known.expires_unix_ms <= now_unix_ms
+    is_repaired = is_event and not has_expired and not is_within(seen_extent, extent)
+    if is_repaired:  # what is lost from now on counts as growth
+        known = replace(known, extent=tuple(map(min, known.extent, alert.extent)))
+    # A kind that is gone is forgotten, so that it is new if it returns.
+    kinds = tuple(kind for kind in known.kinds if kind in alert.kinds) or known.kinds
+    if has_new_kind or alert.is_acknowledged or not known.kinds:
+        kinds = alert.kinds
+    if known.cause and alert.cause:
+        known = replace(alert, text=known.text)  # the text can change with every check
+    known = replace(
+        known,
+        kinds=kinds,
+        series=alert.series,
+        expires_unix_ms=alert.expires_unix_ms,
+        count=record.alert.count or alert.count,  # 0.11.0 stored no count
+    )
     return replace(
         record,
-        alert=replace(known, series=alert.series, expires_unix_ms=alert.expires_unix_ms),
+        alert=known,
         seen_extent=extent if is_event and extent != known.own_extent else (),
-        seen_errors=errors if errors != known.errors else (),
-        is_repaired=is_repaired and not has_grown,
-        trouble=trouble,
+        has_new_kind=(record.has_new_kind or has_new_kind) and not alert.is_acknowledged,
+        pause_ms=FIRST_PAUSE_MS if is_repaired else record.pause_ms,
     )

@@ -114,6 +114,7 @@ def stall_findings(backlogs: Iterable[Backlog], now_unix_ms: int) -> Iterator[Fi
                 extent=backlog.extent,
                 scope=backlog.scope,
                 safe_text=safe_text,
+                count=backlog.count,
             )
 
 

@@ -211,7 +211,7 @@ class Site:
         return tuple(members), ClusterFacts()
 
 
-def _open_long_session(open_session, *args, **options):
+def open_long_session(open_session, *args, **options):
     return open_session(ttl="30d")
 
 
@@ -222,7 +222,7 @@ async def open_site(copies=1, is_pager=False, key_of_url=""):
         async with site.kit:
             # Renewing the senders' short leases for days would take most of the time.
             client = site.kit.store.client
-            client.session = partial(_open_long_session, client.session)
+            client.session = partial(open_long_session, client.session)
             for _ in range(copies):
                 site.start_copy()
             try:

@@ -3,7 +3,11 @@
 The model knows only which faults it has caused, and what has arrived. Its rules:
 
     prompt     Each new problem is heard within the documented delay, while any copy can deliver.
-    once       Nothing else is heard, except what the manual lists. A problem has one incident.
+               So is each new kind of error. Kinds differ by class, not by the rest of their text.
+    growth     More failures are heard after a pause. It begins at an hour, at most doubles with
+               each message, and never exceeds a day. A repair begins the series again.
+    once       Nothing else is heard, except the daily reminder. Each message about growth doubles
+               the pause, so the first day has at most four. A problem has one incident.
     cause      An alert's cause is one that really explains it.
     heartbeat  No copy sends heartbeats while a problem cannot be delivered, and all do otherwise.
     resolved   A problem is resolved when it is over, and not before.
@@ -32,27 +36,28 @@ class Topic:
         due_unix_ms: from when a person must hear of it; None if nothing is new.
         credit: how many more times it may be heard.
         heard: when it was heard.
-        heard_count, heard_failure_unix_ms: the number of failures then, and the time of the last.
+        has_grown: whether it has failures that nobody has heard of.
+        news_unix_ms: when it was last heard, other than as a reminder.
+        pause_ms_min, pause_ms_max: how long after that its growth may, and must, be heard.
     """
 
     is_open: bool = False
     failures: list = Factory(list)
-    failure_unix_ms: int = 0
-    is_repaired: bool = False
     is_acknowledged: bool = False
     due_unix_ms: int | None = None
     credit: int = 0
     heard: list = Factory(list)
-    heard_count: int = 0
-    heard_failure_unix_ms: int = 0
+    has_grown: bool = False
+    news_unix_ms: int = 0
+    pause_ms_min: int = HOUR_MS
+    pause_ms_max: int = HOUR_MS
 
-    def is_new(self, error, count):
-        """Tell whether more failures are a new problem."""
-        if not self.failures or self.is_repaired or self.is_acknowledged:
-            return True
-        counts = Counter(known for _, known in self.failures)
-        ungrouped = sum(known.startswith("address") and n == 1 for known, n in counts.items())
-        return error not in counts and (count > 1 or error in ERRORS or ungrouped < 2)
+    def has_kind(self, error):
+        """Tell whether a failure has the class of an error. Its first word selects the class."""
+        return any(known.split()[0] == error.split()[0] for _, known in self.failures)
+
+    def begin_series(self):
+        self.pause_ms_min = self.pause_ms_max = HOUR_MS
 
 
 def topic_of(item):
@@ -84,38 +89,42 @@ class History:
             raise Violation(f"{rule}: {detail}, after {self.log}")
 
     def begin(self, name):
-        """Note a new problem. After three messages in three hours, the next may take an hour."""
+        """Note a new problem."""
         topic = self.topics[name]
-        now = self.site.now
-        is_limited = topic.is_open and sum(now - at <= 3 * HOUR_MS for at in topic.heard) >= 3
         # A person who has not heard that a problem was over need not hear that it is back.
-        is_known = not (topic.is_open or topic.failure_unix_ms) and name in self.open_alerts
+        is_known = not (topic.is_open or topic.is_acknowledged) and name in self.open_alerts
         if topic.due_unix_ms is None and not is_known:
-            topic.due_unix_ms = now + is_limited * HOUR_MS
+            topic.due_unix_ms = self.site.now
         topic.is_open = True
         topic.credit += 1
 
     def end(self, name):
-        self.topics[name].is_open = False
-        self.topics[name].due_unix_ms = None
+        topic = self.topics[name]
+        topic.is_open = topic.has_grown = False
+        topic.due_unix_ms = None
 
     def add_failures(self, name, ids, error):
         topic = self.topics[name]
         if name == "runs" and not topic.is_open:
             topic.credit += 1  # a missed deadline may turn the warning into an error
-        if topic.is_new(error, len(ids)):
+        if topic.is_acknowledged or not topic.has_kind(error):
             self.begin(name)
         topic.failures += [(each, error) for each in ids]
-        topic.failure_unix_ms = self.site.now
-        topic.is_repaired = topic.is_acknowledged = False
+        topic.has_grown = True
+        topic.is_acknowledged = False
 
     async def check(self, is_unchanged=False):
         for message in await self.site.check(is_unchanged):
             names = [topic_of(item) for item in message.items]
             last_heard = [self.topics[name].heard[-1] for name in names if self.topics[name].heard]
             is_reminder = self.site.now - min(last_heard, default=self.site.now) >= DAY_MS
+            if self.site.is_pager:  # its reminders reach nobody, but may bring growth with them
+                is_reminder = any(
+                    topic.heard and self.site.now - topic.heard[0] >= DAY_MS
+                    for topic in self.topics.values()
+                )
             for name, item in zip(names, message.items, strict=True):
-                self.hear(name, item, is_reminder and not self.site.is_pager)
+                self.hear(name, item, is_reminder)
         for alert in self.site.last_check.alerts.values():
             if alert.cause:
                 causes = self.find_causes(alert)
@@ -134,11 +143,19 @@ class History:
             return
         # The effects of acknowledged runs are reported when they grow, or after a day.
         is_effect = name in ("overdue", "failing", "dead") and self.has_acknowledged_runs
-        is_tenfold = len(topic.failures) >= 10 * topic.heard_count > 0
-        is_next_night = topic.failure_unix_ms - topic.heard_failure_unix_ms >= DAY_MS / 2 - HOUR_MS
-        is_update = item.status != "new" and not self.site.is_pager
-        is_update &= is_reminder or is_tenfold or (name == "runs" and is_next_night)
+        has_paused = self.site.now - topic.news_unix_ms >= topic.pause_ms_min
+        may_have_grown = topic.has_grown or name in ("runs", "power")  # these gain effects
+        is_growth = item.status == "worse" and may_have_grown and (has_paused or is_reminder)
+        is_update = is_growth or (item.status == "reminder" and is_reminder and not topic.has_grown)
         self.require(topic.credit or is_effect or is_update, "once", f"nothing is new in {item}")
+        if item.status == "new":
+            topic.begin_series()
+        elif item.status == "worse":
+            topic.pause_ms_max = min(2 * topic.pause_ms_max, DAY_MS)
+            if not topic.credit:
+                topic.pause_ms_min = min(2 * topic.pause_ms_min, DAY_MS)
+        if item.status != "reminder":
+            topic.news_unix_ms = self.site.now
         if name == "disk" and self.site.disk == "full":
             self.require("no disk space" in item.text, "prompt", f"{item} hides the full disk")
         if not is_update:
@@ -147,8 +164,7 @@ class History:
             topic.credit = 0
         topic.due_unix_ms = None
         topic.heard.append(self.site.now)
-        topic.heard_count = len(topic.failures)
-        topic.heard_failure_unix_ms = topic.failure_unix_ms
+        topic.has_grown = False
         self.unresolved[item.id] = name
 
     def find_causes(self, alert):
@@ -193,6 +209,9 @@ class History:
             self.require(not (unheard and pings), "heartbeat", f"{unheard} cannot be delivered")
             return
         self.require(not unheard, "prompt", f"nobody has heard of {unheard}")
+        for name, topic in self.topics.items():
+            is_due = topic.has_grown and started - topic.news_unix_ms >= topic.pause_ms_max
+            self.require(not is_due, "growth", f"nobody has heard that {name} has grown")
         self.require(pings == len(site.copies), "heartbeat", "one is missing")
         for name, count in Counter(self.open_alerts).items():
             self.require(count == 1, "once", f"{name} is open {count} times")
@@ -213,16 +232,9 @@ class History:
         """Fail jobs whose errors quote their input, which each occurs once or twice."""
         function = self.dice.choice(FUNCTIONS)
         count = count or self.dice.choice((1, 2))
-        known = len(self.site.messages)
         for _ in range(8):
             await self.fail_jobs(function, f"address {next(self.words)} is bad", count)
             await self.check()
-        heard = sum(
-            topic_of(item) == function
-            for message in self.site.messages[known:]
-            for item in message.items
-        )
-        self.require(heard <= 5, "once", f"{heard} messages in eight minutes")
 
     async def repair_jobs(self, function=None, keep=None):
         function = function or self.dice.choice(FUNCTIONS)
@@ -254,7 +266,8 @@ class History:
         keep = self.dice.randrange(len(topic.failures) or 1) if keep is None else keep
         repaired = self.dice.sample(topic.failures, len(topic.failures) - keep)
         topic.failures = [failure for failure in topic.failures if failure not in repaired]
-        topic.is_repaired = True
+        if repaired:
+            topic.begin_series()
         if not topic.failures:
             self.end(name)
         return [each for each, _ in repaired]
@@ -271,17 +284,22 @@ class History:
 
     async def acknowledge(self):
         """People acknowledge only what they have heard."""
-        if not self.can_deliver or any(topic.due_unix_ms for topic in self.topics.values()):
+        if not self.can_deliver or any(
+            topic.due_unix_ms or topic.has_grown for topic in self.topics.values()
+        ):
             return
         if self.dice.random() < 0.5:
             await self.site.acknowledge("queue mail")
             for function in FUNCTIONS:
-                self.topics[function].is_acknowledged = True
+                self.topics[function].is_acknowledged = bool(self.topics[function].failures)
+                self.topics[function].begin_series()
         elif (runs := self.topics["runs"]).failures:
             await self.site.acknowledge("pipeline ")
             self.acknowledged_runs += [run for run, _ in runs.failures]
             self.has_acknowledged_runs = True
             runs.failures = []
+            runs.is_acknowledged = True
+            runs.begin_series()
 
     async def change_disk(self, state=None):
         before = self.site.disk
@@ -322,8 +340,8 @@ class History:
         await self.site.stop_copy(self.dice.choice(self.site.copies))
         self.site.start_copy()
 
-    async def let_time_pass(self):
-        await self.site.kit.advance(hours=self.dice.choice((1, 5, 25)))
+    async def let_time_pass(self, hours=None):
+        await self.site.kit.advance(hours=hours or self.dice.choice((1, 5, 25)))
 
     async def repair_everything(self):
         site = self.site

@@ -1,5 +1,6 @@
 """Which alerts the states of a job space cause."""
 
+from functools import partial
 from pathlib import Path
 from unittest import mock
 
@@ -40,6 +41,7 @@ from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL
 from coord.workers.jobs.fleet.format_level import announcing
 from coord.workers.monitoring.job_counts import count_jobs
 from coord.workers.testing.kit_flows import NotDeterministic
+from tests.workers.alerts.faulty_site import open_long_session
 from tests.workers.alerts.test_monitor import Inbox
 from tests.workers.doctor.test_states import Shop
 from tests.workers.new_fields import treat_as_new
@@ -248,6 +250,36 @@ async def test_a_healthy_month_with_daily_deployments_sends_nothing(days):
         await check(30)  # this time they do not start
         assert inbox.messages
         await monitor.resign()
+
+
+@pytest.mark.parametrize("minutes_between_jobs", [5, 20])
+@in_loop
+async def test_an_outage_of_an_hour_sends_at_most_one_message_between_its_start_and_end(
+    minutes_between_jobs,
+):
+    app = App()
+    inbox = Inbox()
+
+    @app.job
+    async def send() -> None:
+        if minute < 60:
+            raise ConnectionError("refused")
+
+    async with AsyncKit(app) as kit:
+        client = kit.store.client
+        client.session = partial(open_long_session, client.session)
+        monitor = Monitor(kit.store.places, [inbox], MonitorSettings(delay_ms=30_000))
+        for minute in range(0, 135, 5):
+            if minute % minutes_between_jobs == 0:
+                await send.enqueue_async()
+            await kit.advance(minutes=5)
+            check = await run_check(kit.store)
+            for _ in range(2):
+                await monitor.notify(kit.store, check)
+        await monitor.resign()
+    start, *between, end = (message.counts for message in inbox.messages)
+    assert (start, end) == ({"new": 1}, {"resolved": 1})
+    assert len(between) <= 1
 
 
 @in_loop

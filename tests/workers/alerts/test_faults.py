@@ -226,13 +226,15 @@ async def test_an_alert_of_0_9_0_ends_only_with_its_problem():
 
 
 @in_loop
-async def test_a_day_with_23_bad_addresses_sends_two_messages():
+async def test_a_day_with_23_bad_addresses_sends_five_messages():
     async with open_shop() as shop:
         for _ in range(23):
             await shop.begin("send")
             await shop.check()
             await shop.kit.advance(hours=1)
-        assert [message.counts for message in shop.inbox.messages] == [{"new": 1}, {"worse": 1}]
+        assert [message.counts for message in shop.inbox.messages] == [{"new": 1}] + [
+            {"worse": 1}
+        ] * 4
 
 
 @in_loop

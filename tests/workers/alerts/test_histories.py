@@ -9,24 +9,27 @@ from attrs import evolve
 from msgspec.structs import replace
 
 from coord.testing.local import in_loop
-from coord.workers.alerts import monitor, tracking
+from coord.workers.alerts import monitor
 from coord.workers.alerts.check import build_alerts, run_check
 from coord.workers.alerts.election import SenderElection
 from tests.violations import Violation
-from tests.workers.alerts.faulty_site import DAY_MS, open_site
+from tests.workers.alerts.faulty_site import DAY_MS, HOUR_MS, open_site
 from tests.workers.alerts.histories import ERRORS, History, play_history, topic_of
 
-DOWN, OVERLOADED, REVOKED = ERRORS
+DOWN, _, REVOKED = ERRORS
+ONE_MORE = ("fail_jobs", {"function": "send", "error": DOWN, "count": 1})
+AN_HOUR = ("let_time_pass", {"hours": 1})
 CASES = {
+    "steady_growth": [ONE_MORE, AN_HOUR] * 9,
     "second_outage": [
         ("fail_jobs", {"function": "send", "error": DOWN, "count": 5}),
         ("repair_jobs", {"function": "send", "keep": 1}),
         ("fail_jobs", {"function": "send", "error": REVOKED, "count": 30}),
     ],
     "growth_after_repair": [
-        ("fail_jobs", {"function": "send", "error": DOWN, "count": 2}),
+        *[ONE_MORE, AN_HOUR] * 2,
         ("repair_jobs", {"function": "send", "keep": 1}),
-        ("fail_jobs", {"function": "send", "error": DOWN, "count": 1}),
+        *[ONE_MORE, AN_HOUR],
     ],
     "single_errors": [("fail_without_grouping", {"count": 1})],
     "paired_errors": [("fail_without_grouping", {"count": 2})],
@@ -81,10 +84,6 @@ def test_generated_histories_keep_the_rules(seeds):
         asyncio.run(play_history(seed))
 
 
-def forget_repairs(*args, follow=tracking.follow):
-    return {name: replace(record, is_repaired=False) for name, record in follow(*args).items()}
-
-
 async def forget_failures(channel, *args, notify=monitor._Channel.notify):
     channel._has_failed = False
     return await notify(channel, *args)
@@ -102,10 +101,11 @@ def ignore_series(found, *_):
 @pytest.mark.parametrize(
     ("case", "rule", "target", "bug"),
     [
-        ("growth_after_repair", "prompt", "alerts.monitor.follow", forget_repairs),
-        ("full_disk", "prompt", "alerts.errors.hash_of", lambda *parts: "same"),
-        ("single_errors", "once", "alerts.errors.UNGROUPED_MAX", 1000),
-        ("paired_errors", "once", "alerts.changes.TROUBLES_AT_ONCE", 1000),
+        ("growth_after_repair", "growth", "alerts.tracking.EVENTS", ()),
+        ("steady_growth", "growth", "alerts.changes.is_within", lambda *_: True),
+        ("steady_growth", "once", "alerts.changes.DAY_MS", HOUR_MS),
+        ("full_disk", "prompt", "alerts.errors.KINDS_MAX", 0),
+        ("single_errors", "once", "alerts.errors.class_and_codes", lambda text: (text,)),
         ("identical_runs", "once", "alerts.check.build_alerts", ignore_series),
         ("old_failure_and_deadline", "cause", "doctor.causes._CauseIndex._explains", lambda *_: 1),
         ("broken_sender", "prompt", "alerts.election.SenderElection._stand_in_line", skip_the_line),
@@ -126,7 +126,7 @@ async def test_an_upgrade_neither_resolves_open_alerts_nor_repeats_them(is_pager
     async def check_like_0_10_0(store):
         with mock.patch("coord.workers.alerts.check.build_alerts", ignore_series):
             check = await run_check(store)
-        return evolve(check, alerts={n: replace(it, errors=()) for n, it in check.alerts.items()})
+        return evolve(check, alerts={n: replace(it, kinds=()) for n, it in check.alerts.items()})
 
     async def listen():
         return [(item.status, item.about) for item in await listen_to(site)]
@@ -141,7 +141,7 @@ async def test_an_upgrade_neither_resolves_open_alerts_nor_repeats_them(is_pager
         site.start_copy()
         assert await listen() == []
         runs.append(await site.fail_run(REVOKED))
-        assert await listen() == []
+        assert [status for status, _ in await listen()] == ["worse"]
         await site.fail_jobs("send", REVOKED)
         assert await listen() == [("worse", "queue mail")]
         for run in runs:
@@ -160,7 +160,7 @@ async def test_failed_runs_keep_the_id_of_the_first_until_the_last_is_repaired()
         await history.play("fail_runs", error=DOWN, count=2)
         first, second = site.streak
         await site.retry_run(first)
-        await history.play("fail_runs", error=OVERLOADED, count=1)
+        await history.play("fail_runs", error=REVOKED, count=1)
         item = site.messages[-1].items[0]
         assert (item.id, item.status) == (f"pipeline/{first}/failed", "worse")
         assert item.text.endswith("(with a new kind of error)")
@@ -217,10 +217,20 @@ async def test_errors_with_different_codes_from_one_line_are_each_new():
             assert len(await listen_to(site)) == 1
         heard = []
         for user in ("ann", "bob", "eve", "joe"):
-            await site.kit.advance(hours=1)
             await site.fail_jobs("send", f"HTTP 404 for {user}")
             heard.append(len(await listen_to(site)))
-        assert heard == [1, 1, 0, 0]
+        assert heard == [1, 0, 0, 0]
+
+
+@in_loop
+async def test_a_new_kind_of_error_that_is_repaired_within_the_delay_is_not_sent():
+    async with open_site() as site:
+        await site.fail_jobs("send", DOWN)
+        await listen_to(site)
+        (job,) = await site.fail_jobs("send", REVOKED)
+        assert await site.check() == []
+        await site.kit.store.delete(job)
+        assert await listen_to(site) == []
 
 
 @in_loop
@@ -233,18 +243,12 @@ async def test_a_failed_run_that_is_deleted_after_its_retention_is_no_repair():
         return pipeline
 
     async with open_site(1, is_pager=True) as site:
-        runs = []
-        for _ in range(5):
-            runs.append(await fail_run())
+        for _ in range(12):  # for two and a half hours
+            await fail_run()
             await listen_to(site)
-            await site.kit.advance(minutes=6)
+            await site.kit.advance(minutes=8)
             await site.check()
-        assert [topic_of(message.items[0]) for message in site.messages].count("runs") == 1
-        await site.retry_run(runs[-1])
-        await site.check()
-        await fail_run()
-        (item,) = [item for item in await listen_to(site) if topic_of(item) == "runs"]
-        assert item.text.endswith("(again after a repair or an acknowledgement)")
+        assert [topic_of(message.items[0]) for message in site.messages].count("runs") == 2
 
 
 @pytest.mark.parametrize("days", [3, pytest.param(30, marks=pytest.mark.campaign)])

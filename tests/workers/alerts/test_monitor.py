@@ -24,6 +24,7 @@ pytestmark = pytest.mark.quick
 
 HOUR_MS = 3_600_000
 DEAD = warning("queue mail", "5 jobs are dead; see coord errors", "card 4242").named("dead", 5)
+STALLED = error("queue mail", "is stalled").named("waiting")
 DOWN = error("store", "does not answer")
 
 
@@ -50,10 +51,11 @@ class Installation:
         origin = Origin("shop", "https://console/")
         return Monitor(Places(), inboxes, MonitorSettings(origin, **settings))
 
-    async def see(self, *findings, checks=5, intervals=1):
+    async def see(self, *findings, checks=5, intervals=1, kinds=()):
         """Return the counts of the messages that some checks cause."""
         known = len(self.inbox.messages)
-        check = Check(build_alerts(findings), DOWN not in findings, intervals)
+        alerts = {name: replace(it, kinds=kinds) for name, it in build_alerts(findings).items()}
+        check = Check(alerts, DOWN not in findings, intervals)
         for _ in range(checks):
             self.timer.advance(30_000 * intervals)
             for monitor in self.monitors:
@@ -74,12 +76,10 @@ async def test_a_problem_is_sent_when_it_begins_grows_lasts_and_ends(copies):
     ]
     more = DEAD.named("dead", 6)
     assert await installation.see(more) == []
-    installation.timer.advance(23 * HOUR_MS)
-    assert await installation.see(more) == []
     installation.timer.advance(HOUR_MS)
     assert await installation.see(more) == [{"worse": 1}]
-    more = DEAD.named("dead", 60)
-    assert await installation.see(more) == [{"worse": 1}]
+    more = DEAD.named("dead", 600)
+    assert await installation.see(more) == []
     assert await installation.see(evolve(more, severity=Severity.ERROR)) == [{"worse": 1}]
     installation.timer.advance(24 * HOUR_MS)
     assert await installation.see(more) == [{"reminder": 1}]
@@ -281,10 +281,9 @@ async def test_an_acknowledgement_is_stored_and_its_end_is_reported_immediately(
 @in_loop
 async def test_another_problem_of_the_same_subject_neither_takes_nor_hides_effects():
     installation = Installation()
-    stalled = error("queue mail", "is stalled").named("waiting")
     late = error("schedule morning", "is overdue").named("late")
     await installation.see(DEAD)
-    assert await installation.see(DEAD, stalled, evolve(late, cause="queue mail")) == [{"new": 1}]
+    assert await installation.see(DEAD, STALLED, evolve(late, cause="queue mail")) == [{"new": 1}]
     assert await installation.see(DEAD, late) == [{"new": 1, "resolved": 1}]
 
 
@@ -297,34 +296,59 @@ async def test_a_record_under_the_prefix_of_0_10_0_takes_precedence_until_it_is_
     await client.put(key, value)
     await client.put(key.replace(b"record6", b"record"), value.replace(b"sent_unix_ms", b"other"))
     assert await installation.see(dead) == []
+    installation.timer.advance(HOUR_MS)
     assert await installation.see(dead.named("dead", 50), checks=10) == [{"worse": 1}]
     await installation.monitors[0].resign()
     (kv,) = (await client.get(Places().alerts, prefix=True)).kvs
     assert kv.key == key.replace(b"record6", b"record")
 
 
+@pytest.mark.parametrize("is_waiting", [False, True])
 @in_loop
-async def test_the_stored_form_of_unsent_trouble_and_of_the_line_is_stable():
+async def test_the_pauses_between_messages_about_growth_double_up_to_a_day(is_waiting):
     installation = Installation()
-    (monitor,) = installation.monitors
+    hours = []
+    for hour in range(80):
+        finding = evolve(STALLED, count=hour + 1) if is_waiting else DEAD.named("dead", hour + 1)
+        if await installation.see(finding):
+            hours.append(hour)
+        installation.timer.advance(HOUR_MS - 5 * 30_000)
+    assert hours == [0, 1, 3, 7, 15, 31, 55, 79]
 
-    async def see(count, *errors):
-        alerts = build_alerts([DEAD.named("dead", count)])
-        alerts = {
-            name: replace(it, errors=errors, expires_unix_ms=2**41) for name, it in alerts.items()
-        }
-        await monitor.notify(installation.store, Check(alerts))
 
+@in_loop
+async def test_a_reminder_does_not_postpone_growth():
+    installation = Installation()
     await installation.see(DEAD)
-    await see(5, "a")
-    await see(6, "a", "b")
+    installation.timer.advance(24 * HOUR_MS)
+    assert await installation.see(DEAD) == [{"reminder": 1}]
+    assert await installation.see(DEAD.named("dead", 6)) == [{"worse": 1}]
+
+
+@in_loop
+async def test_a_record_of_0_11_0_is_neither_resolved_nor_sent_again():
+    installation = Installation()
+    key, value = (Path(__file__).parents[2] / "golden/alert-record-5.txt").read_bytes().splitlines()
+    await installation.store.client.put(key, value)
+    installation.timer.advance(5 * HOUR_MS)
+    assert await installation.see(evolve(DEAD, count=3), kinds=("x", "y")) == []
+    assert await installation.see() == [{"resolved": 1}]
+
+
+@in_loop
+async def test_the_stored_form_of_an_unsent_kind_and_of_the_line_is_stable():
+    installation = Installation()
+    dead = evolve(DEAD, count=2)
+    await installation.see(dead, kinds=("a",))
+    for hours in (1, 24):
+        installation.timer.advance(hours * HOUR_MS)
+        await installation.see(dead.named("dead", 6), kinds=("a",))
     line = await installation.store.client.get(Places().alerts + b"inbox/line/", prefix=True)
     assert [kv.key.rpartition(b"/")[2] for kv in line.kvs] == [lease_name(line.kvs[0].lease)]
     installation.inbox.is_down = True
-    await see(7, "a", "b", "c")
-    await see(3, "c")
+    await installation.see(dead.named("dead", 7), kinds=("a", "b"))
     (kv,) = (await installation.store.client.get(Places().alerts, prefix=True)).kvs
-    golden = Path(__file__).parents[2] / "golden/alert-record-5.txt"
+    golden = Path(__file__).parents[2] / "golden/alert-record-6.txt"
     assert [kv.key, kv.value] == golden.read_bytes().splitlines()
 
 

@@ -174,12 +174,13 @@ async def test_growth_after_a_repair_replaces_the_incident_once(services, url):
     installation = sending_to(url)
     await installation.see(DEAD)
     await installation.see(DEAD.named("dead", 1))
+    installation.timer.advance(3_600_000)
     services.override = lambda body: 503
     await installation.see(DEAD.named("dead", 2))
     services.override = lambda body: None
     await installation.see(DEAD.named("dead", 2))
     assert (len(services.shown), len(services.incidents)) == (2, 1)
-    assert "again after a repair" in services.shown[1]
+    assert "worse" in services.shown[1].lower()
     await installation.see()
     assert services.incidents == {}
 
