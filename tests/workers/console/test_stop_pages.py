@@ -3,6 +3,7 @@
 from coord.workers import Cron, Job, Schedule, ScheduleStore, State
 from tests.dates import far_cron
 from tests.workers.console.served import IN_BROWSER
+from tests.workers.schedules.stopped_run import add_stopped_run
 
 pytestmark = IN_BROWSER
 
@@ -51,6 +52,17 @@ def test_a_wrong_push_is_stopped_and_corrected_and_stays_paused(served, page):
     assert do(served, lambda it: it.find("tea")).paused_until_unix_ms == 4_102_444_800_000
     page.click("a", "Duplicate")
     page.until("document.querySelector('[name=title]')?.value === 'Copy of Offer tea'")
+    assert page.complaints() == []
+
+
+def test_a_stopped_run_shows_its_progress_and_is_continued(served, page):
+    add(served, "tea")
+    do(served, lambda it: add_stopped_run(it, "tea"))
+    page.open(f"{served.address}/schedules/tea")
+    page.wait_for(".card", "2 of 3 done, 1 stopped")
+    page.click(".card button", "Continue")
+    page.click("dialog button", "Continue")
+    page.wait_for(".card", "2 of 3 done, 1 waiting")
     assert page.complaints() == []
 
 

@@ -152,7 +152,12 @@ def test_a_pause_reports_unfinished_runs_and_stop_runs_cancels_them(browser):
     assert (paused["unended"], job in paused["warnings"][0]) == ([job], True)
     removed = browser.post(f"{AT}/a/remove", stop_runs=True)
     assert (removed["unended"], removed["warnings"], waiting(browser)) == ([], [], 0)
-    assert browser.post(f"{AT}/a/stop-runs") == {"cancelled": 0, "ending": 0}
+    assert browser.post(f"{AT}/a/stop-runs") == {
+        "cancelled": 0,
+        "ending": 0,
+        "done": 0,
+        "stopped": 0,
+    }
 
 
 def test_one_request_stops_a_run_and_sends_it_with_the_new_text(browser):

@@ -42,6 +42,7 @@ from coord.workers.timetable.intervals import Cause, Interval
 from simulation.cluster.actors.users import user_ops, users_on
 from simulation.jobs.harness.steward_term import new_term
 from tests.dates import far_cron, far_day
+from tests.workers.schedules.stopped_run import add_stopped_run
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 GOLDEN = Path(__file__).parents[3] / "golden" / "run-request-1.json"
@@ -227,6 +228,24 @@ def test_the_role_stops_the_runs_of_its_own_schedules_and_undoes_that(endpoints:
                 await mia.stop_runs("invoices")
             assert [len(await mia.unended(name)) for name in names] == [0, 0, 1]
             assert (await mia.undo_action(done.id)).done == done.done
+
+    asyncio.run(work())
+
+
+def test_the_role_continues_the_runs_of_its_own_schedules(endpoints: str) -> None:
+    async def work() -> None:
+        async with (
+            steward(endpoints),
+            acting(endpoints, "mia") as mia,
+            acting(endpoints, "operator", "push-rest", "rest") as operator,
+        ):
+            for name in ("push-rest", "rest"):
+                await add_stopped_run(operator, name)
+            await mia.continue_run("push-rest")
+            with pytest.raises(Refused, match="rest"):
+                await mia.continue_run("rest")
+            runs = [(await mia.runs(name))[-1] for name in ("push-rest", "rest")]
+            assert [run.progress.stopped for run in runs] == [0, 1]
 
     asyncio.run(work())
 

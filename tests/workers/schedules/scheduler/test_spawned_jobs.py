@@ -8,6 +8,7 @@ import pytest
 from coord.errors import Refused
 from coord.workers import App, Context, Kit, Limit, NoRetry, Unique
 from coord.workers.child import spawned_jobs
+from coord.workers.formatting.run_text import progress_text
 from coord.workers.jobs.operations import fan_outs
 from coord.workers.steward import run_jobs
 
@@ -146,7 +147,8 @@ def test_dead_jobs_of_a_finished_run_are_retried_once():
         shop.app.schedules.continue_run("promo", failed=True)
         kit.advance(minutes=1)
         assert str(shop.progress) == "9 of 10 done, 1 failed"
-        assert "no such phone" in shop.progress.error
+        assert progress_text(shop.progress).startswith("[##################..] 9 of 10 done")
+        assert progress_text(shop.progress).endswith("no such phone")
 
 
 def test_a_job_that_was_cancelled_by_itself_is_not_continued():

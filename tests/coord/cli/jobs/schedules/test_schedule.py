@@ -125,6 +125,7 @@ def test_several_names_are_one_action_with_one_undo(schedule: Schedules) -> None
         schedule("set", name, "--cron", far_cron(), "--job", "send")
     schedule("run", "a")
     assert "1 run has not ended" in schedule("pause", "a").stderr
+    assert "has no run that has spawned jobs" in schedule("continue", "a").stderr
     removal = schedule("remove", "a", "b", "none", "--stop-runs", "--by", "ann")
     assert removal.exit_code == 1
     assert removal.stdout == "a  removed\nb  removed\nnone  failed: no schedule 'none'\n"
