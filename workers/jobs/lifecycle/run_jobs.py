@@ -20,7 +20,7 @@ The transaction that changes a job also changes its entry. A job that succeeds l
 successes are the added jobs without an entry. RUN is empty for a fan-out outside a schedule's run.
 """
 
-from typing import Literal, TypeAlias
+from typing import ClassVar, Literal, TypeAlias
 
 import msgspec
 from attrs import frozen
@@ -44,6 +44,7 @@ ENDED_KINDS: tuple[EntryKind, ...] = ("dead", "failed", "stopped", "cancelled")
 class Added(msgspec.Struct, frozen=True):
     """A number of jobs that were spawned for a run, and when the first of them was."""
 
+    since: ClassVar[int] = RUN_JOBS_LEVEL
     jobs: int
     unix_ms: int
 
@@ -51,6 +52,7 @@ class Added(msgspec.Struct, frozen=True):
 class Pace(msgspec.Struct, frozen=True):
     """When a run was last resumed, and how many of its jobs were waiting then."""
 
+    since: ClassVar[int] = RUN_JOBS_LEVEL
     waiting: int
     unix_ms: int
 
@@ -68,6 +70,7 @@ class FanOut(msgspec.Struct, frozen=True, omit_defaults=True):
         page, batch, item: the position of the next job.
     """
 
+    since: ClassVar[int] = RUN_JOBS_LEVEL
     waiting: int
     pages: int
     functions: dict[str, set[str]]

@@ -16,7 +16,7 @@ from collections.abc import (
 from contextlib import suppress
 from functools import partial
 from operator import add
-from typing import TypeAlias, TypeVar
+from typing import Annotated, TypeAlias, TypeVar
 
 import msgspec
 from msgspec.structs import astuple
@@ -27,6 +27,7 @@ from coord.workers.errors import PipelineEnded, UnknownJob, UnknownPipeline
 from coord.workers.jobs.calls.order import job_in_line
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields.names import FLOW_GROUPS
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.run_jobs import RUN_JOBS_LEVEL, parse_run_key, run_key
@@ -77,8 +78,8 @@ class StoppedRuns(msgspec.Struct, frozen=True):
 
     cancelled: int = 0
     ending: int = 0
-    done: int = 0
-    stopped: int = 0
+    done: Annotated[int, Since(8, is_optional=True)] = 0
+    stopped: Annotated[int, Since(8, is_optional=True)] = 0
 
     def __add__(self, other: "StoppedRuns") -> "StoppedRuns":
         return StoppedRuns(*map(add, astuple(self), astuple(other)))
