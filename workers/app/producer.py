@@ -30,9 +30,14 @@ from coord.errors import ErrorCode, Misuse, Unavailable
 from coord.workers.app.base import AppBase
 from coord.workers.app.job_lookup import resolve_id
 from coord.workers.codecs.chain import run_without_blocking
-from coord.workers.functions.call import Call, Sending, apply_enqueue_hooks, new_jobs
+from coord.workers.functions.call import (
+    Call,
+    Sending,
+    apply_enqueue_hooks,
+    new_jobs,
+    refuse_non_calls,
+)
 from coord.workers.functions.context import DurableContext, body_here, refuse_in_body
-from coord.workers.functions.foreign_tasks import refuse_non_calls
 from coord.workers.functions.handle import (
     AsyncJobHandle,
     JobHandle,

@@ -9,9 +9,9 @@ from attrs import evolve
 
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.stores import Stores
-from coord.workers.functions.call import Call, apply_enqueue_hooks
+from coord.workers.functions.call import Call, apply_enqueue_hooks, refuse_non_calls
 from coord.workers.functions.context import refuse_in_body
-from coord.workers.functions.foreign_tasks import is_job_function, job_type_of, refuse_non_calls
+from coord.workers.functions.foreign_tasks import is_job_function, job_type_of
 from coord.workers.functions.function import JobType
 from coord.workers.functions.hooks import Hooks
 from coord.workers.jobs.fields.headers import TRACE_HEADERS

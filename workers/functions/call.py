@@ -11,7 +11,7 @@ import msgspec
 from attrs import frozen
 from msgspec.structs import replace
 
-from coord.errors import ErrorCode, error_from
+from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.type_notes import seal_note
@@ -256,6 +256,17 @@ class Call(Generic[R_co]):
         )
 
 
+def refuse_non_calls(calls: Iterable[object]) -> None:
+    """Raise Misuse unless each value is a `Call`."""
+    for call in calls:
+        if not isinstance(call, Call):
+            detail = (
+                f"expected a call, such as job.call(...), but got {call!r:.100}. For a Django "
+                "task, write call_of(task, ...), because task.call(...) runs it"
+            )
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+
+
 def new_jobs(calls: Iterable[Call[Any]], now_unix_ms: int) -> list[NewJob]:
     """Build a job for each call, preparing the options of consecutive similar calls once."""
     jobs: list[NewJob] = []
@@ -297,6 +308,7 @@ class Sending:
     @contextmanager
     def within(self, hooks: Sequence[EnqueueHook]) -> Iterator[Sequence[Call[Any]]]:
         """Enter each hook's `around_enqueue`, and yield the calls returned by `before_enqueue`."""
+        refuse_non_calls(self.calls)
         with ExitStack() as stack:
             for hook in hooks:
                 stack.enter_context(hook.around_enqueue(self))

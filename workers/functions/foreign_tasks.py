@@ -1,15 +1,13 @@
 """Accepts the tasks of another framework, which is Django, in place of job functions."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import Any, ParamSpec, Protocol, TypeVar, cast
 
 from coord.errors import ErrorCode, Misuse
-from coord.workers.functions.call import Call
 from coord.workers.functions.function import JobType
 
 P = ParamSpec("P")
 R_co = TypeVar("R_co", covariant=True)
-_DJANGO_ADVICE = "For a Django task, write call_of(task, ...), because task.call(...) runs it"
 
 
 class ForeignTask(Protocol[P, R_co]):
@@ -36,11 +34,3 @@ def job_type_of(job: object) -> JobType[..., Any]:
         detail = f"{job!r:.100} is not a job function, or a task of coord's Django backend"
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     return job if isinstance(job, JobType) else cast("Any", job)._as_job_type()
-
-
-def refuse_non_calls(calls: Iterable[object]) -> None:
-    """Raise Misuse unless each value is a `Call`."""
-    for call in calls:
-        if not isinstance(call, Call):
-            detail = f"expected a call, such as job.call(...), but got {call!r:.100}"
-            raise Misuse(f"{detail}. {_DJANGO_ADVICE}", ErrorCode.INVALID_OPTION)

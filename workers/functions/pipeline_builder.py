@@ -11,8 +11,8 @@ from typing import Any, Generic, Literal, ParamSpec, TypedDict, TypeVar, Unpack,
 from coord.aliases import Duration, milliseconds
 from coord.errors import ErrorCode, Misuse
 from coord.workers.errors import BadArguments
-from coord.workers.functions.call import Call
-from coord.workers.functions.foreign_tasks import ForeignTask, job_type_of, refuse_non_calls
+from coord.workers.functions.call import Call, refuse_non_calls
+from coord.workers.functions.foreign_tasks import ForeignTask, job_type_of
 from coord.workers.functions.function import JobType
 from coord.workers.functions.placeholder import Placeholder, refuse_nested
 from coord.workers.functions.stages import listed, template_with

@@ -19,8 +19,14 @@ from coord.errors import ErrorCode, Misuse
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.type_notes import seal_note
 from coord.workers.functions.call import Call as AppCall
-from coord.workers.functions.call import PackedArguments, for_keys, keep_notes, unique_hash
-from coord.workers.functions.foreign_tasks import job_type_of, refuse_non_calls
+from coord.workers.functions.call import (
+    PackedArguments,
+    for_keys,
+    keep_notes,
+    refuse_non_calls,
+    unique_hash,
+)
+from coord.workers.functions.foreign_tasks import job_type_of
 from coord.workers.functions.function import JobType
 from coord.workers.functions.hooks import Hooks, select_enqueue_hooks
 from coord.workers.gates.conditions import Arrived

@@ -31,6 +31,7 @@ from coord.workers import (
     Unique,
     UnknownJob,
     current_job,
+    make_context,
 )
 from coord.workers.functions.catalog import Catalog
 from coord.workers.jobs.fleet.functions import KnownFunctions
@@ -190,6 +191,7 @@ class AsJobs(InNewApp, TestCase):
             lambda: self.app.schedule("s", "0 8 * * *", sync.call("x")),
             lambda: PipelineBuilder("p").calls("s", [sync.call("x")]),
             lambda: self.app.enqueue_many([sync.call("x")]),
+            lambda: make_context().spawn(sync.call("x")),
         ):
             with self.assertRaisesMessage(Misuse, "write call_of(task, ...)"):
                 declare()
