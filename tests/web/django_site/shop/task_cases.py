@@ -191,10 +191,11 @@ class AsJobs(InNewApp, TestCase):
             lambda: self.app.schedule("s", "0 8 * * *", sync.call("x")),
             lambda: PipelineBuilder("p").calls("s", [sync.call("x")]),
             lambda: self.app.enqueue_many([sync.call("x")]),
-            lambda: make_context().spawn(sync.call("x")),
         ):
             with self.assertRaisesMessage(Misuse, "write call_of(task, ...)"):
                 declare()
+        with self.assertRaisesMessage(Misuse, "spawn takes calls"):
+            make_context().spawn(sync.call("x"))
         with self.assertRaisesMessage(BadArguments, "unexpected keyword argument 'client'"):
             PipelineBuilder("p").stage(sync)("acme", client="x")
 
