@@ -218,7 +218,7 @@ def test_check_findings_can_be_resolved_before_any_job_is_suspended(
     shop: Shop, kit: Kit, waiting: list[Any], coord_command: Any, choice: str, effects: list[int]
 ) -> None:
     suspend(shop, kit, waiting[2:3])
-    resolve = ("job", "resolve", waiting[1].id, choice, "--all")
+    resolve = ("job", "resolve", waiting[1].id, choice, "--all", "--yes")
     assert "pass the same -A" in coord_command(*resolve).stderr
     assert "and 2 more" in coord_command(*resolve, "-A", "checked_shop:app").stdout
     assert waiting[1].status().state is State.LATER
