@@ -33,7 +33,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from coord.doctor.catching_up import catch_up_text
 from coord.doctor.cluster_facts import ClockReading, ClusterFacts
 from coord.doctor.clusters import ForeignNode, foreigners, own_cluster
-from coord.doctor.finding import Finding, error, note, warning, with_scope
+from coord.doctor.finding import Finding, Subject, error, note, warning, with_scope
 from coord.doctor.links import SILENT_MS, Links
 from coord.doctor.links import joined as _and
 from coord.doctor.members import Member, leader_text, statuses_of
@@ -167,11 +167,11 @@ def _tolerance(statuses: Sequence[StatusReply], listed: Sequence[MemberState]) -
     missing = len(silent) + len(cut)
     spare = len(voters) - missing - (len(voters) // 2 + 1)
     if spare < 0:
-        yield error("cluster", tolerance_text(statuses, listed))
+        yield error(Subject("cluster"), tolerance_text(statuses, listed))
     elif missing and spare == 0:
-        yield warning("cluster", tolerance_text(statuses, listed), scope="tolerance")
+        yield warning(Subject("cluster"), tolerance_text(statuses, listed), scope="tolerance")
     elif missing or len(voters) % 2 == 0 or len(voters) == 1:
-        yield note("cluster", tolerance_text(statuses, listed))
+        yield note(Subject("cluster"), tolerance_text(statuses, listed))
 
 
 # --- presence -----------------------------------------------------------------------------------
@@ -185,7 +185,7 @@ def _other_clusters(
         advice = "to use it in this cluster, stop it, empty its data folder"
         advice += f", run coord member replace {name}" if name in names else ""
         advice += " and start it as before" if name in names else " and start it with --join"
-        yield error(f"member {name}", f"{foreigner}; {advice}", scope=MEMBERSHIP)
+        yield error(Subject("member", name), f"{foreigner}; {advice}", scope=MEMBERSHIP)
 
 
 def _silent(
@@ -201,7 +201,7 @@ def _silent(
     reported_names = {status.name for status in ours} | set(strangers)
     for node in links.endings:
         reported_names.add(links.name(node))
-        yield error(f"member {links.name(node)}", links.describe(node))
+        yield error(Subject("member", links.name(node)), links.describe(node))
     for member in members:
         if member.status is not None:
             continue
@@ -228,11 +228,11 @@ def _silent(
                 )
             elif not rejection:
                 text += _restart_advice(states.get(member_status.name))
-        yield error(f"member {member.endpoint}", text)
+        yield error(Subject("member", member.endpoint), text)
     for name, state in states.items():
         if name not in reported_names and not 0 <= state.silent_ms < SILENT_MS:
             text = f"is unreachable{_contact_text(state)}{_turned_away(ours, name)}"
-            yield error(f"member {name}", text)
+            yield error(Subject("member", name), text)
 
 
 def _restart_advice(state: MemberState | None) -> str:
@@ -257,7 +257,8 @@ def _out_of_reach(member: Member, member_status: MemberStatus, links: Links) -> 
     else:
         helps = "check its client address and firewalls"
     return warning(
-        f"member {member_status.name}", f"{text}. {links.describe(member_status.node)}: {helps}"
+        Subject("member", member_status.name),
+        f"{text}. {links.describe(member_status.node)}: {helps}",
     )
 
 
@@ -292,7 +293,7 @@ def _turned_away(ours: Iterable[StatusReply], name: str) -> str:
 def _newcomers(ours: Sequence[StatusReply], listed: Sequence[MemberState]) -> Iterator[Finding]:
     """Yield findings about members that do not start or get no vote, and about unexpected ones."""
     for state in listed:
-        about = f"member {state.name}"
+        about = Subject("member", state.name)
         since = span_text(state.since_ms)
         if state.since_ms < WAITS_MS or state.role not in ("expected", "learner"):
             continue
@@ -322,7 +323,7 @@ def _newcomers(ours: Sequence[StatusReply], listed: Sequence[MemberState]) -> It
             strangers[call.name] = call
     for name in strangers:
         text = _turned_away(ours, name).removeprefix(". It ")
-        yield warning(f"member {name}", f"is not a member yet; it {text}")
+        yield warning(Subject("member", name), f"is not a member yet; it {text}")
 
 
 # --- agreement ----------------------------------------------------------------------------------
@@ -331,7 +332,7 @@ def _newcomers(ours: Sequence[StatusReply], listed: Sequence[MemberState]) -> It
 def _agreement(members: Sequence[Member], ours: Sequence[StatusReply]) -> Iterator[Finding]:
     if len({(status.leader, status.term) for status in ours}) > 1:
         known = [member for member in members if member.status in ours]
-        yield error("cluster", f"members do not agree: {leader_text(known)}")
+        yield error(Subject("cluster"), f"members do not agree: {leader_text(known)}")
     elif ours and not ours[0].leader:
         since_ms = min(status.standing_ms for status in ours)
         since = (
@@ -339,7 +340,7 @@ def _agreement(members: Sequence[Member], ours: Sequence[StatusReply]) -> Iterat
             if since_ms >= 0
             else "there is no leader"
         )
-        yield error("cluster", f"{since}: the cluster cannot serve writes or reads")
+        yield error(Subject("cluster"), f"{since}: the cluster cannot serve writes or reads")
 
 
 def _progress(
@@ -360,7 +361,7 @@ def _progress(
             continue
         last = later.get(endpoint, status)
         behind = newest.commit_index - last.applied_index
-        about = f"member {status.name}"
+        about = Subject("member", status.name)
         entries = f"{behind} log entries behind"
         if last.applied_index >= committed or behind <= 0 or status.name in reported:
             continue
@@ -403,16 +404,16 @@ def _transfer(state: MemberState) -> Finding:
     if sent and took_ms:
         left = span_text(took_ms * (total - sent) // sent)
         text += f" at {sent / took_ms / 125:,.1f} Mbit/s, about {left} left"
-    return (note if took_ms < WAITS_MS else warning)(f"member {state.name}", text)
+    return (note if took_ms < WAITS_MS else warning)(Subject("member", state.name), text)
 
 
 def _contents(ours: Sequence[StatusReply], facts: ClusterFacts) -> Iterator[Finding]:
     """Yield findings about members whose data differs from that of the others."""
     if facts.keys_not_compared:
         text = f"{facts.keys_not_compared} keys were not compared between members"
-        yield note("cluster", f"{text}: run coord doctor --compare to compare them")
+        yield note(Subject("cluster"), f"{text}: run coord doctor --compare to compare them")
     for name, why in facts.unhashed.items():
-        yield note(f"member {name}", f"its data was not compared: {why}")
+        yield note(Subject("member", name), f"its data was not compared: {why}")
     by_digest: dict[bytes, list[str]] = {}
     for name, reply in facts.hashes.items():
         by_digest.setdefault(reply.digest, []).append(name)
@@ -423,7 +424,8 @@ def _contents(ours: Sequence[StatusReply], facts: ClusterFacts) -> Iterator[Find
         if len({index for index, _ in positions}) < len(positions):
             revisions_text = ", ".join(f"{n} {r.revision}" for n, r in sorted(facts.hashes.items()))
             yield error(
-                "cluster", f"members have different revisions for the same log: {revisions_text}"
+                Subject("cluster"),
+                f"members have different revisions for the same log: {revisions_text}",
             )
         return
     revision = next(iter(facts.hashes.values())).of_revision
@@ -432,7 +434,7 @@ def _contents(ours: Sequence[StatusReply], facts: ClusterFacts) -> Iterator[Find
         text = f"different keys or values on {sides}, as of revision {revision}: find out which are"
         advice = "right (coord get KEY --serializable --endpoints HOST:PORT)"
         advice += ", and replace the others: coord member replace NAME"
-        yield error("cluster", f"members have diverged: {text} {advice}")
+        yield error(Subject("cluster"), f"members have diverged: {text} {advice}")
         return
     for group in groups[1:]:
         for name in group:
@@ -440,7 +442,9 @@ def _contents(ours: Sequence[StatusReply], facts: ClusterFacts) -> Iterator[Find
                 f"has diverged: its keys or values as of revision {revision} differ from those of"
             )
             advice = f"stop it, run coord member replace {name}, empty its data folder, start it"
-            yield error(f"member {name}", f"{text} {_and(groups[0])}. To repair it, {advice} again")
+            yield error(
+                Subject("member", name), f"{text} {_and(groups[0])}. To repair it, {advice} again"
+            )
 
 
 # --- machines -----------------------------------------------------------------------------------
@@ -448,14 +452,14 @@ def _contents(ours: Sequence[StatusReply], facts: ClusterFacts) -> Iterator[Find
 
 def _exposed_certificates(ours: Sequence[StatusReply]) -> Iterator[Finding]:
     for page in sorted({page for status in ours for page in status.exposed_pages}):
-        yield warning("certificates", f"{page}: {EXPOSED_PAGE}", scope=page)
+        yield warning(Subject("certificates"), f"{page}: {EXPOSED_PAGE}", scope=page)
 
 
 def _blocked_loops(ours: Sequence[StatusReply]) -> Iterator[Finding]:
     for status in ours:
         if status.longest_turn_ms > SLOW_TURN_MS:
             text = f"its event loop was blocked for up to {status.longest_turn_ms:.0f} ms at a time"
-            yield warning(f"member {status.name}", text, scope="event_loop")
+            yield warning(Subject("member", status.name), text, scope="event_loop")
 
 
 def _disks(ours: Sequence[StatusReply]) -> Iterator[Finding]:
@@ -464,9 +468,9 @@ def _disks(ours: Sequence[StatusReply]) -> Iterator[Finding]:
     for node in sorted(short):
         text = "is short of disk space: all members reject writes that add data"
         text += " until it has room again; free space on its disk, purge a queue, or delete keys"
-        yield error(f"member {names.get(node, f'{node:x}')}", text)
+        yield error(Subject("member", names.get(node, f"{node:x}")), text)
     for status in ours:
-        about = f"member {status.name}"
+        about = Subject("member", status.name)
         if not status.short_of_space:
             for alarm in status.alarms:
                 yield error(
@@ -482,7 +486,7 @@ def _disks(ours: Sequence[StatusReply]) -> Iterator[Finding]:
 def _room_for_copies(ours: Sequence[StatusReply]) -> Iterator[Finding]:
     """Yield findings about disks without room for the leader's snapshot next to their own data."""
     for status in ours:
-        about = f"member {status.name}"
+        about = Subject("member", status.name)
         room_bytes = status.disk_free_bytes - status.disk_reserve_bytes
         is_half_full = 0 <= room_bytes < status.disk_used_bytes
         if lacked_bytes := status.machine.snapshot_lacks_bytes:
@@ -542,11 +546,13 @@ def _clocks(clocks: Mapping[str, ClockReading]) -> Iterator[Finding]:
     )
     within_ms = max((reading.within_ms for reading in clocks.values()), default=0)
     if abs(usual_ms) > CLOCK_MS + within_ms:
-        yield warning("this machine", f"its clock is {off_text(-usual_ms)} the members' clocks")
+        yield warning(
+            Subject("this", "machine"), f"its clock is {off_text(-usual_ms)} the members' clocks"
+        )
     for name, reading in clocks.items():
         off_ms = reading.ahead_ms - usual_ms
         if abs(off_ms) > CLOCK_MS + reading.within_ms:
-            yield warning(f"member {name}", f"its clock is {off_text(off_ms)} the others")
+            yield warning(Subject("member", name), f"its clock is {off_text(off_ms)} the others")
 
 
 def off_text(ms: float) -> str:
@@ -564,7 +570,7 @@ def _versions(ours: Sequence[StatusReply], listed: Sequence[MemberState]) -> Ite
         restart = (
             "; run `coord embedded stop`, and the next program will restart the embedded store"
         )
-        yield note(finding.about, finding.text + restart) if is_local else finding
+        yield note(finding.subject, finding.summary + restart) if is_local else finding
 
 
 def version_findings(who: str, versions: Mapping[str, str]) -> Iterator[Finding]:
@@ -582,7 +588,7 @@ def version_findings(who: str, versions: Mapping[str, str]) -> Iterator[Finding]
     late = [_and(old)] if old else []
     late += ["this program"] if newest != VERSION else []
     text = f"{who} and this program have different versions: {versions_text} and here {VERSION}"
-    yield note("versions", f"{text}; still to be updated: {' and '.join(late)}")
+    yield note(Subject("versions"), f"{text}; still to be updated: {' and '.join(late)}")
 
 
 def _in_order(version: str) -> list[int]:

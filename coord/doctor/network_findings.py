@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterator
 from urllib.parse import urlsplit
 
-from coord.doctor.finding import Finding, error, warning
+from coord.doctor.finding import Finding, Subject, error, warning
 from coord.doctor.links import Link, Links, joined
 from coord.durations import span_text
 from coord.protocol.member_warnings import LOSS_SHARE, MORE_CPU
@@ -51,7 +51,7 @@ def _cut_off(links: Links, group: set[int]) -> Finding:
     )
     helps = f"check the network and firewalls between {addresses} and the others"
     return error(
-        f"{subject} {names}", f"{text}; {after}. Keep the data, and {helps}", scope=CONTACT
+        Subject(subject, names), f"{text}; {after}. Keep the data, and {helps}", scope=CONTACT
     )
 
 
@@ -74,7 +74,7 @@ def _broken(links: Links, link: Link) -> Finding:
         text += f"; if {stops} stops, the cluster cannot accept writes"
     ends = joined(links.members[node].peer for node in (link.one, link.other))
     text += f". Check the network and firewalls between {ends}"
-    return warning("network", text, scope="/".join(sorted((receiver, other))))
+    return warning(Subject("network"), text, scope="/".join(sorted((receiver, other))))
 
 
 def _since(links: list[Link]) -> str:
@@ -103,7 +103,7 @@ def _lossy(links: Links, starved: Collection[int]) -> Iterator[Finding]:
                 shares[first, second] = max(peer.resent_share, shares.get((first, second), 0.0))
     for name in sorted(map(links.name, late)):
         text = "lacks CPU time, and responds so late that packets are retransmitted"
-        yield warning(f"member {name}", f"{text}: {MORE_CPU}", scope="cpu")
+        yield warning(Subject("member", name), f"{text}: {MORE_CPU}", scope="cpu")
     if shares:
         listed = ", ".join(
             f"{first} and {second} ({share:.0%})"
@@ -114,4 +114,4 @@ def _lossy(links: Links, starved: Collection[int]) -> Iterator[Finding]:
         where = (
             "the load of their machine" if len(hosts) == 1 else "cables, switches and their load"
         )
-        yield warning("network", f"{text}. Check {where}", scope="packet_loss")
+        yield warning(Subject("network"), f"{text}. Check {where}", scope="packet_loss")

@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Iterator, Sequence
 from pathlib import PurePath
 
-from coord.doctor.finding import Finding, Severity, error, warning, with_scope
+from coord.doctor.finding import Finding, Severity, Subject, error, warning, with_scope
 from coord.durations import span_text
 from coord.protocol.backup_position import PREFIX
 from coord.protocol.requests import BackupStatus, StatusReply
@@ -48,10 +48,10 @@ def _backup(backup: BackupStatus, now_ms: int) -> Iterator[Finding]:
                 f"the cause, and check that `coord backup follow {place}` is running"
             )
         text = f"{name} {state}: {helps}. If it is no longer wanted: {drop}"
-        yield warning("backup", text, backup.failure).named("lagging")
+        yield warning(Subject("backup"), text, backup.failure).named("lagging")
     elif unchecked_ms > CHECK_AGE_MS:
         text = f"{name} has not been verified for {span_text(unchecked_ms)}: run {verify} every day"
-        yield warning("backup", text).named("unverified")
+        yield warning(Subject("backup"), text).named("unverified")
     if backup.pruned_unix_ms:
         covered = span_text(max(0, now_ms - backup.pruned_unix_ms))
         text = (
@@ -60,11 +60,11 @@ def _backup(backup: BackupStatus, now_ms: int) -> Iterator[Finding]:
             f"backup, or keep less: `coord backup follow {place} --once --retention DURATION`. "
             "If it has enough space now, run `coord acknowledge backup --for 7d`"
         )
-        yield warning("backup", text).named("shortened")
+        yield warning(Subject("backup"), text).named("shortened")
     if backup.faults:
         helps = "lists the problems and how to fix them"
         text = f"the last check of {name} has failed: {verify} {helps}"
-        yield warning("backup", text).named("damaged", backup.faults)
+        yield warning(Subject("backup"), text).named("damaged", backup.faults)
 
 
 def certificate_findings(statuses: Sequence[StatusReply]) -> Iterator[Finding]:
@@ -72,7 +72,7 @@ def certificate_findings(statuses: Sequence[StatusReply]) -> Iterator[Finding]:
     pages: dict[tuple[str, str], int] = {}
     for status in statuses:
         for file, ends_ms in status.certificates:
-            about = f"member {status.name}"
+            about = Subject("member", status.name)
             if ends_ms:
                 yield from _check_expiry(about, file, ends_ms - status.unix_ms)
             else:
@@ -81,12 +81,12 @@ def certificate_findings(statuses: Sequence[StatusReply]) -> Iterator[Finding]:
         for page, file, ends_ms in status.page_certificates:
             pages[page, file] = ends_ms - status.unix_ms
     for (page, file), left_ms in sorted(pages.items()):
-        for finding in _check_expiry(page, file, left_ms):
+        for finding in _check_expiry(Subject.parse(page), file, left_ms):
             # Acknowledging the warning does not cover the error.
             yield finding.named("expiring", int(finding.severity is Severity.ERROR))
 
 
-def _check_expiry(about: str, file: str, left_ms: int) -> Iterator[Finding]:
+def _check_expiry(about: Subject, file: str, left_ms: int) -> Iterator[Finding]:
     if left_ms >= CERTIFICATE_WARNING_MS:
         return
     span = span_text(abs(left_ms))

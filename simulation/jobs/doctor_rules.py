@@ -31,9 +31,7 @@ async def check_doctor(client: JobClient, places: Places, timer: Timer, stuck: S
     """
     facts, problems = await _problems(JobStore(client, places, SkewedTimer(timer, LATER_MS)))
     named = {
-        finding.about.removeprefix("queue ")
-        for finding in problems
-        if finding.problem in ("waiting", "unrunnable")
+        finding.subject.name for finding in problems if finding.problem in ("waiting", "unrunnable")
     }
     subjects = {finding.about for finding in problems}
     gated = {

@@ -5,7 +5,6 @@ import re
 
 import click
 
-from coord.workers.doctor.backlog import FIX, SEE
 from tests.docs.command_lines import parse
 from tests.docs.pages import ROOT
 
@@ -15,8 +14,6 @@ COMMAND = re.compile(
 FOLLOWING_PROSE = re.compile(r" (to|lists|updates) .*")
 SOME_JOB = "mail:500000000000000220000"
 VALUES = {
-    "FIX": FIX,
-    "SEE": SEE,
     "origin.day": "2026-01-07",
     "recipe.options": "--like worker",
     "setting": "shop discount",
@@ -30,6 +27,8 @@ def find_texts(node):
             return
         case ast.Constant(value=str(text)):
             yield text
+        case ast.Call(func=ast.Name(id="see" | "fix"), args=[command]):
+            yield from (f"coord {text}" for text in find_texts(command))
         case ast.FormattedValue(value=value):
             yield VALUES.get(ast.unparse(value), SOME_JOB)
         case ast.JoinedStr(values=parts):

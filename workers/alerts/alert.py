@@ -6,6 +6,7 @@ from typing import Annotated
 import msgspec
 from msgspec.structs import replace
 
+from coord.doctor.finding import Subject
 from coord.workers.doctor.approvals import APPROVAL
 from coord.workers.jobs.fields.stored_fields import Since
 
@@ -22,6 +23,7 @@ class Alert(msgspec.Struct, frozen=True, omit_defaults=True):
         extent: the numbers of its findings and of their effects, then the first finding's extent.
             An approval has only the extent of its finding.
         text: what is wrong and what to do next, without user data.
+        summary: the start of `text` that says what is wrong; "" if that is all of it, or unknown.
         is_acknowledged: whether somebody has marked the problem as known.
         kinds: the hashes of its kinds of errors; empty if they are unknown.
         series: the same for all runs of a pipeline that have failed in the same stages; else "".
@@ -39,6 +41,12 @@ class Alert(msgspec.Struct, frozen=True, omit_defaults=True):
     series: str = ""
     expires_unix_ms: int = 0
     count: Annotated[int, Since(8)] = 0
+    summary: Annotated[str, Since(8)] = ""
+
+    @property
+    def subject(self) -> Subject:
+        """The subject, which is stored as text."""
+        return Subject.parse(self.about)
 
     @property
     def has_effects(self) -> bool:

@@ -59,7 +59,7 @@ def find_changes(
 def find_open_alerts(records: Mapping[str, Record], alerts: Mapping[str, Alert]) -> list[Alert]:
     """Return the alerts that have neither ended nor been acknowledged."""
     # An alert of 0.9.0 has no scope in its name. Those that replace it count instead.
-    replaced = {problem_name(alert.about, alert.problem) for alert in alerts.values()}
+    replaced = {problem_name(alert.subject, alert.problem) for alert in alerts.values()}
     current = (
         alerts.get(name, record.alert)
         for name, record in records.items()

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from attrs import frozen
 from msgspec.structs import replace
 
-from coord.doctor.finding import Finding, Severity
+from coord.doctor.finding import Finding, Severity, Subject
 from coord.errors import CoordError
 from coord.workers.alerts.alert import EXAMPLES, Alert
 from coord.workers.alerts.blind_spots import BlindSpots
@@ -14,7 +14,6 @@ from coord.workers.alerts.dead_flows import combine_dead_flows, read_dead_flows
 from coord.workers.alerts.errors import find_kinds, hash_of, limit_kinds
 from coord.workers.doctor.acknowledgements import problem_name
 from coord.workers.doctor.approvals import APPROVAL
-from coord.workers.doctor.backlog import SEE
 from coord.workers.doctor.dead_functions import split_dead_jobs
 from coord.workers.doctor.facts import build_outage_facts, find_facts, with_failures
 from coord.workers.doctor.findings import findings
@@ -55,7 +54,7 @@ class Check:
 
     def can_observe(self, name: str, alert: Alert) -> bool:
         """Tell whether the absence of an earlier alert shows that its problem has ended."""
-        scope = name.removeprefix(problem_name(alert.about, alert.problem)).removeprefix("/")
+        scope = name.removeprefix(problem_name(alert.subject, alert.problem)).removeprefix("/")
         return not (self.blind_spots and self.blind_spots.covers(alert.about, alert.problem, scope))
 
 
@@ -79,7 +78,7 @@ async def run_check(store: JobStore, *, with_approvals: bool = True) -> Check:
         # The acknowledgements are unknown, so only problems that cannot have one are reported.
         all_findings = [finding for finding in all_findings if not finding.problem]
     series = {
-        problem_name(f"pipeline {pipeline}", "failed"): hash_of(
+        problem_name(Subject("pipeline", pipeline), "failed"): hash_of(
             run.name, run.schedule, *sorted(run.causes)
         )
         for pipeline, run in facts.runs.failed
@@ -110,7 +109,7 @@ def build_alerts(
     effects = defaultdict[str, list[Finding]](list)
     for finding in all_findings:
         if finding.severity is not Severity.NOTE or finding.acknowledged_by:
-            by_name[problem_name(finding.about, finding.problem, finding.scope)].append(finding)
+            by_name[problem_name(finding.subject, finding.problem, finding.scope)].append(finding)
             if finding.cause:
                 effects[finding.cause].append(finding)
     # A finding names only the subject of its cause. One alert of that subject gets the effects.
@@ -128,12 +127,13 @@ def build_alerts(
     # After a day the doctor reports the same wait as stalled. Acknowledging either silences both.
     stalled = {alert.about: name for name, alert in alerts.items() if alert.problem == "stalled"}
     for approval in approvals:
-        alerts[problem_name(approval.about, APPROVAL, approval.scope)] = Alert(
+        alerts[problem_name(approval.subject, APPROVAL, approval.scope)] = Alert(
             APPROVAL,
             approval.about,
             APPROVAL,
             approval.text,
             approval.extent,
+            summary=approval.summary,
             cause=approval.about if approval.about in stalled else "",
             is_acknowledged=bool(approval.acknowledged_by),
         )
@@ -149,7 +149,7 @@ def _with_expiry(
 ) -> dict[str, Alert]:
     """Set `expires_unix_ms` for failed runs that are kept for less than the default time."""
     expiries = {
-        problem_name(f"pipeline {pipeline}", "failed"): run.ended_unix_ms + run.keep_ms
+        problem_name(Subject("pipeline", pipeline), "failed"): run.ended_unix_ms + run.keep_ms
         for pipeline, run in failed
         if run.ended_unix_ms and run.keep_ms < KEEP_MS_DEFAULT
     }
@@ -171,10 +171,11 @@ def _rank_as_cause(finding: Finding) -> tuple[bool, ...]:
 def _merge(group: list[Finding]) -> Alert:
     """Return one alert for the findings that have the same name."""
     first = group[0]
-    text = ". ".join(finding.safe_text or finding.text for finding in group[:EXAMPLES])
-    text = redacted(text, full=True)[:TEXT_CHARS_MAX]
+    shown = [finding.without_user_data() for finding in group[:EXAMPLES]]
+    text = redacted(". ".join(finding.text for finding in shown), full=True)[:TEXT_CHARS_MAX]
+    summary = redacted(shown[0].summary, full=True)[:TEXT_CHARS_MAX]
     if "coord " not in text:
-        text += f"{SEE}doctor"
+        text += "; see coord doctor"
     is_error = any(finding.severity is Severity.ERROR for finding in group)
     return Alert(
         "error" if is_error else "warning",
@@ -184,5 +185,6 @@ def _merge(group: list[Finding]) -> Alert:
         extent=(len(group), 0, *first.extent),
         cause=first.cause if all(finding.cause for finding in group) else "",
         is_acknowledged=all(finding.acknowledged_by for finding in group),
+        summary="" if summary == text else summary,
         count=sum(finding.count for finding in group),
     )

@@ -5,7 +5,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from coord.doctor.finding import Finding
+from coord.doctor.finding import Finding, Subject
 from coord.workers.alerts.alert import Alert
 from coord.workers.doctor.acknowledgements import problem_name
 from coord.workers.jobs.concurrently import with_each
@@ -22,7 +22,7 @@ async def read_dead_flows(
 ) -> dict[Finding, JobStatus]:
     """Return those findings that are about a dead job, each with that job."""
     about_jobs = [finding for finding in flow_findings if finding.problem == "durable"]
-    ids = [JobId.parse(finding.about.removeprefix("job ")) for finding in about_jobs]
+    ids = [JobId.parse(finding.subject.name) for finding in about_jobs]
     statuses = await with_each(ids, partial(find, job_space))
     return {
         finding: status
@@ -44,10 +44,10 @@ def combine_dead_flows(
         job.id for finding, job in dead_flows.items() if finding.detail == undo_advice(job.id)
     }
     for finding, job in dead_flows.items():
-        name = problem_name(finding.about, finding.problem)
+        name = problem_name(finding.subject, finding.problem)
         if job.id not in not_undone and (alert := alerts.get(name)):
-            queue = f"queue {job.id.queue}"
+            queue = Subject("queue", job.id.queue)
             cause = alerts.get(problem_name(queue, "dead", job.name))
             is_acknowledged = alert.is_acknowledged or bool(cause and cause.is_acknowledged)
-            combined[name] = replace(alert, cause=queue, is_acknowledged=is_acknowledged)
+            combined[name] = replace(alert, cause=str(queue), is_acknowledged=is_acknowledged)
     return combined

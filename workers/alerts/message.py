@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from coord.workers.alerts.alert import EXAMPLES, SEVERITIES, Alert
 from coord.workers.alerts.changes import Change, Status
-from coord.workers.doctor.backlog import FIX, SEE
 
 ITEMS_MAX = 100  # in the JSON of a message
 SHORT_CHARS = 500
@@ -37,7 +36,6 @@ _PAGES = {
     "worker": "/workers",
     "member": "/members",
 }
-_ADVICE = re.compile(f"{SEE}|{FIX}|; to approve: ")
 # Chat services have no common way to escape text, so similar characters replace the special ones.
 _LOOKALIKES = str.maketrans("<>&[]*~`|\\", "‹›＆［］∗∼'∣＼")
 # Names in suggested commands can contain @. Inside a word, it can only mention a whole channel.
@@ -91,8 +89,7 @@ class Origin:
 
     def link(self, alert: Alert) -> str:
         """Return the URL of the console's page for an alert; "" without a console."""
-        kind, _, name = alert.about.partition(" ")
-        path = _PAGES.get(kind, "/").format(quote(name, safe=""))
+        path = _PAGES.get(alert.subject.kind, "/").format(quote(alert.subject.name, safe=""))
         return self.console_url.rstrip("/") + path if self.console_url else ""
 
 
@@ -162,7 +159,7 @@ def by_urgency(changes: Sequence[Change]) -> list[Change]:
     ranks = {}
     for change in sorted(changes, key=lambda change: change.name):
         alert = change.alert
-        kind = change.status, alert.about.partition(" ")[0], alert.problem
+        kind = change.status, alert.subject.kind, alert.problem
         seen[kind] += 1
         status_rank = list(Status).index(change.status)
         ranks[change.name] = status_rank, SEVERITIES.index(alert.severity), seen[kind], change.name
@@ -173,12 +170,12 @@ def _format_section(status: Status, changes: Sequence[Change], origin: Origin) -
     """Yield the heading and lines for one status, with only a few alerts of each kind."""
     similar = defaultdict[tuple[str, str], list[Alert]](list)
     for alert in (change.alert for change in changes if change.status is status):
-        similar[alert.about.partition(" ")[0], alert.problem].append(alert)
+        similar[alert.subject.kind, alert.problem].append(alert)
     yield f"{_HEADINGS[status].capitalize()}:"
     for alerts in similar.values():
         for alert in alerts[:EXAMPLES]:
             if status in (Status.RESOLVED, Status.MISSED):
-                yield neutralize(f"- {alert.about} (was: {_ADVICE.split(alert.text)[0]})")
+                yield neutralize(f"- {alert.about} (was: {alert.summary or alert.text})")
                 continue
             yield neutralize(f"- {alert.severity}, {alert.about}: {alert.text}")
             if link := origin.link(alert):

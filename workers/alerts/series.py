@@ -8,7 +8,6 @@ from msgspec.structs import replace
 from coord.workers.alerts.alert import SEVERITIES, Alert
 from coord.workers.alerts.check import Check
 from coord.workers.alerts.errors import limit_kinds
-from coord.workers.doctor.backlog import FIX
 
 
 def combine_series(check: Check, known: Mapping[str, Alert]) -> dict[str, Alert]:
@@ -63,15 +62,16 @@ def _combine(check: Check, names: Sequence[str]) -> Alert:
     names = [name for name in names if not check.alerts[name].is_acknowledged] or names
     runs = [check.alerts[name] for name in names]
     oldest = runs[0]
-    text = oldest.text
+    summary = oldest.summary
     if later := len(runs) - 1:
         others = "has 1 later run" if later == 1 else f"have {later} later runs"
-        text = text.replace(FIX, f", and so {others} (coord doctor lists them){FIX}", 1)
+        summary += f", and so {others} (coord doctor lists them)"
     retries = sum(run.extent[2] for run in runs)
     failed_unix_ms = max(run.extent[3] for run in runs)
     return replace(
         oldest,
-        text=text,
+        text=summary + oldest.text.removeprefix(oldest.summary),
+        summary=summary,
         extent=(len(runs), 0, retries, failed_unix_ms),
         expires_unix_ms=min(filter(None, (run.expires_unix_ms for run in runs)), default=0),
         kinds=limit_kinds(kind for run in runs for kind in run.kinds),

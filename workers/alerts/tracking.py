@@ -106,7 +106,9 @@ def _follow_alert(record: Record, alert: Alert, has_new_kind: bool, now_unix_ms:
     if has_new_kind or alert.is_acknowledged or not known.kinds:
         kinds = alert.kinds
     if known.cause and alert.cause:
-        known = replace(alert, text=known.text)  # the text can change with every check
+        known = replace(
+            alert, text=known.text, summary=known.summary
+        )  # these can change with every check
     known = replace(
         known,
         kinds=kinds,

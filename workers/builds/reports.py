@@ -11,7 +11,7 @@ import msgspec
 from attrs import evolve, field, frozen
 
 from coord.client import ops
-from coord.doctor.finding import Finding, error, note, warning
+from coord.doctor.finding import Finding, Subject, error, note, warning
 from coord.durations import span_text
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply
@@ -233,7 +233,9 @@ def build_findings(builds: Builds, now_unix_ms: int) -> Iterator[Finding]:
     """Yield findings for failing, stalled and unreadable builds, and for outdated servers."""
     for prefix in builds.denied:
         name = prefix.decode(errors="backslashreplace")
-        about, verb = ("builds", "were") if prefix == LISTED else (f"build {name}", "was")
+        about, verb = (
+            (Subject("builds"), "were") if prefix == LISTED else (Subject("build", name), "was")
+        )
         grant = f"coord role grant ROLE read --prefix {shlex.quote(name)}"
         yield note(
             about, f"{verb} not checked: this user may not read {name}; as root, run {grant}"
@@ -246,9 +248,9 @@ def build_findings(builds: Builds, now_unix_ms: int) -> Iterator[Finding]:
                 f"{_describe_stuck_servers(stuck)}; "
                 f"{_describe_current_version(status, now_unix_ms)}"
             )
-            yield warning(f"build {build.name}", text).named("behind", status.revision)
+            yield warning(Subject("build", build.name), text).named("behind", status.revision)
         if build.unreachable_servers():
-            finding = warning(f"build {build.name}", _describe_unreachable_servers(build))
+            finding = warning(Subject("build", build.name), _describe_unreachable_servers(build))
             yield finding.named(UNREACHABLE, status.revision)
         if problem in ("current", "building"):
             continue
@@ -257,7 +259,7 @@ def build_findings(builds: Builds, now_unix_ms: int) -> Iterator[Finding]:
             f"{_describe_current_version(status, now_unix_ms)}"
         )
         make_finding = error if status.is_given_up or not status.version else warning
-        yield make_finding(f"build {build.name}", text, status.error).named(
+        yield make_finding(Subject("build", build.name), text, status.error).named(
             problem, status.revision
         )
 

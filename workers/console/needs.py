@@ -3,15 +3,13 @@
 These are the findings of `coord doctor`, and gates and pipelines that wait for an approval.
 """
 
-import re
 from collections import defaultdict
 from collections.abc import Container, Iterator
-from functools import lru_cache
 from typing import Annotated
 
 import msgspec
 
-from coord.doctor.finding import Finding, Severity
+from coord.doctor.finding import Finding, Severity, Subject
 from coord.errors import Refused
 from coord.workers.console.console import Console
 from coord.workers.console.offers import (
@@ -24,7 +22,6 @@ from coord.workers.console.offers import (
     build_retry_offer,
     jobs_text,
 )
-from coord.workers.doctor.backlog import FIX, SEE
 from coord.workers.doctor.facts import quick_facts
 from coord.workers.doctor.findings import findings
 from coord.workers.doctor.missed_runs import LostDue
@@ -40,11 +37,6 @@ from coord.workers.pipelines.run import RUN_ENDED, Run, label_of
 SHOWN_MAX = 200  # findings, and as many approvals
 ACKNOWLEDGED = "acknowledged"
 _SEVERITY_ORDER = ("error", "warning", "waits", ACKNOWLEDGED)
-_ADVICE = re.compile(f"{SEE}|{FIX}")
-_VARYING = re.compile(
-    r"(?<=run of ).*?(?= did not)|, the oldest|; earlier ones: \d+"
-    r"|(?:\w*\d[\w.]* ?(?:(?:job|task|scheduled run)s?(?: (?:is|are|has|have))?|min|[dhms])?\b ?)+"
-)
 
 
 class Seen(msgspec.Struct, frozen=True):
@@ -95,11 +87,11 @@ class Need(msgspec.Struct, frozen=True):
 async def find_needs(console: Console, overview: Overview) -> list[Need]:
     """Return everything that needs attention, worst first, and then what is acknowledged."""
     facts = await quick_facts(console.jobs, overview)
-    unacknowledged = defaultdict[str, list[Finding]](list)
-    acknowledged = defaultdict[str, list[Finding]](list)
+    unacknowledged = defaultdict[Subject, list[Finding]](list)
+    acknowledged = defaultdict[Subject, list[Finding]](list)
     for finding in findings(facts):
         if finding.acknowledged_by or finding.severity is not Severity.NOTE:
-            (acknowledged if finding.acknowledged_by else unacknowledged)[finding.about].append(
+            (acknowledged if finding.acknowledged_by else unacknowledged)[finding.subject].append(
                 finding
             )
     subjects = _Subjects(
@@ -112,7 +104,7 @@ async def find_needs(console: Console, overview: Overview) -> list[Need]:
     needs = _truncate_needs(approvals)
     for group in (unacknowledged, acknowledged):
         shown_needs = _truncate_needs(
-            [subjects.build_need(*subject_findings) for subject_findings in sorted(group.items())]
+            [subjects.build_need(subject, group[subject]) for subject in sorted(group, key=str)]
         )
         needs += map(subjects.with_offers, shown_needs)
     # Sort a cause as if it were as severe as its worst effect, and before that effect.
@@ -194,21 +186,21 @@ class _Subjects:
         self._origins = {outdated.first.schedule: outdated.origin for outdated in runs.outdated}
         self._held_open_gates = {gate.name: gate for gate, _ in runs.open}
 
-    def build_need(self, about: str, subject_findings: list[Finding]) -> Need:
+    def build_need(self, subject: Subject, subject_findings: list[Finding]) -> Need:
         """Return the need for the findings of one subject."""
-        kind, _, name = about.partition(" ")
+        about = str(subject)
         queue = self._queues.get(about)
         run = self._runs.get(about)
         title = run.title if run else ""
-        if kind == "schedule" and name in self._schedules:
-            title = self._schedules[name].schedule.title
+        if subject.kind == "schedule" and subject.name in self._schedules:
+            title = self._schedules[subject.name].schedule.title
         details = tuple(
             dict.fromkeys(
                 filter(None, (_format_detail(finding, queue) for finding in subject_findings))
             )
         )
         # Findings name a command. The page has links and buttons instead.
-        texts = tuple(_ADVICE.split(finding.text)[0] for finding in subject_findings)
+        texts = tuple(finding.summary for finding in subject_findings)
         worst_severity = min(
             (finding.severity.value for finding in subject_findings),
             key=lambda level: level != "error",
@@ -223,14 +215,18 @@ class _Subjects:
             for finding in subject_findings
             if finding.problem != "dead" or finding.acknowledged_by
         )
-        shape = (_strip_varying_parts(texts), *self._error_texts[about], *other_details)
+        shape = (
+            *map(_identify_problem, subject_findings),
+            *self._error_texts[about],
+            *other_details,
+        )
         return Need(
             severity=severity,
-            kind=kind,
-            name=name,
+            kind=subject.kind,
+            name=subject.name,
             texts=texts,
             details=details,
-            pattern=" ".join((severity, kind, cause, *shape)),
+            pattern=" ".join((severity, subject.kind, cause, *shape)),
             cause=cause,
             title=title,
             run=label_of(run) if run else None,
@@ -248,16 +244,18 @@ class _Subjects:
         if need.kind == "others":
             return need
         problems = {seen.problem for seen in need.problems}
-        offers = self._find_offers(f"{need.kind} {need.name}", need.name, problems)
+        offers = self._find_offers(Subject(need.kind, need.name), problems)
         return msgspec.structs.replace(need, offers=tuple(offers))
 
-    def _find_offers(self, about: str, name: str, problems: set[str]) -> Iterator[Offer]:
+    def _find_offers(self, subject: Subject, problems: set[str]) -> Iterator[Offer]:
+        about = str(subject)
+        name = subject.name
         if about in self._queues:
             may_retry = name not in self._unsafe_to_retry
             yield from build_queue_offers(self._queues[about], self._revision, may_retry=may_retry)
         if "failed" in problems:
             yield build_retry_offer(name, self._runs[about])
-        if about.startswith("schedule "):
+        if subject.kind == "schedule":
             lost_runs = [self._lost_runs[name, how] for how in problems & {"missed", "expired"}]
             yield from map(
                 build_catch_up_offer,
@@ -269,10 +267,11 @@ class _Subjects:
             yield build_close_offer(self._held_open_gates[name])
 
 
-@lru_cache(maxsize=1024)  # in an outage, thousands of subjects have the same texts
-def _strip_varying_parts(texts: tuple[str, ...]) -> str:
-    """Remove counts, times and whitespace from texts, so that similar problems compare equal."""
-    return "".join(_VARYING.sub("", " ".join(texts)).split())
+def _identify_problem(finding: Finding) -> str:
+    """Return a text that is the same for problems that differ only in subjects and numbers."""
+    if finding.problem or finding.scope:
+        return f"{finding.problem}/{finding.scope}/{finding.reason}"
+    return finding.summary
 
 
 def _format_detail(finding: Finding, queue: QueueView | None) -> str:
@@ -360,7 +359,7 @@ async def _find_pipeline_approvals(console: Console, runs: RunHealth) -> list[Ne
             title=run.title,
             run=label_of(run),
         )
-        pattern = f"waits pipeline {_VARYING.sub('#', texts[0])}"
+        pattern = f"waits pipeline {run.name} {list(signals)}"
         return msgspec.structs.replace(need, pattern=pattern) if offers else None
 
     waiting = [

@@ -6,7 +6,7 @@ from operator import le
 import msgspec
 from attrs import evolve
 
-from coord.doctor.finding import Finding, Severity
+from coord.doctor.finding import Finding, Severity, Subject
 from coord.recipes.mirror import read_all
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.job import DAY_MS
@@ -31,25 +31,24 @@ class Acknowledgement(msgspec.Struct, frozen=True, omit_defaults=True):
     reason: str = ""
 
 
-def problem_name(about: str, problem: str, scope: str = "") -> str:
+def problem_name(subject: Subject, problem: str, scope: str = "") -> str:
     """Return a name that stays the same while a problem lasts, such as "queue/mail/dead/send"."""
-    kind, _, name = about.partition(" ")
-    return f"{kind}/{name}/{problem}" + (f"/{scope}" if scope else "")
+    return f"{subject.kind}/{subject.name}/{problem}" + (f"/{scope}" if scope else "")
 
 
 def name_of(finding: Finding) -> str:
     """Return the name under which a problem is acknowledged, such as "queue/mail/dead"."""
     # The extent of dead jobs has a time, which already tells a new failure from a known one.
     scope = "" if finding.problem == "dead" else finding.scope
-    return problem_name(finding.about, finding.problem, scope)
+    return problem_name(finding.subject, finding.problem, scope)
 
 
 def names_of(finding: Finding) -> list[str]:
     """Return the name of a problem, its name without a scope, and those of earlier releases."""
-    is_queue_backlog = finding.problem == "waiting" and finding.about.startswith("queue ")
+    is_queue_backlog = finding.problem == "waiting" and finding.subject.kind == "queue"
     former_problems = ("unserved", "deadlocked", "paused") if is_queue_backlog else ()
     problems = (finding.problem, *former_problems)
-    return [name_of(finding), *(problem_name(finding.about, problem) for problem in problems)]
+    return [name_of(finding), *(problem_name(finding.subject, problem) for problem in problems)]
 
 
 def is_within(extent: tuple[int, ...], known: tuple[int, ...]) -> bool:

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from attrs import evolve, frozen
 
-from coord.doctor.finding import Finding, warning
+from coord.doctor.finding import Finding, Remedy, Subject, warning
 from coord.errors import Misuse
 from coord.workers.doctor.run_health import RunHealth
 from coord.workers.errors import UnknownPipeline
@@ -42,16 +42,16 @@ class WaitingApproval:
     is_approval: bool = False
 
     @property
-    def text(self) -> str:
-        """What follows the subject in a message: the signal, and the command that sends it."""
+    def remedy(self) -> Remedy:
+        """The advice to send the signal."""
         verb = "approve" if self.is_approval else "signal"
-        command = shlex.join(("coord", self.kind, verb, self.name, self.signal))
-        return f"is waiting for {self.signal}; to approve: {command}"
+        return (f"to approve: {shlex.join(('coord', self.kind, verb, self.name, self.signal))}",)
 
     def finding(self) -> Finding:
         """Return the waiting approval as a problem that can be acknowledged."""
-        text = f"{self.title} {self.text}".lstrip()
-        finding = warning(f"{self.kind} {self.name}", text).named(APPROVAL, self.round)
+        summary = f"{self.title} is waiting for {self.signal}".lstrip()
+        finding = warning(Subject(self.kind, self.name), summary, remedy=self.remedy)
+        finding = finding.named(APPROVAL, self.round)
         return evolve(finding, scope=self.signal)
 
 

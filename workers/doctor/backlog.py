@@ -31,7 +31,7 @@ from collections.abc import Iterable, Iterator
 
 from attrs import frozen
 
-from coord.doctor.finding import Finding, Severity
+from coord.doctor.finding import Finding, Remedy, Severity, Subject, fix
 from coord.durations import span_text
 from coord.workers.jobs.job import DAY_MS, Job
 from coord.workers.worker_registry import CurrentJob
@@ -40,8 +40,6 @@ PATIENCE_MS = 600_000  # longer than a deployment or the start of a machine
 HOUR_MS = 3_600_000
 WEEKEND_MS = 3 * DAY_MS
 HORIZON_MS = 14 * DAY_MS  # within which recent successes must clear a backlog
-SEE = "; see coord "
-FIX = "; to fix: coord "
 
 
 @frozen
@@ -49,21 +47,20 @@ class Backlog:
     """Pending work of a queue, a function, a schedule or another subject.
 
     Attributes:
-        about, problem, extent, detail, scope: as in its `Finding`.
+        subject, problem, extent, detail, scope, remedy, safe_remedy: as in its `Finding`.
         what: a description, such as "3 jobs have waited".
         since_unix_ms: since when the oldest item has been pending.
         patience_ms: for how long that is normal.
         count: the number of pending items.
         done, added: how many items were recently completed and added, per millisecond.
         why: what holds the oldest back, without user data.
-        advice: SEE or FIX, with the rest of a command.
         is_held: whether the wait may be intended, as behind a pause, so that it is only a warning.
         awaits: the subjects whose problems would explain it, such as "steward".
-        safe_why: replaces `why` and `advice` in alerts if they may quote a job's arguments.
+        safe_why: replaces `why` in alerts if it may quote a job's arguments.
         slot_holder: the queue and function of the long-running jobs that the backlog names.
     """
 
-    about: str
+    subject: Subject
     problem: str
     what: str
     since_unix_ms: int
@@ -72,14 +69,20 @@ class Backlog:
     done: float = 0.0
     added: float = 0.0
     why: str = ""
-    advice: str = ""
+    remedy: Remedy = ()
     detail: str = ""
     extent: tuple[int, ...] = ()
     is_held: bool = False
     awaits: tuple[str, ...] = ()
     scope: str = ""
     safe_why: str = ""
+    safe_remedy: Remedy = ()
     slot_holder: tuple[str, str] | None = None
+
+    @property
+    def about(self) -> str:
+        """The subject as text."""
+        return str(self.subject)
 
     def is_overdue(self, now_unix_ms: int) -> bool:
         """Tell whether the oldest item has been pending for at least `patience_ms`."""
@@ -102,18 +105,19 @@ def stall_findings(backlogs: Iterable[Backlog], now_unix_ms: int) -> Iterator[Fi
             if backlog.done:
                 rates = (f"{rate * HOUR_MS:,.1f}" for rate in (backlog.done, backlog.added))
                 text += ", with {} completed and {} added per hour".format(*rates)
-            safe_text = f"{text}: {backlog.safe_why}" if backlog.safe_why else ""
-            text += (f": {backlog.why}" if backlog.why else "") + backlog.advice
             severity = Severity.WARNING if backlog.done or backlog.is_held else Severity.ERROR
             yield Finding(
                 severity=severity,
-                about=backlog.about,
-                text=text,
+                subject=backlog.subject,
+                summary=f"{text}: {backlog.why}" if backlog.why else text,
                 detail=backlog.detail,
                 problem=backlog.problem,
                 extent=backlog.extent,
                 scope=backlog.scope,
-                safe_text=safe_text,
+                remedy=backlog.remedy,
+                reason=backlog.why,
+                safe_summary=f"{text}: {backlog.safe_why}" if backlog.safe_why else "",
+                safe_remedy=backlog.safe_remedy,
                 count=backlog.count,
             )
 
@@ -123,9 +127,9 @@ def is_progressing(job: CurrentJob, now_unix_ms: int) -> bool:
     return now_unix_ms - job.progressed_unix_ms < HOUR_MS
 
 
-def start_worker_advice(queue: str) -> str:
+def start_worker_advice(queue: str) -> Remedy:
     """Return the advice to start a worker for a queue."""
-    return f"{FIX}worker start -Q {queue} -A MODULE"
+    return fix(f"worker start -Q {queue} -A MODULE")
 
 
 def waiting_since(job: Job) -> int:

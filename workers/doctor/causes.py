@@ -106,11 +106,13 @@ def _find_missing_worker_causes(facts: Facts) -> _Suspects:
     """Return the possible causes of a missing steward, and of queues without a worker."""
     failures = facts.import_failures
     steward = ("steward",) if facts.overview and not facts.overview.workers else ()
-    suspects: _Suspects = {("steward", "", ""): tuple(failure.about for failure in failures)}
+    suspects: _Suspects = {("steward", "", ""): tuple(str(failure.subject) for failure in failures)}
     for backlog in facts.backlogs:
         if backlog.scope == "unserved":
-            queue = backlog.about.removeprefix("queue ")
-            apps = (failure.about for failure in failures if is_served(failure.queues, (), queue))
+            queue = backlog.subject.name
+            apps = (
+                str(failure.subject) for failure in failures if is_served(failure.queues, (), queue)
+            )
             suspects[backlog.about, backlog.problem, backlog.scope] = (
                 *apps,
                 *steward,
@@ -150,7 +152,7 @@ class _CauseIndex:
         for pipeline, run in (*facts.runs.stalled, *facts.runs.failed):
             self._runs[f"schedule {run.schedule}"].append((f"pipeline {pipeline}", run))
         listed = facts.overview.schedules if facts.overview and self._stalled else ()
-        names = {subject.removeprefix("schedule ") for subject in self._problem_subjects}
+        names = {finding.subject.name for finding in problems if finding.subject.kind == "schedule"}
         affected_schedules = (
             listed_schedule.schedule
             for listed_schedule in listed
@@ -175,7 +177,7 @@ class _CauseIndex:
                 for pipeline in pipelines
             ):
                 suspects += pipelines
-        elif about.startswith("schedule ") and problem in _HELD_UP:
+        elif effect.subject.kind == "schedule" and problem in _HELD_UP:
             runs = self._runs.get(about, ())
             suspects += (subject for subject, run in runs if self._explains(run, effect))
             if schedule := self._schedules.get(about):

@@ -9,11 +9,12 @@ from urllib.parse import unquote
 import msgspec
 
 from coord.client import ops
+from coord.doctor.finding import Subject, see
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.key_counts import count_by_folder
 from coord.recipes.parts.paging import read_each
-from coord.workers.doctor.backlog import PATIENCE_MS, SEE, Backlog, waiting_text
+from coord.workers.doctor.backlog import PATIENCE_MS, Backlog, waiting_text
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.role_fallback import if_permitted
 
@@ -69,7 +70,7 @@ async def _read_space_backlogs(client: KeyStore, space: bytes) -> list[Backlog]:
         is_held = quoted_name in queues_with_claims
         if reply.kvs and (since := _decode_waiting_since(reply.kvs[0].value)):
             backlog = Backlog(
-                about=f"celery {space_name}{'/' * bool(space_name)}{name}",
+                subject=Subject("celery", f"{space_name}{'/' * bool(space_name)}{name}"),
                 problem="waiting",
                 what=waiting_text(count, "task"),
                 since_unix_ms=since,
@@ -77,7 +78,7 @@ async def _read_space_backlogs(client: KeyStore, space: bytes) -> list[Backlog]:
                 count=count,
                 is_held=is_held,
                 why="its workers cannot keep up" if is_held else "no Celery worker consumes them",
-                advice=f"{SEE}celery queues",
+                remedy=see("celery queues"),
             )
             backlogs.append(backlog)
     return backlogs

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Sequence
 
 from coord.client import ops
 from coord.doctor.cluster_findings import is_disk_filling
-from coord.doctor.finding import Finding, note
+from coord.doctor.finding import Finding, Subject, note
 from coord.doctor.members import Member, statuses_of
 from coord.protocol.requests import Range, SizeReply, SortOrder
 from coord.recipes.parts.interfaces import KeyStore, only
@@ -42,7 +42,7 @@ async def find_disk_usage(job_space: JobSpace, members: Sequence[Member]) -> tup
             usage = await estimate_usage(job_space)
     return tuple(
         note(
-            "disk space",
+            Subject("disk", "space"),
             f"the {kind} of the function {function} take about {size_text(size_bytes)} before"
             f" compression; {_ADVICE[kind]}",
         )

@@ -5,9 +5,10 @@ from collections.abc import Sequence
 from functools import partial
 
 from coord.client import ops
+from coord.doctor.finding import Subject, see
 from coord.protocol.requests import Range
 from coord.recipes.parts.paging import read_each, read_keys
-from coord.workers.doctor.backlog import SEE, Backlog
+from coord.workers.doctor.backlog import Backlog
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.role_fallback import if_permitted
@@ -87,7 +88,7 @@ async def _read_failure_streak(job_space: JobSpace, listed: Listed) -> Backlog |
         return None
     outcomes_text = ", ".join(f"{count} {state}" for state, count in states.most_common())
     return Backlog(
-        f"schedule {name}", "failing", "no run has succeeded", streak[-1].ended_unix_ms,
+        Subject("schedule", name), "failing", "no run has succeeded", streak[-1].ended_unix_ms,
         patience_ms=0, why=f"its last runs ended as {outcomes_text}",
-        advice=f"{SEE}schedule runs {name}", detail=streak[0].error, awaits=tuple(subjects),
+        remedy=see(f"schedule runs {name}"), detail=streak[0].error, awaits=tuple(subjects),
     )  # fmt: skip

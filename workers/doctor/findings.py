@@ -16,15 +16,23 @@ from coord.doctor.cluster_findings import (
     off_text,
     version_findings,
 )
-from coord.doctor.finding import Finding, Severity, error, note, warning, with_scope
+from coord.doctor.finding import (
+    Finding,
+    Severity,
+    Subject,
+    error,
+    fix,
+    note,
+    see,
+    warning,
+    with_scope,
+)
 from coord.durations import span_text
 from coord.workers.builds.reports import build_findings
 from coord.workers.doctor.acknowledgements import as_acknowledged, name_of
 from coord.workers.doctor.backlog import (
-    FIX,
     HORIZON_MS,
     PATIENCE_MS,
-    SEE,
     WEEKEND_MS,
     stall_findings,
 )
@@ -87,12 +95,14 @@ def _check_members(facts: Facts) -> Iterator[Finding]:
 def _check_bulk_actions(facts: Facts) -> Iterator[Finding]:
     text = "an import or bulk action was interrupted, and may block its schedules; undo it"
     for action in facts.abandoned:
-        yield error("schedules", f"{text} with coord schedule undo --action {action}", scope=action)
+        yield error(
+            Subject("schedules"), f"{text} with coord schedule undo --action {action}", scope=action
+        )
 
 
 def _check_holds(facts: Facts) -> Iterator[Finding]:
     for hold in facts.holds:
-        yield error("hold", f"workers cannot start: {hold}").named("held")
+        yield error(Subject("hold"), f"workers cannot start: {hold}").named("held")
 
 
 def _check_quotas(facts: Facts) -> Iterator[Finding]:
@@ -107,18 +117,18 @@ def _check_quotas(facts: Facts) -> Iterator[Finding]:
             advice += " --max-jobs N" if view.quota.max_jobs else ""
             advice += " --max-bytes SIZE" if view.quota.max_bytes else ""
             text = f"is full ({view}), and rejects new jobs; {advice}"
-            yield warning(f"quota {view.name}", text).named("full")
+            yield warning(Subject("quota", view.name), text).named("full")
         elif view.share >= QUOTA_SHARE:
             text = f"is {view.share:.0%} used ({view})"
-            yield warning(f"quota {view.name}", text).named("nearly_full")
+            yield warning(Subject("quota", view.name), text).named("nearly_full")
 
 
 def _check_store(facts: Facts) -> Iterator[Finding]:
     """Yield a finding if the store does not answer, or if its reads are slow."""
     if facts.trouble:
-        yield error("store", f"does not answer: {facts.trouble}", scope="unreachable")
+        yield error(Subject("store"), f"does not answer: {facts.trouble}", scope="unreachable")
     if facts.read_ms and (median := facts.read_ms[len(facts.read_ms) // 2]) > SLOW_READ_MS:
-        yield warning("store", f"a read takes {median:.0f} ms", scope="slow")
+        yield warning(Subject("store"), f"a read takes {median:.0f} ms", scope="slow")
 
 
 # --- workers and queues -------------------------------------------------------------------------
@@ -134,8 +144,13 @@ def _check_stalls(facts: Facts, overview: Overview) -> Iterator[Finding]:
     stalled = [backlog for backlog in facts.backlogs if backlog.is_stalled(now)]
     # The hold is already reported as the error, so its effects are only notes.
     if facts.holds:
-        yield note("hold", "waiting workers are not listed; queues and schedules are stopped")
-        yield from (note(finding.about, finding.text) for finding in stall_findings(stalled, now))
+        yield note(
+            Subject("hold"), "waiting workers are not listed; queues and schedules are stopped"
+        )
+        yield from (
+            note(finding.subject, finding.summary, remedy=finding.remedy)
+            for finding in stall_findings(stalled, now)
+        )
         return
     if not overview.steward:
         is_steward_needed = any(
@@ -147,26 +162,26 @@ def _check_stalls(facts: Facts, overview: Overview) -> Iterator[Finding]:
                 "no worker is the steward, so delayed jobs, limits, schedules and pipelines are"
                 " stalled"
             )
-            text += f"; live workers: {len(overview.workers)}{FIX}worker start -A MODULE"
-            yield error("steward", text)
+            text += f"; live workers: {len(overview.workers)}"
+            yield error(Subject("steward"), text, remedy=fix("worker start -A MODULE"))
     yield from stall_findings(stalled, now)
 
 
 def _check_workers(facts: Facts, overview: Overview) -> Iterator[Finding]:
     """Yield findings about the workers' versions, warnings, shutdowns and clocks."""
     if not overview.workers:
-        yield note("workers", "no workers are running")
+        yield note(Subject("workers"), "no workers are running")
     versions = {worker.name: worker.version for worker in overview.workers}
     yield from version_findings("workers", versions)
     yield from _check_format_level(facts.limiting_workers, overview)
     for worker in overview.workers:
-        about = f"worker {worker.name}"
+        about = Subject("worker", worker.name)
         if worker.version_fault:
             yield error(about, worker.version_fault, scope="version")
         for text, kind in zip_longest(worker.warnings, worker.warning_kinds, fillvalue=""):
             finding = warning(about, text, scope=kind).named("strained")
             # After the colon, a worker may quote an exception of the application.
-            yield evolve(finding, safe_text=text.partition(": ")[0])
+            yield evolve(finding, safe_summary=text.partition(": ")[0])
         if worker.ending:
             yield note(about, f"was asked to {worker.ending}; it holds {worker.held} jobs")
         times = [worker.started_unix_ms, *(job.started_unix_ms for job in worker.jobs)]
@@ -197,9 +212,9 @@ def _check_format_level(workers: tuple[str, ...], overview: Overview) -> Iterato
     schedules = (view.schedule for view in overview.schedules)
     if affected := [schedule.name for schedule in schedules if any(newer_parts(schedule))]:
         effect = f"new options of these schedules may be ignored: {_join_names(affected)}"
-        yield error("format level", f"{cause}, so {effect}; {advice}")
+        yield error(Subject("format", "level"), f"{cause}, so {effect}; {advice}")
     else:
-        yield note("format level", f"{cause}, so new features are rejected; {advice}")
+        yield note(Subject("format", "level"), f"{cause}, so new features are rejected; {advice}")
 
 
 def _join_names(names: Sequence[str]) -> str:
@@ -224,7 +239,7 @@ def _check_queue(facts: Facts, queue: QueueFacts, reported_subjects: set[str]) -
     The note about a closed or unserved queue is omitted for `reported_subjects`.
     """
     view = queue.view
-    about = f"queue {queue.view.name}"
+    about = Subject("queue", queue.view.name)
     ready = view.counts[State.READY]
     parked = view.counts[State.PARKED]
     if queue.oldest and (ahead_ms := queue.oldest.created_unix_ms - facts.unix_ms) > AHEAD_MS:
@@ -233,7 +248,7 @@ def _check_queue(facts: Facts, queue: QueueFacts, reported_subjects: set[str]) -
             " clocks differ"
         )
         yield warning(about, text)
-    if about not in reported_subjects and (
+    if str(about) not in reported_subjects and (
         view.shut or ((ready or parked) and not queue.served_by)
     ):
         closed_text = f"is closed by {', '.join(sorted(view.shut))}"
@@ -244,11 +259,8 @@ def _check_queue(facts: Facts, queue: QueueFacts, reported_subjects: set[str]) -
         )
     # `facts.flows` reports suspended jobs by cause, but `quick_facts` does not read it.
     if view.suspended and not any(finding.problem == "suspended" for finding in facts.flows):
-        text = (
-            f"{_format_jobs_are(view.suspended)} suspended until a "
-            "fix or a decision; see coord errors"
-        )
-        yield warning(about, text).named("suspended", view.suspended)
+        text = f"{_format_jobs_are(view.suspended)} suspended until a fix or a decision"
+        yield warning(about, text, remedy=see("errors")).named("suspended", view.suspended)
 
 
 def _check_unrunnable(facts: Facts, overview: Overview) -> Iterator[Finding]:
@@ -260,14 +272,15 @@ def _check_unrunnable(facts: Facts, overview: Overview) -> Iterator[Finding]:
     stalled = _find_stalled_subjects(facts)
     for unrunnable in overview.unrun:
         if not unrunnable.jobs:
-            yield error(unrunnable.about, unrunnable.text).named("unrunnable")
+            finding = error(unrunnable.subject, unrunnable.text).named("unrunnable")
+            yield evolve(finding, reason=f"{unrunnable.name} {unrunnable.why}")
         elif unrunnable.has_bad_arguments:
             if unrunnable.about not in stalled:
                 yield error(
-                    unrunnable.about, unrunnable.text, scope=f"{unrunnable.name}/waiting"
+                    unrunnable.subject, unrunnable.text, scope=f"{unrunnable.name}/waiting"
                 ).named("unrunnable", unrunnable.jobs)
         elif unrunnable.about not in stalled:
-            yield note(unrunnable.about, unrunnable.text)
+            yield note(unrunnable.subject, unrunnable.text)
 
 
 def _check_expired_jobs(facts: Facts) -> Iterator[Finding]:
@@ -280,7 +293,9 @@ def _check_expired_jobs(facts: Facts) -> Iterator[Finding]:
         ago_ms = max(0, facts.unix_ms - expired.unix_ms)
         if ago_ms >= HORIZON_MS:
             continue
-        finding = warning(f"queue {queue}", "").named("expired", expired.unix_ms, expired.count)
+        finding = warning(Subject("queue", queue), "").named(
+            "expired", expired.unix_ms, expired.count
+        )
         acknowledgement = facts.acknowledgements.get(name_of(finding))
         count = expired.count
         if acknowledgement and acknowledgement.extent and acknowledgement.extent[-1] < count:
@@ -289,12 +304,12 @@ def _check_expired_jobs(facts: Facts) -> Iterator[Finding]:
         text = (
             f"{jobs} expired without running, most recently {expired.name} {span_text(ago_ms)} ago"
         )
-        text += f"{SEE}job list {queue} --state expired"
+        remedy = see(f"job list {queue} --state expired")
         success = facts.successes.get(expired.name)
         if success and success.unix_ms >= expired.unix_ms and (count == 1 or ago_ms >= WEEKEND_MS):
-            yield note(finding.about, text)
+            yield note(finding.subject, text, remedy=remedy)
         else:
-            yield evolve(finding, text=text)
+            yield evolve(finding, summary=text, remedy=remedy)
 
 
 def _has_unknown_function(status: JobStatus) -> bool:
@@ -313,7 +328,7 @@ def _check_dead_queues(facts: Facts, overview: Overview) -> Iterator[Finding]:
 
 def _check_dead_functions(queue: QueueFacts, groups: list[ErrorGroup]) -> Iterator[Finding]:
     """Yield findings about dead jobs: by function if they were read that way, else together."""
-    about = f"queue {queue.view.name}"
+    about = Subject("queue", queue.view.name)
     if not queue.by_function:
         yield from _check_dead_jobs(about, queue, groups)
     for name, part in queue.by_function.items():
@@ -327,7 +342,9 @@ def _describe_dead_group(group: ErrorGroup) -> str:
     return f"{group.dead} x {message}" + (" (example)" if is_example else "")
 
 
-def _check_dead_jobs(about: str, queue: QueueFacts, groups: list[ErrorGroup]) -> Iterator[Finding]:
+def _check_dead_jobs(
+    about: Subject, queue: QueueFacts, groups: list[ErrorGroup]
+) -> Iterator[Finding]:
     """Yield findings about the dead jobs of a queue, with their errors and advice."""
     dead_count = queue.view.counts[State.DEAD]
     if not dead_count:
@@ -345,7 +362,7 @@ def _check_dead_jobs(about: str, queue: QueueFacts, groups: list[ErrorGroup]) ->
     if missing_functions:
         text = f"jobs failed because workers have no function named {', '.join(missing_functions)}"
         text += ": start workers with the application that declares it"
-        yield error(about, text).named("dead", *extent)
+        yield evolve(error(about, text), reason=text).named("dead", *extent)
     shown_groups = [group for group in groups if group.dead][:CAUSES_LISTED]
     lines = [_describe_dead_group(group) for group in shown_groups]
     if (other_count := dead_count - sum(group.dead for group in shown_groups)) > 0:
@@ -358,17 +375,21 @@ def _check_dead_jobs(about: str, queue: QueueFacts, groups: list[ErrorGroup]) ->
         ]
     )
     text = f"{_format_jobs_are(dead_count)} dead ({names})"
+    remedy = see("errors")
     if queue.replay_risk:
         text += f"; {queue.replay_risk}. Delete superseded jobs, because a retry could overwrite"
-        text += f" newer data{SEE}errors"
+        text += " newer data"
     elif queue.failed_push_unix_ms:
         # Only the latest day is named, so that nobody sends old pushes by accident.
         day = local_time(queue.failed_push_unix_ms, "UTC").date()
-        text += f"{SEE}errors{FIX}schedule occurrences send {day} --outcome failed"
-        text += f" --search {queue.view.name}; if it is too late: coord errors --discard ID"
+        remedy += fix(
+            f"schedule occurrences send {day} --outcome failed --search {queue.view.name}"
+        )
+        remedy += ("if it is too late: coord errors --discard ID",)
     else:
-        text += f"{SEE}errors{FIX}errors --retry ID"
-    yield warning(about, text, "\n".join(lines)).named("dead", *extent)
+        remedy += fix("errors --retry ID")
+    finding = warning(about, text, "\n".join(lines), remedy=remedy)
+    yield evolve(finding, reason=names).named("dead", *extent)
 
 
 # --- schedules and limits -----------------------------------------------------------------------
@@ -379,7 +400,10 @@ def _check_schedules(facts: Facts, overview: Overview) -> Iterator[Finding]:
     if paused := [listed.schedule for listed in overview.schedules if listed.schedule.paused]:
         longest_paused = min(paused, key=lambda schedule: schedule.edited_unix_ms)
         since = span_text(max(0, facts.unix_ms - longest_paused.edited_unix_ms))
-        yield note("schedules", f"{len(paused)} paused; {longest_paused.name} for at least {since}")
+        yield note(
+            Subject("schedules"),
+            f"{len(paused)} paused; {longest_paused.name} for at least {since}",
+        )
     for listed in overview.schedules:
         if is_settled_ahead(listed.state, facts.unix_ms):
             until = span_text(listed.state.settled_unix_ms - facts.unix_ms)
@@ -387,7 +411,7 @@ def _check_schedules(facts: Facts, overview: Overview) -> Iterator[Finding]:
                 f"will not run for the next {until}, because a clock was wrong; the steward"
                 " corrects this"
             )
-            yield error(f"schedule {listed.schedule.name}", text).named("settled_ahead")
+            yield error(Subject("schedule", listed.schedule.name), text).named("settled_ahead")
 
 
 def _check_limits(facts: Facts) -> Iterator[Finding]:
@@ -396,18 +420,21 @@ def _check_limits(facts: Facts) -> Iterator[Finding]:
         if limit.waiting_count and limit.room == 0:
             state = "is paused by a job" if limit.is_paused else "is full"
             waiting = f"{_format_jobs_are(limit.waiting_count)} waiting for it"
-            yield note(f"limit {limit.name}", f"{state}; {waiting}")
+            yield note(Subject("limit", limit.name), f"{state}; {waiting}")
 
 
 def gate_findings(health: RunHealth, now_unix_ms: int) -> Iterator[Finding]:
     """Yield a warning for each gate that is stuck, or that was manually opened and left open."""
     for name, why in health.gates:
-        yield warning(f"gate {name}", f"{why}; see coord gate show {name}").named("stuck")
+        finding = warning(Subject("gate", name), why, remedy=see(f"gate show {name}"))
+        yield evolve(finding, reason=why).named("stuck")
     for gate, state in health.open:
         if state.by_hand and gate.rearm != "never":
             since = span_text(now_unix_ms - state.since_unix_ms)
             text = f"was opened manually {since} ago, and lets every job pass until it is closed"
-            finding = warning(f"gate {gate.name}", f"{text}{FIX}gate shut {gate.name}")
+            finding = warning(
+                Subject("gate", gate.name), text, remedy=fix(f"gate shut {gate.name}")
+            )
             yield finding.named("held_open", state.openings)
 
 

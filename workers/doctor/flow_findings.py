@@ -5,7 +5,7 @@ from contextlib import suppress
 
 from attrs import evolve
 
-from coord.doctor.finding import Finding, note, warning
+from coord.doctor.finding import Finding, Subject, note, see, warning
 from coord.recipes.parts.paging import Pages, read_keys
 from coord.workers.doctor.signal_waits import describe_signal_waits, may_await_signal
 from coord.workers.errors import UnknownJob
@@ -43,12 +43,13 @@ async def find_flow_findings(
     for group in groups:
         verb = "is" if group.count == 2 else "are"
         more = f", and so {verb} {group.count - 1} more" if group.count > 1 else ""
-        text = f"{group.name} is suspended{more}; see coord job show {group.sample}"
+        text = f"{group.name} is suspended{more}"
+        remedy = see(f"job show {group.sample}")
         count = sum(other_group.count for other_group in groups if other_group.queue == group.queue)
         findings.append(
-            warning(f"queue {group.queue}", text, group.cause, scope=group.name).named(
-                "suspended", count
-            )
+            warning(
+                Subject("queue", group.queue), text, group.cause, scope=group.name, remedy=remedy
+            ).named("suspended", count)
         )
     may_warn, waits = await _scan_journals(store)
     findings += await describe_signal_waits(store, waits)
@@ -67,7 +68,9 @@ async def find_flow_findings(
         )
         make_finding = warning if may_warn[unexamined[0]] else note
         findings.append(
-            make_finding("durable functions", f"up to {len(unexamined)} more {description}")
+            make_finding(
+                Subject("durable", "functions"), f"up to {len(unexamined)} more {description}"
+            )
         )
     return tuple(findings)
 
@@ -138,10 +141,10 @@ def _is_large(records: int, size_bytes: int) -> bool:
 
 def flow_findings(view: FlowView, now_unix_ms: int) -> Iterator[Finding]:
     """Yield the findings about one durable job."""
-    about = f"job {view.found.id}"
+    about = Subject("job", str(view.found.id))
     name = view.found.name
     job = view.found.job
-    advice = f"see coord job show {view.found.id}"
+    remedy = see(f"job show {view.found.id}")
     if skipped := view.skipped_undos:
         text = f"{name} is dead, and has not run {len(skipped)} of its undos"
         yield warning(about, text, undo_advice(view.found.id))
@@ -149,7 +152,7 @@ def flow_findings(view: FlowView, now_unix_ms: int) -> Iterator[Finding]:
         # Version 0.4.0 stored neither a cause nor an entry in the index of suspensions.
         if not suspension.cause:
             yield warning(
-                about, f"{name} is suspended at {suspension.line}; {advice}", suspension.note
+                about, f"{name} is suspended at {suspension.line}", suspension.note, remedy=remedy
             )
         return
     for step, record in view.records.items():
@@ -157,14 +160,14 @@ def flow_findings(view: FlowView, now_unix_ms: int) -> Iterator[Finding]:
         waited_ms = now_unix_ms - record.started_unix_ms
         if record.is_fatal and record.kind is not Kind.ENDING and view.found.state is State.DEAD:
             finding = warning(
-                about, f"{name} has stopped at {where}; {advice}", headline(record.error)
+                about, f"{name} has stopped at {where}", headline(record.error), remedy=remedy
             )
             # The name of a step or signal may be made from the job's arguments.
-            yield evolve(finding, safe_text=f"{name} has stopped at {record.line}; {advice}")
+            yield evolve(finding, safe_summary=f"{name} has stopped at {record.line}")
         elif record.is_unreadable and not (job and job.failed_step):
             text = f"{name} is waiting for a release that can read"
-            finding = warning(about, f"{text} {where}; {advice}")
-            yield evolve(finding, safe_text=f"{text} the step at {record.line}; {advice}")
+            finding = warning(about, f"{text} {where}", remedy=remedy)
+            yield evolve(finding, safe_summary=f"{text} the step at {record.line}")
         elif _is_unbounded_wait(record, now_unix_ms) and view.found.state is State.LATER:
             waited = f"has waited {span_text(waited_ms)} for a signal, without a time limit"
             yield note(about, f"{name} {waited}: {where}")

@@ -5,8 +5,9 @@ from collections.abc import Sequence
 
 from attrs import evolve
 
+from coord.doctor.finding import fix, see
 from coord.durations import span_text
-from coord.workers.doctor.backlog import FIX, PATIENCE_MS, SEE, Backlog
+from coord.workers.doctor.backlog import PATIENCE_MS, Backlog
 from coord.workers.worker_registry import CurrentJob, WorkerEntry
 
 HUNG_MS = PATIENCE_MS // 2
@@ -33,11 +34,11 @@ def with_slot_holder(backlog: Backlog, jobs: Sequence[CurrentJob], now_unix_ms: 
     oldest = next(job for job in suspects if job.name == name)
     duration = span_text(now_unix_ms - oldest.started_unix_ms)
     why = f"every slot is taken, {count} by jobs of {name} that have run for up to {duration}"
-    advice = f"{SEE}job show {oldest.id}"
+    remedy = see(f"job show {oldest.id}")
     if hung:
         why += f" and report no progress, so {name} may need a time limit"
-        advice += f"{FIX}job cancel {oldest.id}"
+        remedy += fix(f"job cancel {oldest.id}")
     else:
         why += f", so {name} may need its own workers"
     queue = oldest.id.partition(":")[0]
-    return evolve(backlog, why=why, advice=advice, slot_holder=(queue, name))
+    return evolve(backlog, why=why, remedy=remedy, slot_holder=(queue, name))

@@ -12,7 +12,7 @@ import structlog
 from msgspec.structs import replace
 
 from coord.client import ops
-from coord.doctor.finding import Finding, error, warning
+from coord.doctor.finding import Finding, Subject, error, warning
 from coord.durations import span_text
 from coord.errors import CoordError
 from coord.recipes.mirror import read_all
@@ -48,9 +48,9 @@ class ImportFailure(msgspec.Struct, frozen=True):
     count: int = 1
 
     @property
-    def about(self) -> str:
+    def subject(self) -> Subject:
         """The subject of its finding."""
-        return f"application {self.app}"
+        return Subject("application", self.app)
 
 
 async def is_used_only_by_others(job_space: JobSpace, app: str) -> bool:
@@ -105,9 +105,9 @@ def import_findings(
             any(worker.runs(queue) for worker in workers) for queue in failure.queues
         )
         if not is_served:
-            yield error(failure.about, text, failure.cause).named("import_failed", 1)
+            yield error(failure.subject, text, failure.cause).named("import_failed", 1)
         elif failure.count >= CRASH_LOOP_FAILURES and ago_ms < RESTART_MS_MAX:
-            yield warning(failure.about, text, failure.cause).named("import_failed", 0)
+            yield warning(failure.subject, text, failure.cause).named("import_failed", 0)
 
 
 def _prefix(job_space: JobSpace) -> bytes:

@@ -5,9 +5,8 @@ from functools import partial
 
 from attrs import evolve, frozen
 
-from coord.doctor.finding import Finding, note, warning
+from coord.doctor.finding import Finding, Subject, note, see, warning
 from coord.recipes.parts.paging import read_keys
-from coord.workers.doctor.backlog import SEE
 from coord.workers.gates.partitions import partition_leaves
 from coord.workers.gates.windows import opening_key
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX
@@ -50,7 +49,7 @@ class IncompleteRuns:
 
         Sources of a stage that somebody opened manually cause no warning.
         """
-        about = f"schedule {self.last.schedule}"
+        about = Subject("schedule", self.last.schedule)
         summary = f"the run of {self.last} is incomplete"
         text = "; ".join([summary, *map(str, self.missing)])
         if self.count > 1:
@@ -63,13 +62,14 @@ class IncompleteRuns:
         )
         if not (self.is_ongoing and unnoticed):
             return note(about, text)
-        # The next complete run resolves the alert, and that message quotes the text before SEE.
+        # The next complete run resolves the alert, and that message quotes only the summary.
         # It must not suggest that this run has got its data.
-        alert_text = (
-            f"sources missing from its latest run: {unnoticed}{SEE}doctor; ask those sources"
-            f" for the data; until it arrives, {summary}"
+        request = ("ask those sources for the data", f"until it arrives, {summary}")
+        finding = evolve(
+            warning(about, text),
+            safe_summary=f"sources missing from its latest run: {unnoticed}",
+            safe_remedy=see("doctor") + request,
         )
-        finding = evolve(warning(about, text), safe_text=alert_text)
         return finding.named("incomplete", self.last.due_unix_ms)
 
 

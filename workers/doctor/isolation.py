@@ -5,9 +5,8 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from pathlib import PurePath
 from typing import TypeVar
 
-from coord.doctor.finding import Finding, warning
+from coord.doctor.finding import Finding, Subject, see, warning
 from coord.errors import CoordError, ErrorCode
-from coord.workers.doctor.backlog import SEE
 from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
 from coord.workers.jobs.job_space import JobSpace
 
@@ -53,7 +52,8 @@ def describe_failure(name: str, error: Exception) -> Finding:
     else:
         frame = traceback.extract_tb(error.__traceback__)[-1]
         why = f"{type(error).__name__} in {PurePath(frame.filename).name}:{frame.lineno}"
-    text = f"has failed ({why}), so its findings may be missing or wrong{SEE}doctor --with-values"
+    text = f"has failed ({why}), so its findings may be missing or wrong"
     # The message may quote user data, so it stays out of the text.
     detail = hide_url_secrets(f"{type(error).__name__}: {error}")
-    return warning(f"check {name}", text, detail).named(CHECK_FAILED)
+    remedy = see("doctor --with-values")
+    return warning(Subject("check", name), text, detail, remedy=remedy).named(CHECK_FAILED)

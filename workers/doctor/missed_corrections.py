@@ -13,9 +13,8 @@ from attrs import define, evolve, field, frozen
 from msgspec.structs import replace
 
 from coord.client import ops
-from coord.doctor.finding import Finding, warning
+from coord.doctor.finding import Finding, Subject, fix, warning
 from coord.recipes.parts.interfaces import only
-from coord.workers.doctor.backlog import FIX
 from coord.workers.doctor.outdated_runs import REUSE_MS_PER_RUN, RUNS_WITHOUT_REUSE, SearchProgress
 from coord.workers.gates.partitions import partition_leaves
 from coord.workers.gates.run_reads import RuleVersions, RunHistory
@@ -51,10 +50,12 @@ class MissedCorrections:
         """Return a warning with the command that starts the first run."""
         name = self.first.schedule
         summary = f"has no run of {self.first} to process a correction"
-        advice = f"; {self.count} such runs are missing" if self.count > 1 else ""
-        advice += f"{FIX}schedule run {name} --due {self.first.due.isoformat()} --overlap"
-        finding = warning(f"schedule {name}", f"{summary}: {self.reason}{advice}")
-        finding = evolve(finding, safe_text=summary + advice)  # the reason may name a partition
+        others = f"; {self.count} such runs are missing" if self.count > 1 else ""
+        remedy = fix(f"schedule run {name} --due {self.first.due.isoformat()} --overlap")
+        finding = warning(
+            Subject("schedule", name), f"{summary}: {self.reason}{others}", remedy=remedy
+        )
+        finding = evolve(finding, safe_summary=summary + others)  # the reason may name a partition
         return finding.named("missed_correction", self.count, self.last_unix_ms)
 
 

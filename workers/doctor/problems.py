@@ -135,9 +135,8 @@ class ProblemStore:
         self, action: str, problems: Sequence[Finding], reason: str, by: str
     ) -> None:
         """Add one entry to the activity log for each subject of the problems."""
-        for about in dict.fromkeys(finding.about for finding in problems):
-            kind, _, name = about.partition(" ")
-            await self._jobs.activity.record(action, kind, name, reason, by)
+        for subject in dict.fromkeys(finding.subject for finding in problems):
+            await self._jobs.activity.record(action, subject.kind, subject.name, reason, by)
 
 
 async def list_problems_or_refuse(jobs: JobStore) -> tuple[Finding, ...]:

@@ -3,7 +3,7 @@
 import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from coord.doctor.finding import Finding, note
+from coord.doctor.finding import Finding, Subject, note
 from coord.protocol.model import KeyValue
 from coord.recipes.mirror import read_all
 from coord.workers.builds.reports import Builds
@@ -57,14 +57,14 @@ def protection_findings(
     unsealed = (release for release in published if sealed.isdisjoint(release.functions))
     if names := lacking("required", unsealed):
         yield note(
-            "protection required",
+            Subject("protection", "required"),
             f"is off for {_abbreviate_names(names)}: any enqueuer can run these jobs without the "
             "encryption key; when all programs are upgraded, run coord job seal -A APP",
         )
     restricted_roles = roles.enqueuers_of_some_queues(places)
     if restricted_roles and (names := lacking("bind_queues")):
         yield note(
-            "protection bind_queues",
+            Subject("protection", "bind_queues"),
             f"is off for {_abbreviate_names(names)}: the role "
             f"{_abbreviate_names(sorted(restricted_roles))} can run these functions from its "
             "queues; upgrade their workers, and remove bind_queues=False",
@@ -74,13 +74,13 @@ def protection_findings(
         for name, recipe in restricted_roles.items():
             if not bound_queues.issuperset(recipe.queues):
                 yield note(
-                    f"queues of role {name}",
+                    Subject("queues", f"of role {name}"),
                     "run the functions of other queues too; to prevent that, run "
                     f"coord role renew {shlex.quote(name)} {recipe.options}",
                 )
     if has_outbox and roles.needs_log_ins and (names := lacking("outbox_queues")):
         yield note(
-            "protection outbox_queues",
+            Subject("protection", "outbox_queues"),
             f"is off for {_abbreviate_names(names)}: anyone who can write to the outbox table can "
             "enqueue jobs with the relay's permissions; turn it on, or use App(strict=True)",
         )

@@ -10,13 +10,13 @@ from collections.abc import Iterable, Iterator
 import msgspec
 
 from coord.client import ops
-from coord.doctor.finding import Finding, error, warning
+from coord.doctor.finding import Finding, Subject, error, fix, see, warning
 from coord.durations import span_text
 from coord.errors import CoordError
 from coord.process.lazy_log import LazyLog
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.doctor.backlog import FIX, PATIENCE_MS
+from coord.workers.doctor.backlog import PATIENCE_MS
 from coord.workers.jobs.store import JobStore
 
 REPORT_S = 10.0
@@ -89,18 +89,18 @@ async def read_reports(store: JobStore) -> tuple[RelayReport, ...]:
 def relay_findings(reports: Iterable[RelayReport], now_unix_ms: int) -> Iterator[Finding]:
     """Yield a finding for each outbox whose relay is down, or whose rows are stuck."""
     for report in reports:
-        about = f"outbox {report.name}"
+        about = Subject("outbox", report.name)
         silent_ms = now_unix_ms - report.unix_ms
         if silent_ms >= PATIENCE_MS:
             text = f"no relay has run for {span_text(silent_ms)}; jobs may be waiting in the outbox"
-            text += f"{FIX}outbox relay -A MODULE"
-            yield error(about, text).named("relay_down")
+            yield error(about, text, remedy=fix("outbox relay -A MODULE")).named("relay_down")
         elif report.failure:
             text = f"its relay is failing with {report.failure}; see the relay's log"
             yield error(about, text).named("relay_down")
         elif report.set_aside:
-            text = f"rows set aside: {report.set_aside}; see coord outbox status -A MODULE"
-            yield warning(about, text).named("set_aside", report.set_aside)
+            text = f"rows set aside: {report.set_aside}"
+            remedy = see("outbox status -A MODULE")
+            yield warning(about, text, remedy=remedy).named("set_aside", report.set_aside)
         elif report.oldest_ms >= PATIENCE_MS:
             text = f"rows waiting: {report.rows}, for up to {span_text(report.oldest_ms)}"
             yield warning(about, text).named("waiting")

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 from attrs import frozen
 
-from coord.doctor.finding import Finding, note, warning
+from coord.doctor.finding import Finding, Subject, note, warning
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import RunInfo
@@ -29,7 +29,7 @@ class ReplacedPipeline:
 
     def finding(self) -> Finding:
         """Return a note, or a warning if no run is left to finish the day."""
-        about = f"pipeline {self.id}"
+        about = Subject("pipeline", self.id)
         text = (
             f"{self.run.title} is waiting, but {describe_replacement(self.replacement.run_id)}. "
             f"{advise_on_replaced(self.id, self.run, self.replacement)}"

@@ -11,7 +11,7 @@ from coord.auth.records import ROOT, Access, Permission, RoleRecipe
 from coord.auth.rights import Rights, span_of
 from coord.client.auth import RoleInfo, UserInfo
 from coord.client.ops import prefix_end
-from coord.doctor.finding import Finding, error, note, warning
+from coord.doctor.finding import Finding, Subject, error, note, warning
 from coord.recipes.builds.status import LISTED
 from coord.workers.builds.reports import Builds
 from coord.workers.jobs.keys import Places
@@ -81,9 +81,11 @@ def _plan_renewals(roles: Sequence[RoleInfo], places: Places) -> list[Renewal]:
 def role_findings(facts: RoleFacts, places: Places) -> Iterator[Finding]:
     """Yield findings about the roles of a cluster, and the permissions of a space's users."""
     if not facts.is_complete:
-        yield note("roles", "only this user's roles were checked; run as root to check all")
+        yield note(
+            Subject("roles"), "only this user's roles were checked; run as root to check all"
+        )
     for role_renewal in facts.roles:
-        about = f"role {role_renewal.before.name}"
+        about = Subject("role", role_renewal.before.name)
         if role_renewal.standing is RoleComparison.OUTDATED:
             yield warning(about, "is outdated; as root, run coord role renew")
         elif role_renewal.resembles is not None:
@@ -94,7 +96,7 @@ def role_findings(facts: RoleFacts, places: Places) -> Iterator[Finding]:
                 f"coord role renew {shlex.quote(name)} {replace(recipe, isolated=True).options}"
             )
             text = "is not isolated: it can take the unique keys, order keys and groups of other"
-            yield note(f"role {name}", f"{text} queues; to prevent that, run {isolate}")
+            yield note(Subject("role", name), f"{text} queues; to prevent that, run {isolate}")
     granted = {
         role_renewal.before.name: role_renewal.before.permissions for role_renewal in facts.roles
     }
@@ -130,7 +132,7 @@ def unwatched_builds(facts: RoleFacts, places: Places, builds: Builds) -> Iterat
                 grant = shlex.join(
                     ("coord", "role", "grant", role, "read", "--prefix", _decode_key(prefix))
                 )
-                yield note(f"user {user.name}", f"{text} {builds_text}; run {grant}")
+                yield note(Subject("user", user.name), f"{text} {builds_text}; run {grant}")
 
 
 def _check_user(
@@ -150,7 +152,7 @@ def _check_user(
     ):
         return
     rights = Rights(permissions)
-    about = f"user {user.name}"
+    about = Subject("user", user.name)
     if not rights.may_read(places.quotas, prefix_end(places.quotas)):
         role = shlex.quote(user.roles[0]) if len(user.roles) == 1 else "ROLE"
         grant = f"coord role grant {role} read --prefix {shlex.quote(_decode_key(places.quotas))}"

@@ -7,11 +7,12 @@ import msgspec
 from attrs import evolve
 
 from coord.client import ops
+from coord.doctor.finding import Remedy, Subject, fix, see
 from coord.errors import Misuse
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.paging import read_each
 from coord.workers.doctor.approvals import read_pipeline_approvals
-from coord.workers.doctor.backlog import FIX, HOUR_MS, PATIENCE_MS, SEE, Backlog, waiting_text
+from coord.workers.doctor.backlog import HOUR_MS, PATIENCE_MS, Backlog, waiting_text
 from coord.workers.doctor.incomplete_runs import awaited_sources_text
 from coord.workers.doctor.run_health import RunHealth
 from coord.workers.errors import UnknownPipeline
@@ -45,11 +46,13 @@ async def read_steward_backlogs(job_space: JobSpace, due_unix_ms: int | None) ->
     if due_unix_ms is not None:
         what = "timers have been overdue"
         why = "they are not being processed, or the machines' clocks differ by that much"
-        backlogs.append(Backlog("steward", "", what, due_unix_ms, why=why))
+        backlogs.append(Backlog(Subject("steward"), "", what, due_unix_ms, why=why))
     for kv in (await job_space.client.get(job_space.places.events, prefix=True, limit=1)).kvs:
         with suppress(*UNREADABLE):  # the steward deletes it
             since = msgspec.json.decode(kv.value, type=LifecycleEvent).unix_ms
-            backlogs.append(Backlog("steward", "", "events have waited for their handlers", since))
+            backlogs.append(
+                Backlog(Subject("steward"), "", "events have waited for their handlers", since)
+            )
     return [backlog for backlog in backlogs if backlog.since_unix_ms]
 
 
@@ -62,7 +65,7 @@ async def read_schedule_backlogs(
     for listed in schedules:
         state = listed.state
         if listed.next_unix_ms is not None and listed.next_unix_ms < now:
-            about = f"schedule {listed.schedule.name}"
+            about = Subject("schedule", listed.schedule.name)
             what = "has been overdue"
             why = NEEDS_BEAT if is_beat_queue(listed.schedule.queue) else ""
             backlogs.append(
@@ -87,14 +90,14 @@ def _build_overlap_backlog(
     schedule = listed.schedule
     interval_ms = due_unix_ms - interval_start(schedule.rule, due_unix_ms)
     return Backlog(
-        about=f"schedule {schedule.name}",
+        subject=Subject("schedule", schedule.name),
         problem=problem,
         what=what,
         since_unix_ms=due_unix_ms,
         patience_ms=PATIENCE_MS + min(interval_ms, HOUR_MS),
         count=count,
         why="the previous run had not ended",
-        advice=f"{SEE}schedule runs {schedule.name}",
+        remedy=see(f"schedule runs {schedule.name}"),
         is_held=True,
     )
 
@@ -131,7 +134,7 @@ async def _read_pending_backlog(job_space: JobSpace, listed: Listed, now: int) -
         listed, "late", waiting_text(count or 1, "scheduled run"), first_unix_ms, count or 1
     )
     if schedule.paused:
-        return evolve(backlog, why="it is paused", advice=f"{FIX}schedule resume {schedule.name}")
+        return evolve(backlog, why="it is paused", remedy=fix(f"schedule resume {schedule.name}"))
     if not backlog.is_overdue(now):
         return backlog
     history = await read_fired(
@@ -198,16 +201,17 @@ async def read_stage_backlogs(
             if other.schedule in awaited and _may_depend_on(run, other)
         )
         # In alerts, this finding takes the place of the reminders about the approvals.
-        advice = await _describe_approvals(pipelines, pipeline, run)
-        advice += f"{SEE}pipeline show {pipeline}"
+        remedy = await _describe_approvals(pipelines, pipeline, run)
+        remedy += see(f"pipeline show {pipeline}")
         if run.schedule:
-            advice += f"; after a deployment, coord pipeline retry {pipeline} updates its stages"
+            remedy += (f"after a deployment, coord pipeline retry {pipeline} updates its stages",)
         missing = await awaited_sources_text(job_space, pipeline, spec, run)
         has_rejections = any(stopped.schedule in awaited for stopped in runs.stopped)
         rejected = await _describe_rejected_input(job_space, spec, run) if has_rejections else ""
         return Backlog(
-            f"pipeline {pipeline}", "stalled", f"no stage of {run.title} has started or finished",
-            advanced_unix_ms(run), DAY_MS, advice=advice, extent=(advanced_unix_ms(run),),
+            Subject("pipeline", pipeline), "stalled",
+            f"no stage of {run.title} has started or finished",
+            advanced_unix_ms(run), DAY_MS, remedy=remedy, extent=(advanced_unix_ms(run),),
             is_held=True, awaits=(*sorted(queues), *sorted(failed), "steward"),
             why=rejected or missing, safe_why=rejected or (missing and "sources are missing"),
         )  # fmt: skip
@@ -218,12 +222,16 @@ async def read_stage_backlogs(
     return list(filter(None, await with_each(idle_runs, read_backlog)))
 
 
-async def _describe_approvals(pipelines: PipelineStore, pipeline: str, run: Run) -> str:
-    """Name the approvals that a pipeline is waiting for, as advice; "" if there are none."""
+async def _describe_approvals(pipelines: PipelineStore, pipeline: str, run: Run) -> Remedy:
+    """Name the approvals that a pipeline is waiting for, each with its command."""
     with if_permitted():
         approvals = await read_pipeline_approvals(pipelines, pipeline, run)
-        return "".join(f"; it {approval.text}" for approval in approvals)
-    return ""
+        return tuple(
+            clause
+            for approval in approvals
+            for clause in (f"it is waiting for {approval.signal}", *approval.remedy)
+        )
+    return ()
 
 
 def _find_awaited_schedules(spec: Pipeline, run: Run) -> set[str]:

@@ -4,8 +4,7 @@ from collections.abc import Iterator
 
 from attrs import evolve
 
-from coord.doctor.finding import Finding, error, note, warning
-from coord.workers.doctor.backlog import FIX, SEE
+from coord.doctor.finding import Finding, Remedy, Subject, error, fix, note, see, warning
 from coord.workers.doctor.missed_runs import LostDue
 from coord.workers.doctor.outdated_runs import OutdatedRuns
 from coord.workers.doctor.run_health import RunHealth, ScheduleHealth
@@ -34,31 +33,38 @@ def run_findings(health: RunHealth, now_unix_ms: int) -> Iterator[Finding]:
     for name, stage, unix_ms in health.carried:
         if now_unix_ms - unix_ms < RECENT_MS:
             yield warning(
-                f"schedule {name}",
+                Subject("schedule", name),
                 f"stage {stage} has counted jobs that may be those of another run, so its runs may "
-                "begin too early or late. Give the jobs a partition, or the stage a gate_timeout"
-                f"{SEE}schedule intervals {name} --outdated",
+                "begin too early or late. Give the jobs a partition, or the stage a gate_timeout",
+                remedy=see(f"schedule intervals {name} --outdated"),
             )
     for name in health.unreadable:
         text = "cannot be read by this version of coord, which will not run it"
-        yield error(f"schedule {name}", text).named("unrunnable")
+        yield error(Subject("schedule", name), text).named("unrunnable")
     for change in health.conflicts:
-        text = f"{conflict_text(change)}; see coord diff -A MODULE (or coord diff FILE)"
-        yield warning(f"{change.kind} {change.name}", text).named("conflict")
+        remedy = see("diff -A MODULE (or coord diff FILE)")
+        finding = warning(Subject(change.kind, change.name), conflict_text(change), remedy=remedy)
+        yield evolve(finding, reason=finding.summary).named("conflict")
     for pipeline, run in health.failed:
         where = f" in stage {', '.join(run.causes)}" if run.causes else ""
         summary = f"{run.title} has failed{where}"
-        advice = f"{FIX}pipeline retry {pipeline}"
-        finding = warning(f"pipeline {pipeline}", summary + advice)
+        finding = warning(
+            Subject("pipeline", pipeline), summary, remedy=fix(f"pipeline retry {pipeline}")
+        )
+        finding = evolve(finding, reason=run.name + where)
         if replaced := health.replaced.get(pipeline):  # a retry would be refused
             summary += f", and {describe_replacement(replaced.replacement.run_id)}"
-            finding = evolve(finding, text=f"{summary}{SEE}schedule runs {run.schedule}")
+            finding = evolve(finding, summary=summary, remedy=see(f"schedule runs {run.schedule}"))
         elif missing := health.missing.get(pipeline):
-            finding = evolve(finding, text=f"{summary}; {missing}{advice}", safe_text=finding.text)
+            finding = evolve(finding, summary=f"{summary}; {missing}", safe_summary=summary)
         elif cause := _find_impossible_gate(run):  # a retry alone would fail again
-            safe_text = f"{summary}{SEE}pipeline show {pipeline}"
-            text = f"{summary}: {cause}. After that, use coord pipeline retry {pipeline}"
-            finding = evolve(finding, text=text, safe_text=safe_text)
+            finding = evolve(
+                finding,
+                summary=f"{summary}: {cause}. After that, use coord pipeline retry {pipeline}",
+                remedy=(),
+                safe_summary=summary,
+                safe_remedy=see(f"pipeline show {pipeline}"),
+            )
         failure_times = (
             run.stages[name].since_unix_ms for name in run.causes if name in run.stages
         )
@@ -76,13 +82,13 @@ def _describe_outdated_runs(runs: OutdatedRuns) -> Finding:
     summary = f"the run of {runs.first} is outdated"
     suffix = f"; {runs.count} runs are outdated in total" if runs.count > 1 else ""
     origin = runs.origin
-    suffix += (
-        f"{FIX}schedule backfill {origin.schedule} --from {origin.day} --outdated --downstream"
-    )
+    remedy = fix(f"schedule backfill {origin.schedule} --from {origin.day} --outdated --downstream")
     finding = warning(
-        f"schedule {runs.first.schedule}", f"{summary}, because {runs.reason}{suffix}"
+        Subject("schedule", runs.first.schedule),
+        f"{summary}, because {runs.reason}{suffix}",
+        remedy=remedy,
     )
-    finding = evolve(finding, safe_text=summary + suffix)  # the reason may name a partition
+    finding = evolve(finding, safe_summary=summary + suffix)  # the reason may name a partition
     return finding.named("outdated", runs.count, runs.last_number)
 
 
@@ -91,14 +97,18 @@ def _describe_lost_run(lost: LostDue) -> Finding:
     due = due_text(lost.due)
     why = "it was not started in time" if lost.how == "missed" else "it expired while waiting"
     text = f"the run of {due} did not take place: {why}"
+    remedy: Remedy = ()
     if lost.count > 1:
-        text += f"; earlier ones: {lost.count - 1}{SEE}schedule intervals {name} --holes"
-    text += f"{FIX}schedule run {name}"
-    if not lost.is_for_now:
-        text += f" --due {lost.due.isoformat()}"
+        text += f"; earlier ones: {lost.count - 1}"
+        remedy += see(f"schedule intervals {name} --holes")
+    if lost.is_for_now:
+        remedy += fix(f"schedule run {name}")
+    else:
+        remedy += fix(f"schedule run {name} --due {lost.due.isoformat()}")
     if lost.listed.schedule.expires_ms:
-        text += f"; if it is too late: coord acknowledge schedule {name}"
-    return warning(f"schedule {name}", text).named(lost.how, lost.due_unix_ms, lost.number)
+        remedy += (f"if it is too late: coord acknowledge schedule {name}",)
+    finding = warning(Subject("schedule", name), text, remedy=remedy)
+    return finding.named(lost.how, lost.due_unix_ms, lost.number)
 
 
 def _check_schedule(health: ScheduleHealth, now_unix_ms: int) -> Iterator[Finding]:
@@ -106,10 +116,10 @@ def _check_schedule(health: ScheduleHealth, now_unix_ms: int) -> Iterator[Findin
     name = health.schedule.name
     state = health.state
     missed = health.missed_deadline
-    about = f"schedule {name}"
-    advice = f"see coord schedule runs {name}"
+    about = Subject("schedule", name)
+    remedy = see(f"schedule runs {name}")
     if missed is not None and health.is_overdue:
-        yield error(about, f"{missed.cause}; {advice}").named("overdue", missed.count)
+        yield error(about, missed.cause, remedy=remedy).named("overdue", missed.count)
     elif missed is not None and now_unix_ms - missed.deadline.at_unix_ms < RECENT_MS:
         yield note(about, f"{missed.cause}; that run or a later one has caught up")
     last_skipped = due_text(local_time(state.last_skipped_unix_ms, health.schedule.rule.zone))

@@ -2,9 +2,8 @@
 
 import shlex
 
-from coord.doctor.finding import Finding, warning
+from coord.doctor.finding import Finding, Subject, fix, see, warning
 from coord.recipes.parts.setting_rejections import read_rejections
-from coord.workers.doctor.backlog import FIX, SEE
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.overview.values import Overview
@@ -24,10 +23,10 @@ def _describe_rejection(key: str, program_count: int) -> Finding:
     match key.split("/", 2):
         case ["config", app, name] if app and name:
             setting = shlex.join((app, name))
-            text += f"{SEE}config history {setting}{FIX}config undo {setting}"
-            text += (
-                f"; if the previous value is invalid or unknown: coord config set {setting} VALUE"
+            remedy = see(f"config history {setting}") + fix(f"config undo {setting}")
+            remedy += (
+                f"if the previous value is invalid or unknown: coord config set {setting} VALUE",
             )
         case _:
-            text += f"{SEE}get {shlex.quote(key)}"
-    return warning(f"setting {key}", text).named("rejected")
+            remedy = see(f"get {shlex.quote(key)}")
+    return warning(Subject("setting", key), text, remedy=remedy).named("rejected")

@@ -3,9 +3,9 @@
 from collections import defaultdict
 from collections.abc import Mapping
 
-from coord.doctor.finding import Finding, note
+from coord.doctor.finding import Finding, Subject, note, see
 from coord.durations import span_text
-from coord.workers.doctor.backlog import SEE, waiting_text
+from coord.workers.doctor.backlog import waiting_text
 from coord.workers.flows.records import Kind, Record, Status
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job import JobId
@@ -43,6 +43,6 @@ async def describe_signal_waits(store: JobStore, waits: Mapping[JobId, Record]) 
             text += (
                 f"; its time limit ends in {span_text(max(0, record.due_unix_ms - now_unix_ms))}"
             )
-        return note(f"queue {oldest.queue}", f"{text}{SEE}job show {oldest}")
+        return note(Subject("queue", oldest.queue), text, remedy=see(f"job show {oldest}"))
 
     return list(filter(None, await with_each([*jobs_by_line.values()][:NOTES_MAX], describe)))

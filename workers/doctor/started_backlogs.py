@@ -4,13 +4,12 @@ from collections import defaultdict
 
 from attrs import evolve
 
+from coord.doctor.finding import Subject, fix, see
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.paging import read_keys
 from coord.workers.doctor.backlog import (
-    FIX,
     HOUR_MS,
     PATIENCE_MS,
-    SEE,
     Backlog,
     is_progressing,
 )
@@ -116,8 +115,9 @@ async def _read_snoozing_backlogs(
         if kv and (job := decode_job(kv.value)) and only_snoozes(job, job.snoozes, now):
             await successes.read(DAY_MS)
             backlog = Backlog(
-                f"queue {job_id.queue}", "waiting", f"job {job_id} of {job.name} has kept snoozing",
-                job.started_unix_ms, SNOOZING_PATIENCE_MS, advice=f"{SEE}job show {job_id}",
+                Subject("queue", job_id.queue), "waiting",
+                f"job {job_id} of {job.name} has kept snoozing",
+                job.started_unix_ms, SNOOZING_PATIENCE_MS, remedy=see(f"job show {job_id}"),
                 is_held=True, scope=f"{job.name}/snoozing",
                 done=successes.rate(job_id.queue, job.name, DAY_MS, DAY_MS, job.started_unix_ms),
             )  # fmt: skip
@@ -163,9 +163,9 @@ def _build_failing_backlog(
     count = max(1, sum(group.retrying for group in groups))
     jobs_text = f"{count} jobs of {job.name} have" if count > 1 else f"1 job of {job.name} has"
     backlog = Backlog(
-        f"queue {queue}", "waiting", f"{jobs_text} kept failing", starts[job_id], count=count,
-        advice=f"{SEE}job show {job_id}", scope=f"{job.name}/failing", extent=_SOME_JOBS,
-        detail=short_headline(last_failure(job).cause, TEXT_CHARS_MAX),
+        Subject("queue", queue), "waiting", f"{jobs_text} kept failing", starts[job_id],
+        count=count, remedy=see(f"job show {job_id}"), scope=f"{job.name}/failing",
+        extent=_SOME_JOBS, detail=short_headline(last_failure(job).cause, TEXT_CHARS_MAX),
     )  # fmt: skip
     # An outage begins with the first job that starts to fail after the function's last success.
     last_success_unix_ms = successes.last_unix_ms(queue, job.name)
@@ -180,8 +180,8 @@ def _build_failing_backlog(
         return evolve(backlog, since_unix_ms=onset, extent=_ALL_JOBS if count > 1 else _SOME_JOBS)
     for job_id, other in sample.items():
         if retry_time.is_beyond_plain_attempts(other, last_failure(other).number):
-            advice = f"{SEE}job show {job_id}"
-            return evolve(backlog, patience_ms=0, advice=advice, is_held=True)
+            remedy = see(f"job show {job_id}")
+            return evolve(backlog, patience_ms=0, remedy=remedy, is_held=True)
     if _failing_ms(job) < PATIENCE_MS:
         return None
     age_ms = max(1, now - backlog.since_unix_ms)
@@ -209,9 +209,10 @@ def _build_running_backlog(
     # Otherwise it may simply be a long job that does not report its progress.
     is_harmful = bool(declared_ms) or queue in waiting_queues
     return Backlog(
-        f"queue {queue}", "waiting", f"job {running.id} of {job.name} has run without progress",
+        Subject("queue", queue), "waiting",
+        f"job {running.id} of {job.name} has run without progress",
         max(running.started_unix_ms, running.progressed_unix_ms), patience_ms,
         why=f"worker {worker} has it", scope=f"{job.name}/running", is_held=not is_harmful,
-        advice=f"{FIX}job cancel {running.id}" if is_harmful else f"{SEE}job show {running.id}",
+        remedy=fix(f"job cancel {running.id}") if is_harmful else see(f"job show {running.id}"),
         slot_holder=(queue, job.name),
     )  # fmt: skip

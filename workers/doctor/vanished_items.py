@@ -1,7 +1,6 @@
 """Reports the items that a run has processed, and that a correction has since removed."""
 
-from coord.doctor.finding import Finding, warning
-from coord.workers.doctor.backlog import SEE
+from coord.doctor.finding import Finding, Subject, see, warning
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.overview.values import Overview
 from coord.workers.pipelines.items.vanished import VanishedItems, read_vanished
@@ -17,8 +16,11 @@ def _build_finding(entry: VanishedItems) -> Finding:
     items = "1 item" if entry.count == 1 else f"{entry.count} items"
     text = (
         f"stage {entry.stage} has processed {items} for {run.covered or run} that its last run no "
-        f"longer has. Undo that work, and acknowledge this{SEE}pipeline show {entry.pipeline}"
+        "longer has. Undo that work, and acknowledge this"
     )
+    remedy = see(f"pipeline show {entry.pipeline}")
     scope = f"{entry.pipeline}.{entry.stage}"
-    finding = warning(f"schedule {run.schedule}", text, ", ".join(entry.items), scope=scope)
+    finding = warning(
+        Subject("schedule", run.schedule), text, ", ".join(entry.items), scope=scope, remedy=remedy
+    )
     return finding.named("vanished_items", entry.count)

@@ -20,15 +20,14 @@ from itertools import pairwise
 from attrs import evolve, frozen
 
 from coord.client import ops
+from coord.doctor.finding import Remedy, Subject, fix, see
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import SortOrder
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import read_each
 from coord.workers.doctor.backlog import (
-    FIX,
     HOUR_MS,
     PATIENCE_MS,
-    SEE,
     WEEKEND_MS,
     Backlog,
     is_progressing,
@@ -203,18 +202,24 @@ class _BacklogReader:
         count = view.counts[State.READY] + view.counts[State.PARKED]
         job_id = JobId(queue, kv.key.rpartition(b"/")[2].decode(errors="replace"))
         what = waiting_text(count)
-        advice = f"{SEE}job show {job_id}"
+        remedy = see(f"job show {job_id}")
         backlog = Backlog(
-            f"queue {queue}", "waiting", what, since, count=count, advice=advice, scope="backlog"
+            Subject("queue", queue),
+            "waiting",
+            what,
+            since,
+            count=count,
+            remedy=remedy,
+            scope="backlog",
         )
         # A queue that is closed by anything other than a gate needs no further explanation.
         if pauses := sorted(why for why in view.shut if not why.startswith(GATE)):
-            advice = f"{FIX}queue resume {queue}" if PAUSE.decode() in pauses else ""
+            remedy = fix(f"queue resume {queue}") if PAUSE.decode() in pauses else ()
             why = f"it is closed by {', '.join(pauses)}"
             pause_summary = view.shut[pauses[0]]
             patience_ms = 0 if is_stuck_without_time else HOUR_MS
             backlog = evolve(
-                backlog, patience_ms=patience_ms, why=why, advice=advice, detail=pause_summary
+                backlog, patience_ms=patience_ms, why=why, remedy=remedy, detail=pause_summary
             )
             self._explained_backlogs.append(evolve(backlog, is_held=True, scope="paused"))
             return
@@ -250,7 +255,7 @@ class _BacklogReader:
             backlog = evolve(backlog, awaits=("steward",))
         if not self._served_by[queue]:
             why = f"no live worker runs this queue{', and none has so far' * is_new}"
-            backlog = evolve(backlog, why=why, advice=start_worker_advice(queue), scope="unserved")
+            backlog = evolve(backlog, why=why, remedy=start_worker_advice(queue), scope="unserved")
             if is_new or not waiting_since(job):
                 backlog = evolve(backlog, patience_ms=0)
         elif status.state is State.PARKED and backlog.about in self._unrunnable:
@@ -488,11 +493,11 @@ class _BacklogReader:
         ]
         if waits:
             why += f"; slots held by jobs that wait for others' results: {len(waits)}"
-        advice = next(_suggest_remedies(blockers, head.status, self._rules), head.backlog.advice)
-        backlog = evolve(head.backlog, why=why, advice=advice, detail="\n".join(waits))
+        remedy = next(_suggest_remedies(blockers, head.status, self._rules), head.backlog.remedy)
+        backlog = evolve(head.backlog, why=why, remedy=remedy, detail="\n".join(waits))
         if any(reason.what != "worker" for reason in blockers):
-            safe_why = f"blocked by a limit or an order key{head.backlog.advice}"
-            backlog = evolve(backlog, safe_why=safe_why)
+            safe_why = "blocked by a limit or an order key"
+            backlog = evolve(backlog, safe_why=safe_why, safe_remedy=head.backlog.remedy)
         elif not waits:
             backlog = self._blame_slot_holders(head, backlog) or backlog
         return evolve(head, backlog=backlog)
@@ -522,9 +527,9 @@ class _BacklogReader:
         now = self._now_unix_ms
         since = max(since, state.since_unix_ms)
         backlog = Backlog(
-            f"gate {name}", "stalled", "has blocked jobs", since,
+            Subject("gate", name), "stalled", "has blocked jobs", since,
             _gate_patience_ms(explanation, since),
-            advice=f"{FIX}gate open {name}", extent=(state.openings,), is_held=True,
+            remedy=fix(f"gate open {name}"), extent=(state.openings,), is_held=True,
             awaits=("steward",),
         )  # fmt: skip
         if state.has_failed or not backlog.is_overdue(now):
@@ -536,7 +541,7 @@ class _BacklogReader:
             why=f"it waits for {' and '.join(evaluation.condition for _, evaluation in unmet)}",
         )
         if signals := explanation.signals:
-            backlog = evolve(backlog, advice=f"{FIX}gate signal {name} {signals[0]}")
+            backlog = evolve(backlog, remedy=fix(f"gate signal {name} {signals[0]}"))
         size_condition = next(
             (evaluation for leaf, evaluation in unmet if isinstance(leaf, QueueSize)), None
         )
@@ -574,15 +579,15 @@ def _gate_patience_ms(explanation: GateExplanation, since_unix_ms: int) -> int:
 
 def _suggest_remedies(
     reasons: Iterable[Reason], status: JobStatus, rules: Mapping[str, Limit | None]
-) -> Iterator[str]:
+) -> Iterator[Remedy]:
     """Yield advice with a command for each reason that an operator can act on."""
     for reason in reasons:
         if reason.what == "order":
             is_dead = reason.code == FIRST_JOB_DEAD
-            yield f"{FIX}job retry {reason.name}" if is_dead else f"{SEE}job show {reason.name}"
+            yield fix(f"job retry {reason.name}") if is_dead else see(f"job show {reason.name}")
         elif reason.code == LIMIT_FULL:
             if rule := rules.get(reason.name):
-                yield f"{FIX}limit set {shlex.quote(reason.name)}{_format_limit_options(rule)}"
+                yield fix(f"limit set {shlex.quote(reason.name)}{_format_limit_options(rule)}")
         elif reason.what == "worker" and status.state is State.READY:
             yield start_worker_advice(status.id.queue)
 

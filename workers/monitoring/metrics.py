@@ -40,8 +40,8 @@ def _count_unrunnable(numbers: JobNumbers, kind: str) -> Counter[str]:
     """Count unrunnable jobs by the name of their queue or schedule, depending on `kind`."""
     counts = Counter[str]()
     for unrunnable in numbers.unrun:
-        if unrunnable.about.startswith(f"{kind} "):
-            counts[unrunnable.about.removeprefix(f"{kind} ")] += unrunnable.jobs or 1
+        if unrunnable.subject.kind == kind:
+            counts[unrunnable.subject.name] += unrunnable.jobs or 1
     return counts
 
 
@@ -63,7 +63,8 @@ def _count_problems(numbers: JobNumbers) -> Counter[tuple[str, ...]]:
     pipelines = {key: run.name for key, run in (*numbers.runs.failed, *numbers.runs.stalled)}
     counts = Counter[tuple[str, ...]]()
     for finding in numbers.problems:
-        kind, _, name = finding.about.partition(" ")
+        kind = finding.subject.kind
+        name = finding.subject.name
         if kind == "job":
             kind = "queue"
             name = name.partition(":")[0]

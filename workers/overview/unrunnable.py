@@ -6,6 +6,7 @@ from functools import cache
 from attrs import evolve, frozen
 
 from coord.client import ops
+from coord.doctor.finding import Subject
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.paging import read_each
 from coord.workers.events.subscription import Subscription, decode_subscription
@@ -30,18 +31,23 @@ class UnrunnableGroup:
     """Jobs that no live worker can run.
 
     Attributes:
-        about: where they are, or where they come from: "queue mail", "handler page".
+        subject: their queue, or the schedule or handler that they come from.
         name: the name of the job function.
         why: why no worker can run them.
         jobs: number of jobs waiting; 0 for a schedule or handler.
         has_bad_arguments: whether a worker has the function, but rejects the arguments.
     """
 
-    about: str
+    subject: Subject
     name: str
     why: str
     jobs: int = 0
     has_bad_arguments: bool = False
+
+    @property
+    def about(self) -> str:
+        """The subject as text."""
+        return str(self.subject)
 
     @property
     def text(self) -> str:
@@ -93,7 +99,7 @@ async def _read_unrunnable_parked(
     counts = await read_each(store.client, count_reads)
     return [
         UnrunnableGroup(
-            f"queue {queue}", wanted.name, wanted.why, answer.count, bool(wanted.refused)
+            Subject("queue", queue), wanted.name, wanted.why, answer.count, bool(wanted.refused)
         )
         for wanted, answer in zip(kinds, counts, strict=True)
         if answer.count
@@ -120,18 +126,18 @@ def _predict_unrunnable(
             return None
         known = serving[0].known
         has_function = known is not None and wanted.name in known.functions
-        return UnrunnableGroup("", wanted.name, why, has_bad_arguments=has_function)
+        return UnrunnableGroup(Subject(""), wanted.name, why, has_bad_arguments=has_function)
 
     for listed in schedules:
         schedule = listed.schedule
         for queue, job in schedule.kinds_of_jobs if _will_start(listed) else ():
             if unrunnable := problem(queue, wanted_by(job)):
-                yield evolve(unrunnable, about=f"schedule {schedule.name}")
+                yield evolve(unrunnable, subject=Subject("schedule", schedule.name))
     for subscription in handlers:
         if unrunnable := problem(
             subscription.queue, wanted_by(Job(subscription.handler, {subscription.parameter: None}))
         ):
-            yield evolve(unrunnable, about=f"handler {subscription.handler}")
+            yield evolve(unrunnable, subject=Subject("handler", subscription.handler))
 
 
 def _will_start(listed: Listed) -> bool:

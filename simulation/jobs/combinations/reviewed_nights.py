@@ -243,7 +243,8 @@ class _Story(SeededStory):
         """Return by schedule the days that the doctor names, or counts among outdated runs."""
         days = defaultdict[str, set[date]](set)
         for finding in self.app.wait(self._read_findings()):
-            kind, _, name = finding.about.partition(" ")
+            kind = finding.subject.kind
+            name = finding.subject.name
             if kind == "pipeline" and self.app.pipelines.explain(name).replaced_by:
                 continue  # it says nothing about the current results of its day
             if kind in ("schedule", "pipeline"):

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from coord.doctor.finding import Finding, warning
+from coord.doctor.finding import Finding, Subject, warning
 from coord.workers.child.attempt import Execution
 from coord.workers.doctor.findings import findings
 from coord.workers.gates import condition_reads, evaluation, windows
@@ -95,7 +95,8 @@ def test_a_repair_that_repeats_or_hides_work_is_found(
 
 @pytest.mark.parametrize("run", [run_repairs, run_gated, run_operated])
 @pytest.mark.parametrize(
-    ("said", "finding"), [([], "is stuck"), ([warning("queue other", "waits")], "all is done")]
+    ("said", "finding"),
+    [([], "is stuck"), ([warning(Subject("queue", "other"), "waits")], "all is done")],
 )
 def test_a_doctor_that_is_silent_or_never_content_is_found(
     monkeypatch: pytest.MonkeyPatch,

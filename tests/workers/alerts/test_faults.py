@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 from coord.doctor.cluster_facts import ClusterFacts
-from coord.doctor.finding import warning
+from coord.doctor.finding import Subject, warning
 from coord.doctor.members import Member
 from coord.errors import ErrorCode, Unavailable
 from coord.protocol.requests import BackupStatus
@@ -213,7 +213,9 @@ async def test_an_acknowledgement_covers_only_what_was_known(first, second):
 @in_loop
 async def test_an_alert_of_0_9_0_ends_only_with_its_problem():
     async with open_shop() as shop:
-        old = Check(build_alerts([warning("queue mail", "1 job is dead").named("dead", 1)]))
+        old = Check(
+            build_alerts([warning(Subject("queue", "mail"), "1 job is dead").named("dead", 1)])
+        )
         for _ in range(CHECKS):
             await shop.monitor.notify(shop.kit.store, old)
         await shop.monitor.resign()
@@ -254,7 +256,9 @@ async def test_a_failed_import_explains_the_queues_that_stall_later():
         await store.enqueue("video", Job("send", created_unix_ms=shop.kit.now_unix_ms))
         await shop.report("release")
         store.job_space.timer.advance(3_600_000)
-        assert await shop.check() == []
+        (item,) = await shop.check()
+        assert (item.about, item.status) == ("application shop", "worse")
+        assert item.text.endswith("(also affects queue video)")
         assert [problem.cause for problem in shop.problems] == ["", "application shop"]
         assert "hunter2" not in repr(shop.inbox.messages)
 

@@ -9,7 +9,7 @@ import pytest
 from attrs import evolve
 from msgspec.structs import replace
 
-from coord.doctor.finding import Severity, error, warning
+from coord.doctor.finding import Severity, Subject, error, warning
 from coord.errors import ErrorCode, Unavailable
 from coord.recipes.parts.line import lease_name
 from coord.testing.local import LocalCluster, in_loop, settle
@@ -23,9 +23,11 @@ from coord.workers.testing.hand_timer import HandTimer
 pytestmark = pytest.mark.quick
 
 HOUR_MS = 3_600_000
-DEAD = warning("queue mail", "5 jobs are dead; see coord errors", "card 4242").named("dead", 5)
-STALLED = error("queue mail", "is stalled").named("waiting")
-DOWN = error("store", "does not answer")
+DEAD = warning(Subject("queue", "mail"), "5 jobs are dead; see coord errors", "card 4242").named(
+    "dead", 5
+)
+STALLED = error(Subject("queue", "mail"), "is stalled").named("waiting")
+DOWN = error(Subject("store"), "does not answer")
 
 
 class Inbox:
@@ -150,8 +152,10 @@ async def test_an_outage_is_remembered_across_restarts(tmp_path, was_delivered):
     await installation.see(DOWN)
     if was_delivered:
         (file,) = tmp_path.iterdir()
-        golden = Path(__file__).parents[2] / "golden/alert-state-1.txt"
+        golden = Path(__file__).parents[2] / "golden/alert-state-2.txt"
         assert [file.name, file.read_text()] == golden.read_text().splitlines()
+        # The rest of the test uses the form of 0.11.0.
+        file.write_text(golden.with_name("alert-state-1.txt").read_text().splitlines()[1])
     await restart()
     assert await installation.see(DOWN) == []
     await restart()
@@ -184,7 +188,7 @@ async def test_a_cluster_that_rejects_writes_causes_one_message():
 @in_loop
 async def test_a_restart_is_silent_but_a_crash_loop_is_not():
     installation = Installation()
-    member = error("member n1", "does not answer")
+    member = error(Subject("member", "n1"), "does not answer")
     for _ in range(3):
         assert await installation.see(member, checks=4) + await installation.see() == []
     for _ in range(10):
@@ -196,9 +200,12 @@ async def test_a_restart_is_silent_but_a_crash_loop_is_not():
 @in_loop
 async def test_effects_are_grouped_with_their_cause_until_it_is_resolved():
     installation = Installation()
-    late = [error(f"schedule s{number}", "is overdue").named("late") for number in range(300)]
+    late = [
+        error(Subject("schedule", f"s{number}"), "is overdue").named("late")
+        for number in range(300)
+    ]
     effects = [evolve(finding, cause="steward") for finding in late]
-    assert await installation.see(error("steward", "is missing"), *effects) == [{"new": 1}]
+    assert await installation.see(error(Subject("steward"), "is missing"), *effects) == [{"new": 1}]
     assert "and 297 more" in installation.inbox.messages[0].body
     assert await installation.see(*late[:200]) == [{"new": 200, "resolved": 1}]
     assert len(installation.inbox.messages[1].body) < 500
@@ -281,7 +288,7 @@ async def test_an_acknowledgement_is_stored_and_its_end_is_reported_immediately(
 @in_loop
 async def test_another_problem_of_the_same_subject_neither_takes_nor_hides_effects():
     installation = Installation()
-    late = error("schedule morning", "is overdue").named("late")
+    late = error(Subject("schedule", "morning"), "is overdue").named("late")
     await installation.see(DEAD)
     assert await installation.see(DEAD, STALLED, evolve(late, cause="queue mail")) == [{"new": 1}]
     assert await installation.see(DEAD, late) == [{"new": 1, "resolved": 1}]

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from attrs import evolve
 
-from coord.doctor.finding import Severity, error
+from coord.doctor.finding import Severity, Subject, error
 from coord.testing.local import in_loop
 from coord.workers.alerts.message import Origin
 from coord.workers.alerts.monitor import Monitor, MonitorSettings
@@ -27,7 +27,7 @@ WEBHOOKS = [
     CUSTOM,
 ]
 ALL = [*PAGERS, *WEBHOOKS, "discord://1/token", "slack://T1/B1/token"]
-LONG = [error(f"queue q{n}x", "遅い " * 400).named(f"kind{n}") for n in range(14)]
+LONG = [error(Subject("queue", f"q{n}x"), "遅い " * 400).named(f"kind{n}") for n in range(14)]
 
 
 @pytest.fixture
@@ -90,7 +90,10 @@ async def test_a_missed_problem_pages_and_the_incident_of_0_9_0_is_closed(servic
 
 @in_loop
 async def test_a_flood_of_one_kind_does_not_delay_an_outage(services):
-    flood = [error(f"schedule s{number}", "is overdue").named("late") for number in range(200)]
+    flood = [
+        error(Subject("schedule", f"s{number}"), "is overdue").named("late")
+        for number in range(200)
+    ]
     await sending_to(PAGERDUTY).see(*flood, DOWN)
     assert len(services.requests) == 20
     assert "does not answer" in services.shown[1]

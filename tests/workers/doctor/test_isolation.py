@@ -4,7 +4,7 @@ from unittest import mock
 
 import pytest
 
-from coord.doctor.finding import warning
+from coord.doctor.finding import Subject, warning
 from coord.errors import ErrorCode, Misuse, Unavailable, error_from
 from coord.testing.local import in_loop
 from coord.workers import ProblemStore, Quota, QuotaStore, State
@@ -90,10 +90,10 @@ async def test_an_outage_during_the_checks_is_one_finding():
 @in_loop
 async def test_a_new_check_takes_one_function_and_one_line(monkeypatch):
     async def read(job_space, overview):
-        return [warning("reader", "is wrong")]
+        return [warning(Subject("reader"), "is wrong")]
 
     monkeypatch.setitem(READING_CHECKS, "reader", read)
-    monkeypatch.setitem(CHECKS, "judge", lambda facts: [warning("judge", "is wrong")])
+    monkeypatch.setitem(CHECKS, "judge", lambda facts: [warning(Subject("judge"), "is wrong")])
     shop = Shop()
     async with shop.kit:
         for problems in (

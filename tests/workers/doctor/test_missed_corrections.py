@@ -38,7 +38,7 @@ def test_it_is_reported_until_the_advised_run(shop, old, gate):
     due = "2026-03-02T05:00:00+00:00"
     assert f"after the removed schedule {old} had run" in finding.text
     assert finding.text.endswith(f"schedule run renamed --due {due} --overlap")
-    assert "north" not in finding.safe_text
+    assert "north" not in finding.without_user_data().text
     shop.app.schedules.run("renamed", due=datetime.fromisoformat(due), overlap=True)
     shop.kit.run()
     assert shop.published["renamed", 1] == 6

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from coord.doctor.finding import warning
+from coord.doctor.finding import Subject, warning
 from coord.errors import Misuse
 from coord.testing.local import LocalCluster
 from coord.workers import (
@@ -186,7 +186,7 @@ async def test_the_acknowledgement_of_an_ongoing_problem_expires(shop):
         await shop.kit.advance(hours=1)
         assert await shop.words() == ["waiting"]
     for problems, options in (
-        ([warning("member n1", "is slow")], {}),
+        ([warning(Subject("member", "n1"), "is slow")], {}),
         (await shop.found(), {"duration": 0}),
         (await shop.found(), {"reason": "x" * 501}),
     ):

@@ -19,7 +19,7 @@ from attrs import evolve
 
 from coord.celery.keys import Keys, space_prefix
 from coord.celery.stored_message import StoredMessage, encode_message
-from coord.doctor.finding import Severity, warning
+from coord.doctor.finding import Severity, Subject, warning
 from coord.doctor.members import Member
 from coord.monitoring.metrics import read_metrics
 from coord.protocol.requests import BackupStatus, MachineStatus
@@ -194,7 +194,7 @@ class Shop:
         shown = {(seen.about, seen.problem) for each in self.needs for seen in each.problems}
         assert shown == {(each.about, each.problem) for each in self.found if each.problem}
         series = [each.labels for each in self.samples if each.name == "coord_problems"]
-        named = {(it.about.partition(" ")[0], it.problem or "other") for it in self.found}
+        named = {(it.subject.kind, it.problem or "other") for it in self.found}
         assert {each.kind for each in self.needs} - {"others"} == {kind for kind, _ in named}
         # Members have metrics of their own; see the outages in tests/house/test_alerts.py.
         of_jobs = {each for each in named if each[0] not in ("member", "cluster", "backup")}
@@ -494,7 +494,9 @@ async def an_acknowledgement_hides_neither_another_function_nor_a_full_outage(sh
         shop.says(words)
         await shop.acknowledge()
         yield ()
-    await ProblemStore(shop.store).withdraw([warning("queue mail", "").named("waiting")])
+    await ProblemStore(shop.store).withdraw(
+        [warning(Subject("queue", "mail"), "").named("waiting")]
+    )
     yield ("queue waiting",)
     known = msgspec.json.encode(Acknowledgement("ann", shop.kit.now_unix_ms + DAY_MS))
     await shop.store.client.put(shop.store.places.acknowledgements + b"queue/mail/waiting", known)

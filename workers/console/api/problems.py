@@ -5,7 +5,7 @@ from typing import Annotated
 import msgspec
 from starlette.requests import Request
 
-from coord.doctor.finding import Finding, Severity
+from coord.doctor.finding import Finding, Severity, Subject
 from coord.workers.console.console import console_of
 from coord.workers.console.needs import Seen
 from coord.workers.console.operation import Body, Done, operation
@@ -78,9 +78,8 @@ def _to_findings(body: SeenProblems) -> list[Finding]:
     return [
         Finding(
             severity=Severity.WARNING,
-            about=seen.about,
-            text="",
-            detail="",
+            subject=Subject.parse(seen.about),
+            summary="",
             problem=seen.problem,
             extent=seen.extent,
             scope=seen.scope,

@@ -57,7 +57,7 @@ async def acknowledge(
     chosen = [
         finding
         for finding in await problems.list(with_approvals=bool(name))
-        if subject in (finding.about, finding.about.partition(" ")[0])
+        if subject in (finding.about, finding.subject.kind)
         if bool(finding.acknowledged_by) == withdraw
         if function in (None, finding.scope.rpartition("/")[0])
     ]

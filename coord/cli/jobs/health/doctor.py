@@ -11,7 +11,7 @@ from coord.cli.jobs.declarations.apply_source import of_application
 from coord.cli.jobs.parts.application import named_app
 from coord.cli.jobs.parts.job_store import with_job_store
 from coord.cli.output import Format, print_json, print_table, write_out
-from coord.doctor.finding import Finding, Severity, warning
+from coord.doctor.finding import Finding, Severity, Subject, see, warning
 from coord.errors import CoordError, NotDone
 from coord.workers.declarations.store import ManifestStore
 from coord.workers.doctor.facts import Facts, find_facts, with_failures
@@ -116,7 +116,8 @@ async def _find_unstored_declarations(store: JobStore) -> list[Finding]:
     try:
         sources = await of_application(manifests, loaded.app, {"prune": True})
     except CoordError as error:
-        return [warning("declarations", f"cannot be compared with the store: {error}")]
-    text = f"differs from its declaration in {loaded.path}; see coord diff -A {loaded.path}"
+        return [warning(Subject("declarations"), f"cannot be compared with the store: {error}")]
+    text = f"differs from its declaration in {loaded.path}"
+    remedy = see(f"diff -A {loaded.path}")
     changes = (change for source in sources for change in source.changes if change.action != "keep")
-    return [warning(f"{change.kind} {change.name}", text) for change in changes]
+    return [warning(Subject(change.kind, change.name), text, remedy=remedy) for change in changes]

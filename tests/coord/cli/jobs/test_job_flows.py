@@ -78,7 +78,7 @@ def test_show_names_the_commands_that_help(shop: Shop, kit: Kit, coord_command: 
     assert f"coord job answer {job} 'ship#1' VALUE" in shown
     assert told()[0].startswith("fulfil has stopped at ship#1 at test_job_flows.py:")
     stopped = next(flow_findings(shop.app.flows.view(job), kit.now_unix_ms))
-    assert stopped.safe_text.startswith("fulfil has stopped at test_job_flows.py:")
+    assert stopped.without_user_data().text.startswith("fulfil has stopped at test_job_flows.py:")
 
     assert coord_command("job", "answer", job, "ship", "DHL 5", "--by", "bob").exit_code == 0
     assert (handle.result(), shop.effects) == ("DHL 5", ["charge"])

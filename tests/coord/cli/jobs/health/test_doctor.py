@@ -5,7 +5,7 @@ import json
 import tarfile
 from pathlib import Path
 
-from coord.doctor.finding import warning
+from coord.doctor.finding import Subject, warning
 from coord.workers.doctor.report import lines as report_lines
 from simulation.jobs.harness.hand_worker import HandWorker
 from simulation.jobs.harness.samples import entry, in_office, on_the_roll, ready
@@ -94,5 +94,5 @@ def test_an_archive_that_cannot_be_written_is_an_error(
 
 
 def test_one_finding_is_counted_in_the_singular():
-    found = [warning("queue mail", "is paused")]
+    found = [warning(Subject("queue", "mail"), "is paused")]
     assert list(report_lines(found, with_values=False))[-1] == "1 finding"
