@@ -19,7 +19,7 @@ from coord.workers.app.django_setup import DjangoConnections
 def job():
     return DjangoConnections().around_run(context)
 
-context = types.SimpleNamespace(is_coroutine=False)
+context = types.SimpleNamespace(_is_coroutine=False)
 """
 
 
