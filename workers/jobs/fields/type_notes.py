@@ -11,7 +11,7 @@ import hashlib
 import logging
 import zlib
 from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple, TypeVar
+from typing import Annotated, Any, NamedTuple, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.fields.encoded import ENCODED, ENCRYPTED
 from coord.workers.jobs.fields.headers import HEADERS_BYTES_MAX
+from coord.workers.jobs.fields.stored_fields import Since
 
 T = TypeVar("T")
 NOTE_HEADER = "coord-types."  # followed by the name of an argument
@@ -32,6 +33,8 @@ _HASH_BYTES = 16
 _COMPRESSED = "z"
 _UNCOMPRESSED = "m"
 
+_NEW = Since(8, is_optional=True)  # the previous release ignores these, and validates the value
+
 
 class SentObject(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, gc=False):
     """Says that a value was a finished object, which must not be validated again.
@@ -43,10 +46,10 @@ class SentObject(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
         unset: the unset fields of a model that are only in `state`.
     """
 
-    digest: int
-    state: dict[str, tuple[Any, Any]] = {}
-    needs_constructor: bool = False
-    unset: tuple[str, ...] = ()
+    digest: Annotated[int, _NEW]
+    state: Annotated[dict[str, tuple[Any, Any]], _NEW] = {}
+    needs_constructor: Annotated[bool, _NEW] = False
+    unset: Annotated[tuple[str, ...], _NEW] = ()
 
 
 class TypeNode(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, gc=False):
@@ -66,9 +69,9 @@ class TypeNode(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True,
     name: str
     parts: "list[TypeNode | None] | dict[str, TypeNode] | None" = None
     unset: tuple[str, ...] = ()
-    sent: SentObject | None = None
-    is_implied: bool = False
-    value_hash: bytes = b""
+    sent: Annotated[SentObject | None, _NEW] = None
+    is_implied: Annotated[bool, _NEW] = False
+    value_hash: Annotated[bytes, _NEW] = b""
 
 
 class NotedValue(NamedTuple):
@@ -105,8 +108,8 @@ class _Root(msgspec.Struct, array_like=True):
     parts: msgspec.Raw = msgspec.Raw()
     unset: msgspec.Raw = msgspec.Raw()
     sent: msgspec.Raw = msgspec.Raw()
-    is_implied: bool = False
-    value_hash: bytes = b""
+    is_implied: Annotated[bool, _NEW] = False
+    value_hash: Annotated[bytes, _NEW] = b""
 
 
 _root_decoder = msgspec.msgpack.Decoder(tuple[int, _Root])
