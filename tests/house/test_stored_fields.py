@@ -27,6 +27,7 @@ NOT_STORED = (
     "jobs.queries.error_groups", "pipelines.review", "pipelines.items.comparison",
     # Parts of records, which are only read.
     "doctor.celery_backlogs", "pipelines.repair._PauseSettings",
+    "jobs.fields.type_notes._Root",
     "pipelines.run._Outline",
     "gates.condition_reads", "schedules.queries.due_times", "pipelines.gating.outdated",
     "pipelines.retries", "gates.run_reads", "pipelines.dependents",

@@ -108,8 +108,8 @@ class _Root(msgspec.Struct, array_like=True):
     parts: msgspec.Raw = msgspec.Raw()
     unset: msgspec.Raw = msgspec.Raw()
     sent: msgspec.Raw = msgspec.Raw()
-    is_implied: Annotated[bool, _NEW] = False
-    value_hash: Annotated[bytes, _NEW] = b""
+    is_implied: bool = False
+    value_hash: bytes = b""
 
 
 _root_decoder = msgspec.msgpack.Decoder(tuple[int, _Root])
