@@ -253,9 +253,20 @@ class Month:
         else:
             self.random.choice((self.load, self.undo_action))("")
 
+    def withdraw_stopped_retries(self, kit, end):
+        """Expect no push from a retry that is due while its schedule is paused or removed."""
+        listed = self.listed()
+        for job in (each.job for each in kit.jobs(state=State.LATER)):
+            run = run_of(job)
+            is_due = job.due_unix_ms <= end.timestamp() * 1000
+            if run and is_due and (run.schedule not in listed or self.is_paused(run.schedule)):
+                del self.promised[run.schedule, run.due_unix_ms]
+                self.seen["stopped retry"] += 1
+
     def pass_time(self, kit, hours):
         """Note what the list promises for some hours, check it by the model, and let them pass."""
         end = self.now + timedelta(hours=hours)
+        self.withdraw_stopped_retries(kit, end)
         for each in self.store.day(self.now.date()).due_times:
             due = datetime.fromtimestamp(each.due_unix_ms / 1000, UTC)
             if self.now < due <= end:
@@ -438,8 +449,8 @@ def test_what_is_sent_in_a_month_is_what_was_shown(caplog):
     caplog.set_level(logging.CRITICAL)
     seen = sum(map(play, range(3)), Counter[str]())
     undone = [f"undo of {each}" for each in ("import", "pause", "resume", "skip", "remove")]
-    wanted = ("planned", "paused", "skipped", "stopped run", "left paused", *undone)
-    assert [each for each in wanted if not seen[each]] == []
+    wanted = ("planned", "paused", "skipped", "stopped run", "stopped retry", "left paused")
+    assert [each for each in (*wanted, *undone) if not seen[each]] == []
 
 
 @pytest.mark.long
