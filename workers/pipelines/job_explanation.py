@@ -24,7 +24,7 @@ from coord.workers.jobs.fields.names import ORDER_LIMITS
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.durable import FlowKeys, decode_suspension
-from coord.workers.jobs.lifecycle.error_kinds import is_retrying
+from coord.workers.jobs.lifecycle.error_kinds import is_retrying, is_scheduled_retry
 from coord.workers.jobs.operations.spawns import is_pending
 from coord.workers.jobs.queries.lookup import find, find_moved
 from coord.workers.jobs.queries.queues import view
@@ -169,6 +169,8 @@ def _explain_delay(job_space: JobSpace, job: Job) -> Reason:
         text = f"{signals or 'a signal or for other jobs'}, without a time limit"
     elif is_retrying(job) and not signals:
         text = f"its next attempt at {until}"
+        if is_scheduled_retry(job):
+            text += "; it is not retried while its schedule is paused"
     else:
         text = f"{signals}, or else for {until}" if signals else until
     return Reason("time", f"it waits for {text}", now_unix_ms, due)

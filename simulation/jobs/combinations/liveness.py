@@ -14,10 +14,13 @@ from coord.workers.gates.conditions import Evaluation
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX
 from coord.workers.jobs.fields.names import DEBOUNCE_LIMITS
 from coord.workers.jobs.lifecycle.durable import RECORDS, FlowKeys
+from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.job_explanation import JobExplanation, explain_job
 from coord.workers.pipelines.run import RUN_ENDED, STAGE_ENDED, Run, StageState
 from coord.workers.pipelines.store import PipelineStore
+from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.schedule import Overlap, Schedule, decode
 from simulation.cluster.violation import Violation
 from simulation.jobs.combinations.application import FAR_MS
 from simulation.jobs.combinations.conditions import Moment, jobs_of, runs
@@ -184,10 +187,11 @@ class Rest:
         return last.kv.mod_revision if last and last.kind is EventKind.PUT else 0
 
     def _sleeps(self, trace: JobTrace) -> bool:
-        """Tell whether a job rightly waits in `later`: for a long delay, a child or a signal."""
+        """Tell whether a job rightly waits in `later`: for a delay, schedule, child or signal."""
         job = trace.last.job
         if job.due_unix_ms != UNIX_MS_MAX:
-            return self._record.requests[trace.last.label].delay_ms == FAR_MS
+            is_delayed = self._record.requests[trace.last.label].delay_ms == FAR_MS
+            return is_delayed or self._awaits_resumed_schedule(trace)
         if self._awaits_cancelled_child(trace):
             return True
         starts = (start for start in self._record.starts if start.job == trace.id)
@@ -198,6 +202,22 @@ class Rest:
             return all(self._history.traces[child].last.is_open for child in awaits)
         keys = self._history.keys(PLACES.signals + f"{trace.id}/{SIGNAL}/".encode())
         return all(self._history.value(key, self._revision) is None for key in keys)
+
+    def _awaits_resumed_schedule(self, trace: JobTrace) -> bool:
+        """Tell whether a job is a retry that its paused schedule holds instead of cancelling it."""
+        job = trace.last.job
+        run = run_of(job)
+        if run is None or run.cause not in ("due", "buffered") or job.has_parent:
+            return False
+        key = SchedulePlaces(PLACES).spec(run.schedule)
+        schedule = decode(self._history.value(key, self._revision) or b"", Schedule)
+        return (
+            schedule is not None
+            and schedule.paused
+            and (job.is_durable or schedule.overlap in (Overlap.QUEUE_ALL, Overlap.MERGE))
+            and bool(job.history or job.failed_step)
+            and run_ms(job.due_unix_ms) > self._now_ms
+        )
 
     def _awaits_cancelled_child(self, trace: JobTrace) -> bool:
         """Tell whether the undos of a durable function wait for those of a child."""

@@ -15,10 +15,12 @@ import msgspec
 
 from coord.client import ops
 from coord.protocol.requests import DeleteRange, Put
+from coord.workers.jobs.fields.headers import SCHEDULE_RULE
 from coord.workers.jobs.fields.tracebacks import origin, short_headline
 from coord.workers.jobs.job import Attempt, Job, JobId
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import attempts
+from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.states import State
 
 TEXT_CHARS_MAX = 200
@@ -113,6 +115,14 @@ def build_unindex_error_ops(
 def is_retrying(job: Job) -> bool:
     """Tell whether a delayed job is waiting to retry a failed attempt or a failed step."""
     return job.failed_step is not None or (attempts.used(job) > 0 and bool(job.history))
+
+
+def is_scheduled_retry(job: Job) -> bool:
+    """Tell whether a job is about to retry a run that its schedule has started by itself."""
+    if SCHEDULE_RULE not in job.headers or not is_retrying(job):
+        return False
+    run = run_of(job)
+    return run is not None and run.cause in ("due", "buffered")
 
 
 def last_failure(job: Job) -> Attempt:

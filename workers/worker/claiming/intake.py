@@ -10,6 +10,7 @@ from coord.client.retrying import until_answered
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.lifecycle import attempts
+from coord.workers.jobs.lifecycle.error_kinds import is_scheduled_retry
 from coord.workers.jobs.queries.newer_jobs import read_position, superseded_text
 from coord.workers.worker.claiming.circuit_breaker import CircuitBreaker
 from coord.workers.worker.claiming.claimer import Fetched
@@ -17,7 +18,7 @@ from coord.workers.worker.claiming.losses import trusts_records
 from coord.workers.worker.claiming.room import FreeCapacity
 from coord.workers.worker.claiming.run_periods import RunPeriods
 from coord.workers.worker.claiming.scheduled_keys import may_need_key, take_declared_key
-from coord.workers.worker.claiming.scheduled_retries import is_scheduled_retry, stop_if_unwanted
+from coord.workers.worker.claiming.scheduled_retries import stop_if_unwanted
 from coord.workers.worker.claiming.unrunnable_jobs import UnrunnableJobs
 from coord.workers.worker.held_job import (
     LOST,

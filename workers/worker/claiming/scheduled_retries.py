@@ -16,9 +16,7 @@ from functools import partial
 
 from coord.client.retrying import until_answered
 from coord.recipes.parts.interfaces import only
-from coord.workers.jobs.fields.headers import SCHEDULE_RULE
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.lifecycle.error_kinds import is_retrying
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import run_of
 from coord.workers.worker.held_job import Defer, HeldJob
@@ -27,14 +25,6 @@ from coord.workers.worker.session_context import SessionContext
 
 RECHECK_MS = 60_000
 CLAIM_DELAY_MS = 600_000  # a retry may wait this long in a busy queue without counting as late
-
-
-def is_scheduled_retry(job: Job) -> bool:
-    """Tell whether a job is about to retry a run that its schedule has started by itself."""
-    if SCHEDULE_RULE not in job.headers or not is_retrying(job):
-        return False
-    run = run_of(job)
-    return run is not None and run.cause in ("due", "buffered")
 
 
 async def stop_if_unwanted(context: SessionContext, held: HeldJob) -> Defer | None:

@@ -174,6 +174,19 @@ def test_a_pause_stops_a_retry(overlap, stop, state):
         assert [job.state for job in kit.jobs()] == [state]
 
 
+def test_the_explanation_of_a_held_retry_mentions_the_pause():
+    loader = Loader()
+    loader.error = ConnectionRefusedError()
+    with Kit(loader.app, start=START) as kit:
+        loader.app.schedule("load", "0 1 * * *", loader.load)
+        kit.advance(hours=1, minutes=1)
+        kit.schedules.pause("load")
+        kit.advance(minutes=10)
+        (job,) = kit.jobs()
+        with pytest.raises(TimeoutError, match="not retried while its schedule is paused"):
+            loader.app.handle(job.id).result(timeout=0)
+
+
 def test_the_retry_of_a_push_is_not_sent_after_an_outage_of_the_workers():
     loader = Loader()
     loader.error = ConnectionRefusedError()
