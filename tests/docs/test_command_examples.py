@@ -17,6 +17,7 @@ from coord.testing.local_cluster import started_cluster, stop
 from coord.workers import (
     App,
     Approval,
+    Context,
     Encryption,
     Flow,
     Job,
@@ -84,7 +85,8 @@ def kit(shop, shell, monkeypatch):
     job(shop.app, "sweep", lambda: None)
     job(shop.app, "resize", lambda path, widths: None)
     Path("nightly.yaml").write_text(NIGHTLY % "publish")
-    with Kit(shop.app, check_flows=False) as entered:
+    # The examples presume failed jobs, and the kit does not see what a command reads.
+    with Kit(shop.app, check_flows=False, check_failures=False) as entered:
         shell.use_kit(lambda: entered, monkeypatch)
         shell.work = entered.run
         yield entered
@@ -215,6 +217,18 @@ def test_examples_run_on_a_pipeline(line, kit, shop, shell, monkeypatch):
     if "wait" in line:
         shell("pipeline signal ID release", job=started)
     shell(line, job=started)
+
+
+@examples("schedule continue")
+def test_examples_run_on_a_stopped_run(line, kit, shop, shell):
+    @shop.app.job
+    def write_to_all(ctx: Context) -> None:
+        ctx.spawn(shop.broken.call())
+        ctx.spawn(shop.send.options(delay="1h").call("ann"))
+
+    shop.app.schedule("newsletter", "@weekly", write_to_all.call())
+    shell("schedule run newsletter", "schedule stop-runs newsletter")
+    assert "newsletter: starting the " in shell(line)
 
 
 @examples("schedule")
