@@ -184,9 +184,7 @@ class Django(Plain):
         return MAIN.root.task(options(function_of(name, pair)))
 
     def prepare(self, stack):
-        from django.core.management import call_command
-
-        call_command("migrate", verbosity=0)
+        """The test has run `migrate`."""
 
     def call(self, name, number):
         from coord.django import call_of

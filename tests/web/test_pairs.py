@@ -22,6 +22,8 @@ def test_each_pair_has_the_same_outcome_in_the_kit_and_on_a_worker(framework, st
     for in_kit in (True, False):
         (folder := tmp_path / f"in_kit_{in_kit}").mkdir()
         (folder / "shop.db").touch()
+        if framework == "django":  # a worker does not start without the outbox's table
+            assert start("-m", "django", "migrate", cwd=folder, **variables).wait(120) == 0
         if not in_kit:  # only the application tells it of the outbox
             start("-m", "coord.cli", "worker", "start", "-A", app, "-c1", cwd=folder, **variables)
         script = f"{set_up}import pair_shop; pair_shop.play(in_kit={in_kit})"
