@@ -34,6 +34,13 @@ APP = "ordinary_failures_app"
 SLOTS = {"model": 2, "gather": 200, "database": 200, "token": 2, "quiet": 2, "ssh": 2}
 OUTAGE_S = 10.0
 SAMPLE_S = 0.25
+SCALED_COMMAND = """
+from coord.cli.main import main
+from coord.workers.worker.children import failure_streaks
+failure_streaks.INTERVAL_S *= {scale}
+main()
+"""
+"""The `coord` command, with a scaled wait before a broken child is recycled. No option sets it."""
 
 
 @contextmanager
@@ -102,7 +109,9 @@ def run_scenario(python: str, scenario: str, scale: float, folder: Path) -> floa
         until((folder / "ready").exists, read_log)
         (node,) = json.loads((folder / "ready").read_text())["nodes"]
         variables["COORD_ENDPOINTS"] = node["client"]
-        worker = start("-m", "coord.cli", "worker", "start", "-A", APP, "-c", str(SLOTS[scenario]))
+        is_scaled = scale != 1 and python == sys.executable
+        command = ("-c", SCALED_COMMAND.format(scale=scale)) if is_scaled else ("-m", "coord.cli")
+        worker = start(*command, "worker", "start", "-A", APP, "-c", str(SLOTS[scenario]))
         producer = start("-c", f"import {APP}; {APP}.produce()")
         until(lambda: read_events(folder)["begun"], read_log)
         timer = threading.Timer(OUTAGE_S * scale, incident)

@@ -118,7 +118,7 @@ FUNCTIONS: dict[str, tuple[Any, Any]] = {
     "quiet": (call_provider, innocent),
     "ssh": (upload, innocent),
 }
-# A broken process must be replaced within the default number of attempts.
+# A broken process must be replaced before the default retries end.
 declare: Any = app.job if SCENARIO in ("token", "quiet", "ssh") else app.job(retry_for=600)
 failing_job, innocent_job = map(declare, FUNCTIONS[SCENARIO])
 
@@ -132,6 +132,6 @@ def produce() -> None:
     for number in range(ARRIVALS):
         time.sleep(max(0, started_s + number * ARRIVALS_APART_S - time.monotonic()))
         handles += [failing_job.enqueue(number), innocent_job.enqueue(time.time())]
-    record("dead", sum(outcome.error is not None for outcome in app.results(handles, timeout=600)))
+    record("dead", sum(outcome.error is not None for outcome in app.results(handles, timeout=3600)))
     record("seconds", time.monotonic() - started_s)
     record("arrivals", ARRIVALS)

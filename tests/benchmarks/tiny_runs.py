@@ -259,7 +259,9 @@ RUNS = (
     ),
     Run(
         "workers.ordinary_failures --scale 0.02 --scenarios model,gather,database,token,quiet",
-        "model: # s.* gather: # s.* database: # s, # MiB, # children started, 0 dead, 0 repeated",
+        "model: # s.* gather: # s.* database: # s, # MiB, # children started, 0 dead, 0 repeated"
+        ".* token: # s, # MiB, # children started, 0 dead"
+        ".* quiet: # s, # MiB, # children started, 0 dead",
         needs=("import asyncpg", "postgresql"),
     ),
     Run(
