@@ -130,6 +130,7 @@ class Reader:
     def first_server(self) -> tuple[RealMachine, RealMachine, str]:
         """Return a laptop, the server that has taken its jobs over, and what set-up has said."""
         laptop, server = self.machine(100), self.machine(1)
+        laptop.variables["COORD_HOME"] = f"{HOME}/coord-stores/jobs"  # as in "Jobs and workers"
         waiting = python(laptop, "print(send.enqueue('ann@example.org').id)")
         self.types(laptop, "coord snapshot save laptop.snap")
         laptop.run("coord embedded stop")
