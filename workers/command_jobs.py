@@ -38,6 +38,9 @@ def command_job(
     job. Any other nonzero status fails the attempt. A worker that does not allow the program leaves
     the job for other workers.
 
+    The program gets `ctx.key` as COORD_JOB_KEY. In a pipeline whose period can run again, its stage
+    therefore needs `repeat=True` or `item_key`.
+
     Args:
         app: the application.
         allow: the programs that may run, as written in the command lines; "*" for all.
@@ -135,13 +138,11 @@ def _copy_output(output: TextIO, last_line: deque[str]) -> None:
 
 def _build_environment(ctx: Context) -> dict[str, str]:
     """Return the program's environment, with variables for the job and its scheduled run."""
-    environment = {**os.environ, "COORD_JOB_ID": str(ctx.id)}
-    note = ctx.job._stage_note
-    # Most programs never read the key, so they must not fail in a stage that refuses it.
-    if note and note.refuses_key and "COORD_JOB_KEY" not in str(ctx.job.args):
-        environment.pop("COORD_JOB_KEY", None)
-    else:
-        environment["COORD_JOB_KEY"] = ctx.key
+    try:
+        key = ctx.key
+    except NoRetry as refusal:  # nobody can tell whether a program reads its environment
+        raise NoRetry(f"{refusal}. A command always reads ctx.key, for COORD_JOB_KEY") from None
+    environment = {**os.environ, "COORD_JOB_ID": str(ctx.id), "COORD_JOB_KEY": key}
     if ctx.has_run:
         start, end = ctx.run.interval
         environment["COORD_RUN_DAY"] = ctx.run.day.isoformat()

@@ -22,6 +22,7 @@ Schedules and pipelines:
   run_findings       lost runs, missed deadlines and failed pipelines
   missed_runs        scheduled runs that did not happen
   outdated_runs      the runs whose input has changed since they used it
+  earlier_work       outdated runs that were followed by a run with other parameters
   stopped_runs        rejected runs, and corrections for days whose run was cancelled
   replaced_pipelines  runs that still wait although a newer run has replaced them
   missed_corrections  corrections for days that only a removed schedule has processed

@@ -12,10 +12,12 @@ you rename a whole chain, also run the day in its downstream schedules.
 
 from collections.abc import Collection, Mapping, Sequence
 from itertools import chain
+from typing import TypeAlias
 from weakref import WeakKeyDictionary
 
 from attrs import define, field, frozen
 
+from coord.workers.doctor.earlier_work import OutdatedWork, find_outdated_work
 from coord.workers.doctor.stopped_runs import StoppedRun
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.run_info import RunInfo
@@ -51,6 +53,9 @@ class OutdatedRuns:
     last_number: int
 
 
+RunProblem: TypeAlias = OutdatedRuns | StoppedRun | OutdatedWork
+
+
 @define
 class SearchProgress:
     """How far repeated checks have worked through the older runs of one schedule."""
@@ -77,7 +82,7 @@ class SearchProgress:
 class _LastCheck:
     """The result of the previous search, and the period in which it may be reused."""
 
-    result: tuple[OutdatedRuns | StoppedRun, ...] = ()
+    result: tuple[RunProblem, ...] = ()
     reused_unix_ms: range = range(0)
     progress: Mapping[str, SearchProgress] = field(factory=dict)
 
@@ -88,8 +93,8 @@ _last_checks: WeakKeyDictionary[object, dict[bytes, _LastCheck]] = WeakKeyDictio
 
 async def read_outdated(
     job_space: JobSpace, schedules: Sequence[Listed], *, all_runs: bool = False
-) -> tuple[OutdatedRuns | StoppedRun, ...]:
-    """Return one entry for each schedule with outdated runs, and one for each `StoppedRun`.
+) -> tuple[RunProblem, ...]:
+    """Return one entry for each schedule with outdated runs, and one for each other problem.
 
     Without `all_runs`, a long history is spread over several calls. This is for callers that poll.
     """
@@ -128,12 +133,13 @@ async def _find_outdated_runs(
     progress: SearchProgress,
     *,
     all_runs: bool,
-) -> list[OutdatedRuns | StoppedRun]:
-    """Summarize the outdated runs of one schedule that have no rerun pending; add stopped runs.
+) -> list[RunProblem]:
+    """Summarize the outdated runs of one schedule that have no rerun pending; add the rest.
 
     Without `all_runs`, only the runs that `progress` selects are checked. `progress` is updated.
     """
-    runs = last_runs(await read_fired(job_space.client, job_space.places, schedule.name))
+    firings = await read_fired(job_space.client, job_space.places, schedule.name)
+    runs = last_runs(firings)
     due_times = list(runs) if all_runs else progress.next_due_times(runs)
     outdated = {}
     stopped = {}
@@ -147,11 +153,12 @@ async def _find_outdated_runs(
             correction := await search.unprocessed_correction(schedule.name, run.due_unix_ms)
         ):
             stopped[run.due_unix_ms] = StoppedRun(schedule.name, run, correction)
-    progress.outdated_due_times = {*outdated, *stopped}
+    earlier = await find_outdated_work(job_space, search, schedule, firings, due_times)
+    progress.outdated_due_times = {*outdated, *stopped, *(work.run.due_unix_ms for work in earlier)}
     for due in await read_pending(job_space, schedule) if outdated else ():
         outdated.pop(due, None)  # its rerun is already pending
     if not outdated:
-        return [*stopped.values()]
+        return [*stopped.values(), *earlier]
     due_unix_ms = min(outdated)
     summary = OutdatedRuns(
         RunInfo(due_unix_ms, due_unix_ms, schedule.rule.zone, schedule=schedule.name),
@@ -160,4 +167,4 @@ async def _find_outdated_runs(
         len(outdated),
         max(runs[due].number for due in outdated),
     )
-    return [summary, *stopped.values()]
+    return [summary, *stopped.values(), *earlier]

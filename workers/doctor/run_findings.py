@@ -28,6 +28,7 @@ def run_findings(health: RunHealth, now_unix_ms: int) -> Iterator[Finding]:
     yield from (runs.finding() for runs in health.incomplete)
     yield from (missed.finding() for missed in health.missed_corrections)
     yield from (stopped.finding() for stopped in health.stopped)
+    yield from (work.finding() for work in health.outdated_work)
     failed_ids = {pipeline for pipeline, _ in health.failed}
     yield from (old.finding() for old in health.replaced.values() if old.id not in failed_ids)
     for name, stage, unix_ms in health.carried:

@@ -11,6 +11,7 @@ from coord.doctor.finding import Finding
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.paging import Pages, read_each, read_keys
 from coord.workers.declarations.store import ManifestStore
+from coord.workers.doctor.earlier_work import OutdatedWork
 from coord.workers.doctor.incomplete_runs import (
     IncompleteRuns,
     read_incomplete,
@@ -19,7 +20,7 @@ from coord.workers.doctor.incomplete_runs import (
 from coord.workers.doctor.isolation import Isolation
 from coord.workers.doctor.missed_corrections import MissedCorrections, read_missed_corrections
 from coord.workers.doctor.missed_runs import LostDue, read_lost_due_times
-from coord.workers.doctor.outdated_runs import OutdatedRuns, read_outdated
+from coord.workers.doctor.outdated_runs import OutdatedRuns, RunProblem, read_outdated
 from coord.workers.doctor.replaced_pipelines import ReplacedPipeline, read_replaced_pipelines
 from coord.workers.doctor.stopped_runs import StoppedRun
 from coord.workers.doctor.superseded_jobs import superseded_among
@@ -107,6 +108,7 @@ class RunHealth:
         missing: by pipeline, the sources that were missing when its gate timed out.
         missed_corrections: the schedules that have no run for a day whose input has changed.
         stopped: the rejected runs, and the cancelled runs whose input was corrected.
+        outdated_work: the outdated runs that a run with other parameters has followed.
         replaced: by ID, the waiting or failed pipelines that a newer run has replaced.
         failed_checks: a finding for each of these facts that could not be read.
     """
@@ -127,6 +129,7 @@ class RunHealth:
     missing: Mapping[str, str] = field(factory=dict)
     missed_corrections: tuple[MissedCorrections, ...] = ()
     stopped: tuple[StoppedRun, ...] = ()
+    outdated_work: tuple[OutdatedWork, ...] = ()
     replaced: Mapping[str, ReplacedPipeline] = field(factory=dict)
     failed_checks: tuple[Finding, ...] = ()
 
@@ -170,6 +173,7 @@ async def read_run_health(
         carried=await read("counts", _read_carried_counts(job_space, schedules), ()),
         outdated=tuple(entry for entry in checked_runs if isinstance(entry, OutdatedRuns)),
         stopped=tuple(entry for entry in checked_runs if isinstance(entry, StoppedRun)),
+        outdated_work=tuple(entry for entry in checked_runs if isinstance(entry, OutdatedWork)),
         incomplete=await read("incomplete_runs", read_incomplete(job_space, schedules), ()),
         missing=await read("missing_sources", read_missing_of_failed(job_space, failed), {}),
         missed_corrections=await read(
@@ -182,7 +186,7 @@ async def read_run_health(
 
 async def _read_outdated_if_permitted(
     job_space: JobSpace, schedules: Sequence[Listed], *, all_runs: bool
-) -> tuple[OutdatedRuns | StoppedRun, ...]:
+) -> tuple[RunProblem, ...]:
     with if_permitted():
         return await read_outdated(job_space, schedules, all_runs=all_runs)
     return ()

@@ -388,7 +388,7 @@ class Context:
         use it in file names. It is not a secret.
 
         Raises:
-            NoRetry: the job's stage has already run for this period, and declares neither
+            NoRetry: another run processes the same period, and the job's stage declares neither
                 `item_key` nor `repeat`. A new key would repeat the effect of that run.
         """
         if (note := self.job._stage_note) is not None:
@@ -651,9 +651,9 @@ class Context:
 
 def _explain_refused_key(name: str) -> str:
     return (
-        f"{name} was stopped at ctx.key, because its stage has already run for this period. "
+        f"{name} was stopped at ctx.key, because another run also processes this period. "
         'Declare stage(..., item_key="{ARGUMENT}") to run only new and changed items, or '
-        "stage(..., repeat=True) to run all jobs again with new keys. With recompute, the run "
+        "stage(..., repeat=True) to run all jobs again with new keys. A recomputation "
         "continues when you deploy that; otherwise use `coord pipeline retry`"
     )
 

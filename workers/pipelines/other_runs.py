@@ -13,7 +13,6 @@ from attrs import frozen
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.paging import read_keys
 from coord.workers.gates.run_reads import read_schedule_as, saved_stages_key
-from coord.workers.jobs.fields.encoded import is_encoded
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import is_pipeline_id
@@ -86,35 +85,26 @@ class OtherRuns:
         return False
 
 
-def are_other_params(given: Mapping[str, object], params: Mapping[str, object]) -> bool:
-    """Tell whether the parameters that a person has passed contradict `params`.
+def get_work(defaults: Mapping[str, object], run: Fired) -> dict[str, object]:
+    """Return a run's parameters with the current defaults, so that a changed default is no change.
 
-    Encrypted values do not count, because they differ even if they are equal.
+    Equal encrypted values have one stored form; see `codecs.params.reuse_stored_forms`.
     """
-    return any(
-        value != params[name] and not (is_encoded(value) or is_encoded(params[name]))
-        for name, value in given.items()
-        if name in params
-    )
+    given = run.firing.params or {}
+    return {name: given.get(name, default) for name, default in defaults.items()}
 
 
 async def read_other_work(
     job_space: JobSpace, schedule: str, own: Fired, runs: Sequence[Fired]
 ) -> frozenset[str]:
-    """Return the IDs of the runs whose parameters differ from those of `own`.
-
-    A changed default does not count, so both get the current defaults.
-    """
+    """Return the IDs of the runs whose parameters differ from those of `own`."""
     if not any(run.firing.params for run in (own, *runs)):
         return frozenset()
     stored = await read_schedule_as(job_space.client, job_space.places, schedule, _Schedule)
-    defaults = stored.params if stored else {}
-    params = defaults | (own.firing.params or {})
-    return frozenset(
-        str(run.job_id)
-        for run in runs
-        if are_other_params(defaults | (run.firing.params or {}), params)
-    )
+    given_names = (name for run in (own, *runs) for name in run.firing.params or ())
+    defaults = stored.params if stored else dict.fromkeys(given_names)
+    work = get_work(defaults, own)
+    return frozenset(str(run.job_id) for run in runs if get_work(defaults, run) != work)
 
 
 async def read_other_runs(job_space: JobSpace, pipeline: str, info: RunInfo) -> OtherRuns:

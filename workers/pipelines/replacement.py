@@ -3,17 +3,19 @@
 A recomputation that found its data unchanged replaces nothing, because the earlier results apply.
 """
 
+from collections.abc import Mapping
+
 from attrs import frozen
 from msgspec.structs import replace
 
 from coord.protocol.requests import Compare
 from coord.recipes.parts.paging import read_keys
+from coord.workers.jobs.fields.encoded import is_encoded
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.transitions import unchanged_since
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import RunInfo, RunOutcome
-from coord.workers.pipelines.other_runs import are_other_params
 from coord.workers.pipelines.run import Run
 from coord.workers.timetable.intervals import NO_PIPELINE, Fired, read_fired_for
 from coord.workers.timetable.times import iso
@@ -77,7 +79,7 @@ async def read_replacement(
             later_runs = [
                 later
                 for later in later_runs
-                if not are_other_params(later.firing.params or {}, run.info.params)
+                if not _are_other_params(later.firing.params or {}, run.info.params)
             ]
         keys = [places.run_outcome(run.schedule, later.number) for later in later_runs]
         outcomes = [
@@ -87,6 +89,18 @@ async def read_replacement(
             return Replacement(guards=(unchanged_since(history, revision),))
         return Replacement(str(later_runs[-1].job_id), outcomes[-1].state if outcomes[-1] else "")
     return Replacement()
+
+
+def _are_other_params(given: Mapping[str, object], params: Mapping[str, object]) -> bool:
+    """Tell whether the parameters that a person has passed contradict `params`.
+
+    Encrypted values do not count, because 0.11.0 stored equal values in different forms.
+    """
+    return any(
+        value != params[name] and not (is_encoded(value) or is_encoded(params[name]))
+        for name, value in given.items()
+        if name in params
+    )
 
 
 async def is_replaced(job_space: JobSpace, pipeline: str, run: Run) -> bool:

@@ -468,6 +468,11 @@ class Pipeline(
         """The name of each approval, with the stage that waits for it."""
         return {name: stage.name for stage in self.stages for name in approval_names_of(stage.gate)}
 
+    @cached_property
+    def item_stages(self) -> tuple[str, ...]:
+        """The names of the stages that have an `item_key`."""
+        return tuple(stage.name for stage in self.stages if stage.item_key)
+
 
 def reachable(roots: Iterable[str], get_neighbours: Callable[[str], Iterable[str]]) -> set[str]:
     """Return the names in `roots` and all names reachable from them via `get_neighbours`."""

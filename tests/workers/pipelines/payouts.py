@@ -32,8 +32,8 @@ class Share:
 
 
 class Payouts:
-    def __init__(self, **options):
-        self.app = app = App()
+    def __init__(self, codecs=(), **options):
+        self.app = app = App(codecs=list(codecs))
         self.kit = Kit(app, start="2026-03-02T02:00:00Z")
         self.statement = {}
         self.bank = {}
@@ -47,7 +47,7 @@ class Payouts:
         def upload(day: date, amounts: dict[str, int]) -> None:
             self.statement = amounts
 
-        @app.job(name="shares")
+        @app.job(name="shares", plain_result=True)
         def shares() -> list[Share]:
             if not self.statement:
                 raise Skip("no lines")
@@ -55,7 +55,7 @@ class Payouts:
                 Share(payee.rstrip("+"), Decimal(cents)) for payee, cents in self.statement.items()
             ]
 
-        @app.job(name="pay")
+        @app.job(name="pay", plain_result=True)
         def pay(ctx: Context, share: Share) -> Decimal:
             self.contexts.append(ctx)
             paid = ctx.previous.args["share"].amount if ctx.previous else 0

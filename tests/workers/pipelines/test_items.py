@@ -1,5 +1,6 @@
 """A correction repeats no effect: a stage runs only what has changed, or stops before its key."""
 
+import shlex
 from decimal import Decimal
 
 import pytest
@@ -8,6 +9,7 @@ from coord.errors import Misuse, Refused
 from coord.workers import (
     AnyOf,
     Context,
+    Encryption,
     Pipeline,
     PipelineBuilder,
     ProblemStore,
@@ -24,6 +26,7 @@ from tests.workers.pipelines.payouts import BY_PAYEE, DAY, FINANCE, Payouts, Sha
 pytestmark = pytest.mark.long
 
 DUE = "2026-03-02"
+ENCRYPTED = (Encryption({1: bytes(32)}),)
 
 
 @pytest.fixture
@@ -142,16 +145,124 @@ def test_a_period_whose_records_were_deleted_pays_nobody_by_itself(shop):
     assert len(shop.payments) == 2
 
 
-def test_runs_with_other_parameters_have_their_own_items_but_do_not_repeat_one():
-    with Payouts(item_key=BY_PAYEE, params={"region": "eu"}) as shop:
+@pytest.mark.parametrize("codecs", [(), ENCRYPTED])
+def test_runs_with_other_parameters_have_their_own_items_but_do_not_repeat_one(codecs):
+    with Payouts(codecs, item_key=BY_PAYEE, params={"region": "eu"}) as shop:
         shop.pay(jazz=100, rock=200)
         shop.statement = {"blues": 7, "jazz": 100}
         shop.app.schedules.run("payouts", due=DUE, again=True, params={"region": "us"})
         shop.kit.advance(minutes=1)
         shop.approve()
         assert shop.payments[2:] == [("blues", 7)]
-        assert "a run with other parameters" in shop.failures[0].cause
+        (failure,) = shop.failures
+        assert ("encrypted" if codecs else "a run with other parameters") in failure.cause
         assert "vanished_items" not in [problem.problem for problem in shop.problems()]
+
+
+@pytest.mark.parametrize("codecs", [(), ENCRYPTED])
+@pytest.mark.parametrize("days", [0, 9])
+def test_a_correction_for_an_earlier_region_is_reported_until_it_has_run(codecs, days):
+    options = {"item_key": BY_PAYEE, "params": {"region": "eu"}}
+    with Payouts(codecs, **options) as shop:
+
+        def run(region, **amounts):
+            shop.statement = amounts
+            shop.app.schedules.run("payouts", due=DUE, again=True, params={"region": region})
+            shop.kit.advance(minutes=1)
+            shop.approve()
+
+        shop.pay(jazz=100, rock=200)
+        run("us", blues=7)
+        shop.kit.advance(days=days)
+        assert not shop.problems()
+        shop.pay(blues=8)
+        (problem,) = shop.problems()
+        command = shlex.split(problem.remedy[0])
+        assert command[-3:] == ["--again", "--param", "region=VALUE" if codecs else "region=eu"]
+        assert "region=" not in problem.without_user_data().text
+        run("eu", jazz=110, rock=200)
+        shop.release(**options)
+        run("us", blues=8)
+        run("eu", jazz=110, rock=200)
+        assert (shop.state, shop.problems()) == ("done", [])
+        assert shop.payments[2:] == [("blues", 7), ("blues", 1), ("jazz", 10)]
+
+
+def test_a_correction_for_an_earlier_rejected_region_is_reported():
+    with Payouts(item_key=BY_PAYEE, params={"region": "eu"}) as shop:
+        shop.send(jazz=9000)
+        shop.app.pipelines.reject(shop.last_id, "finance", "a typo")
+        shop.kit.advance(minutes=1)
+        shop.app.schedules.run("payouts", due=DUE, again=True, params={"region": "us"})
+        shop.kit.advance(minutes=1)
+        shop.pay(jazz=90)
+        assert [problem.problem for problem in shop.problems()] == ["missed_correction"]
+
+
+def test_an_additional_run_is_refused_because_it_would_repeat_the_items(shop):
+    with pytest.raises(Refused, match=r"items of stage pay.*--due"):
+        shop.app.schedules.run("payouts")
+
+
+@pytest.mark.parametrize(("again", "count"), [(False, 2), (True, 4)])
+def test_an_additional_run_gets_new_keys_for_its_period_only_with_again(undeclared, again, count):
+    undeclared.app.schedules.run("payouts", again=again)
+    undeclared.kit.advance(minutes=1)
+    undeclared.approve()
+    assert (undeclared.state, len(undeclared.payments)) == ("done" if again else "failed", count)
+
+
+def test_item_key_is_refused_if_several_runs_cover_one_period(shop):
+    pipeline = shop.app.pipelines.spec(shop.last_id)
+    with pytest.raises(Misuse, match=r"stage pay has item_key, but the runs of .* both cover"):
+        shop.app.schedule("payouts", "0 3,15 * * *", pipeline, covers="previous day")
+
+
+def test_a_period_that_has_run_at_another_time_pays_nobody_by_itself(shop):
+    pipeline = shop.app.pipelines.spec(shop.last_id)
+    shop.app.schedule("payouts", "0 1 2 3 *", pipeline, covers="previous day", recompute="9d")
+    shop.app.schedules.run("payouts", due="2026-03-02T01:00:00Z", again=True)
+    shop.kit.advance(minutes=1)
+    shop.approve()
+    assert ["has no record" in failure.cause for failure in shop.failures] == [True] * 2
+    assert len(shop.payments) == 2
+    shop.send(jazz=100, rock=200, opera=300)
+    last_runs = {run.due_unix_ms: run.id for run in shop.app.schedules.runs("payouts")}
+    for pipeline_id in last_runs.values():
+        shop.approve(pipeline_id)
+    assert shop.payments[2:] == [("opera", 300)]
+
+
+def test_an_additional_run_pays_nobody_when_item_key_is_deployed_for_it(undeclared):
+    shop = undeclared
+    additional = shop.app.schedules.run("payouts")
+    shop.kit.advance(minutes=1)
+    shop.approve()
+    shop.release(item_key=BY_PAYEE)
+    shop.app.pipelines.retry(additional, "pay", again=True)
+    shop.kit.advance(minutes=1)
+    shop.approve()
+    assert ["has no record" in failure.cause for failure in shop.failures] == [True] * 2
+    assert len(shop.payments) == 2
+
+
+def test_a_time_that_was_merged_into_a_later_run_pays_nobody_by_itself():
+    with Payouts() as shop:
+        app = shop.app
+        shop.statement = {"jazz": 1}
+        night = PipelineBuilder("daily")
+        shares = night.stage(app.job_type("shares"))()
+        night.stage(app.job_type("pay"), item_key=BY_PAYEE)(shares.each())
+        app.schedule("daily", "0 3 * * *", night.build())
+        app.jobs.pause("default")
+        shop.kit.advance(days=2, hours=2)  # the second and third time wait for the first
+        app.jobs.resume("default")
+        shop.kit.advance(minutes=5)
+        assert len(shop.payments) == 2
+        rerun = app.schedules.run("daily", due="2026-03-03", again=True)
+        shop.kit.advance(minutes=1)
+        (failure,) = app.pipelines.failures(rerun, "pay")
+        assert ("has no record" in failure.cause, len(shop.payments)) == (True, 2)
 
 
 def test_a_stage_waits_while_a_replaced_run_is_processing_its_items(shop):
@@ -207,26 +318,34 @@ def test_an_undeclared_stage_continues_when_repeat_is_deployed(undeclared):
 
 
 @pytest.mark.parametrize(
-    ("request_rerun", "count"),
+    "request_rerun",
     [
-        (lambda shop: shop.app.schedules.run("payouts", due=DUE, again=True), 4),
-        (lambda shop: shop.app.schedules.start_backfill("payouts", DUE, DUE, again=True), 4),
-        (lambda shop: shop.app.pipelines.retry(shop.last_id, "pay", again=True), 4),
-        (lambda shop: shop.app.schedules.run("payouts", due=DUE), 2),
-        (lambda shop: shop.app.schedules.start_backfill("payouts", DUE, DUE), 2),
+        lambda shop: shop.app.schedules.run("payouts", due=DUE, again=True),
+        lambda shop: shop.app.schedules.start_backfill("payouts", DUE, DUE, again=True),
+        lambda shop: shop.app.pipelines.retry(shop.last_id, "pay", again=True),
     ],
 )
-def test_only_again_gives_an_undeclared_stage_new_keys(undeclared, request_rerun, count):
+def test_again_gives_an_undeclared_stage_new_keys(undeclared, request_rerun):
     request_rerun(undeclared)
     undeclared.kit.advance(minutes=1)
     undeclared.approve()
-    assert len(undeclared.payments) == count
+    assert len(undeclared.payments) == 4
+
+
+def test_a_backfill_of_outdated_runs_gives_an_undeclared_stage_no_new_keys(undeclared):
+    shop = undeclared
+    shop.kit.advance(days=36)  # too old for recompute
+    shop.send(jazz=100, rock=250)
+    shop.app.schedules.start_backfill("payouts", DUE, DUE, outdated=True)
+    shop.kit.advance(minutes=1)
+    shop.approve()
+    assert (shop.state, len(shop.payments)) == ("failed", 2)
 
 
 def test_spawned_jobs_and_commands_get_no_new_key_either():
     with Payouts() as shop:
         app = shop.app
-        command = command_job(app, allow=("sh", "true"))
+        command = command_job(app, allow="true")
 
         @app.job
         def spawn_payment(ctx: Context) -> None:
@@ -234,12 +353,15 @@ def test_spawned_jobs_and_commands_get_no_new_key_either():
 
         night = PipelineBuilder("payouts")
         first = night.stage(spawn_payment, gate=all_done("uploads", 1))()
-        night.stage(command, "keyed", after=first, when="ended")("sh -c 'echo $COORD_JOB_KEY'")
-        night.stage(command, "plain", after=first, when="ended")("true")
+        night.stage(command, "script", after=first, when="ended")("true")
+        night.stage(command, "declared", after=first, when="ended", repeat=True)("true")
         app.schedule("payouts", "0 3 2 3 *", night.build(), covers="previous day", recompute="9d")
         shop.send(jazz=1)
         shop.send(jazz=2)
-        assert app.pipelines.status(shop.last_id).causes.keys() == {"spawn_payment", "keyed"}
+        assert app.pipelines.status(shop.last_id).causes.keys() == {"spawn_payment", "script"}
+        (failure,) = app.pipelines.failures(shop.last_id, "script")
+        assert "repeat=True" in failure.cause
+        assert "COORD_JOB_KEY" in failure.cause
         assert len(shop.payments) == 1
 
 

@@ -230,6 +230,13 @@ class OutdatedSearch:
         run = decode_run(kv.value) if kv else None
         return await self.of_unfinished(pipeline, run) if run else stale
 
+    async def of_finished(
+        self, schedule: str, due_unix_ms: int, pipeline: str
+    ) -> dict[str, Staleness]:
+        """Return the outdated stages of a successful run, even if it is not the latest."""
+        checked_run = await self._check_pipeline((schedule, due_unix_ms), pipeline)
+        return checked_run.stale if checked_run else {}
+
     async def of_unfinished(self, pipeline: str, run: Run) -> dict[str, Staleness]:
         """Return the outdated stages of an unfinished run, by the names that it uses for them."""
         if run.info is None or not run.schedule:

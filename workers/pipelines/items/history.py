@@ -5,10 +5,12 @@ from coord.protocol.requests import TxnOp
 from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.item_records import INCOMPLETE, records_prefix
+from coord.workers.jobs.run_info import RunInfo
 from coord.workers.pipelines.data_flow import REACTING
 from coord.workers.pipelines.other_runs import OtherRuns
 from coord.workers.pipelines.run import Run, StageHistory
 from coord.workers.pipelines.spec import Pipeline, Stage
+from coord.workers.timetable.intervals import read_fired
 
 
 def find_earlier_pipelines(pipeline: str, run: Run, stage: str, others: OtherRuns) -> list[str]:
@@ -25,8 +27,11 @@ def refuses_keys(pipeline: str, run: Run, stage: Stage, others: OtherRuns) -> bo
         return False
     if stage_run._is_recomputed:
         return True
-    if others.request and (others.request._is_again or others.request.stage):
+    request = others.request
+    if request and (request._is_again or request.stage):
         return False
+    if request and request.is_for_now and request.covered:  # that period has a scheduled run too
+        return True
     return bool({*find_earlier_pipelines(pipeline, run, stage.name, others)} - {pipeline})
 
 
@@ -47,8 +52,9 @@ async def read_history(
     assert run.info is not None
     places = job_space.places
     earlier = find_earlier_pipelines(pipeline, run, stage.name, others)
+    is_refused = refuses_keys(pipeline, run, stage, others)
     if not (stage.item_key or earlier):
-        return StageHistory(), []
+        return StageHistory(refuses_keys=is_refused), []
     unrecorded = []
     for earlier_id in earlier:
         prefix = records_prefix(places, run.info, earlier_id, stage.name)
@@ -56,9 +62,31 @@ async def read_history(
         if first_kv is None or first_kv.value == INCOMPLETE:
             unrecorded.append(earlier_id)
     marker = records_prefix(places, run.info, pipeline, stage.name)
+    is_shared = bool(stage.item_key) and await _is_shared_with_other_time(
+        job_space, run.info, others
+    )
     history = StageHistory(
         revision=(await job_space.client.get(marker)).revision,
-        lacks_records=bool(unrecorded),
-        refuses_keys=refuses_keys(pipeline, run, stage, others),
+        lacks_records=bool(unrecorded) or is_shared,
+        refuses_keys=is_refused,
     )
-    return history, [ops.put(marker, INCOMPLETE if pipeline in unrecorded else b"")]
+    is_incomplete = is_shared or pipeline in unrecorded
+    return history, [ops.put(marker, INCOMPLETE if is_incomplete else b"")]
+
+
+async def _is_shared_with_other_time(job_space: JobSpace, info: RunInfo, others: OtherRuns) -> bool:
+    """Tell whether a run for another scheduled time processes this data too, and has its records.
+
+    That is so for an additional run. It is also so if the other run has merged this time, or has
+    covered this period under an earlier timing rule.
+    """
+    if others.request and others.request.is_for_now:
+        return True
+    if not (others.request and others.request._is_again):  # other requests for it are refused
+        return False
+    runs = await read_fired(job_space.client, job_space.places, info.schedule)
+    return any(
+        firing.includes(info.due_unix_ms) or (info.covered and firing.covered == info.covered)
+        for firing in (run.firing for run in runs)
+        if firing.due_unix_ms != info.due_unix_ms
+    )

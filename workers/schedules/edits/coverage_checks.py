@@ -58,6 +58,27 @@ async def check_upstream_coverage(
             )
 
 
+def check_item_periods(old: Schedule | None, new: Schedule, now_unix_ms: int) -> None:
+    """Raise Misuse if a stage has `item_key`, but several scheduled times cover one period.
+
+    Items belong to a scheduled time, so each of those runs would process them again.
+    """
+    if not (new.covers and new.pipeline and (stages := new.pipeline.item_stages)):
+        return
+    if old and old.pipeline == new.pipeline and _dependencies(old) == _dependencies(new):
+        return
+    rule = with_gaps(new.rule, ())
+    periods = _upcoming_periods(rule, new.covers, now_unix_ms)
+    for due, next_due in pairwise(periods):
+        if periods[due] == periods[next_due]:
+            raise Misuse(
+                f"stage {stages[0]} has item_key, but the runs of {iso(due, rule.zone)} and "
+                f"{iso(next_due, rule.zone)} both cover {periods[due]}, and would each process its "
+                "items. Schedule one run for each period, and use recompute for late input",
+                ErrorCode.INVALID_OPTION,
+            )
+
+
 def coverage_warnings(old: Schedule | None, new: Schedule, now_unix_ms: int) -> list[str]:
     """Return a warning if an edit removes `covers`, or leaves dates that no run covers."""
     if old and (old.covers, old.rule) == (new.covers, new.rule):

@@ -44,6 +44,7 @@ from coord.workers.pipelines.gating.run_gates import build_counting_ops
 from coord.workers.pipelines.start import check_gates
 from coord.workers.schedules.checks import as_editor, check_schedule, decode_schedule
 from coord.workers.schedules.edits.coverage_checks import (
+    check_item_periods,
     check_upstream_coverage,
     coverage_warnings,
 )
@@ -225,7 +226,8 @@ class EditContext:
         The schedules in `declared` count as existing, because they are stored with it.
 
         Raises:
-            Misuse: its rule is new and never due, or `covers` contradicts an upstream schedule.
+            Misuse: its rule is new and never due, or `covers` contradicts an upstream schedule
+                or an `item_key`.
             Refused: it is above the format level of the space.
         """
         if _has_new_times(old, new):
@@ -233,6 +235,7 @@ class EditContext:
         await FormatLevel(self.client, self.places.space).check(new)
         if new.pipeline is not None:
             by_name = {schedule.name: schedule for schedule in declared}
+            check_item_periods(old, new, self.timer.now_unix_ms())
             await check_upstream_coverage(job_space_of(self), old, new, by_name)
             names = {new.name, *by_name}
             await check_gates(self.client, self.places.space, new.pipeline, names)

@@ -137,7 +137,7 @@ async def select_due_times(
     series = await read_series(job_space, snapshot.schedule, snapshot.state, all_runs=True)
     firings = series.firings
     rerun = evolve(
-        request.rerun, params=validate_params(snapshot.schedule, request.params, context.codecs)
+        request.rerun, params=await validate_params(context, snapshot.schedule, request.params)
     )
     covered_holes = CoveredHoles(job_space, series, rerun)
     repairs = Repairs(job_space, snapshot, firings, context.codecs, rerun)

@@ -26,7 +26,6 @@ from msgspec.structs import replace
 from coord.client import ops
 from coord.errors import Refused
 from coord.recipes.errors import Contended
-from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import (
     BackfillInProgress,
     NoBackfill,
@@ -130,7 +129,8 @@ async def _store_backfill(
         if snapshot.backfill is not None and (request.stage or not request.outdated):
             raise BackfillInProgress(f"the previous backfill of schedule {name!r} has not ended")
         times, warnings = await select_due_times(context, snapshot, request)
-        new_backfill = _new_backfill(snapshot.schedule, request, times, user, context.codecs)
+        params = await validate_params(context, snapshot.schedule, request.params)
+        new_backfill = _new_backfill(snapshot.schedule, request, times, user, params)
         if not times:
             report_warnings(name, warnings, warn)
             return []
@@ -185,7 +185,7 @@ def _new_backfill(
     request: BackfillRequest,
     times: Mapping[int, Interval],
     user: str,
-    codecs: Codecs | None,
+    params: dict[str, object],
 ) -> Backfill:
     """Build the backfill record for a request; raise Misuse if its options are invalid."""
     max_running = request.max_running
@@ -215,7 +215,7 @@ def _new_backfill(
         rule=rule,
         only=None if is_whole else tuple(times),
         max_running=max_running,
-        params=validate_params(schedule, request.params, codecs),
+        params=params,
         total=len(times),
         intervals=tuple(nondefault_intervals),
         has_corrections=request.outdated,

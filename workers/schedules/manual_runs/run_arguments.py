@@ -7,13 +7,15 @@ from typing import Any, TypeAlias
 import msgspec
 
 from coord.errors import ErrorCode, Misuse
-from coord.workers.codecs.chain import Codecs
-from coord.workers.codecs.params import decode_run_params, encode_run_params
+from coord.workers.codecs.params import decode_run_params, encode_run_params, reuse_stored_forms
 from coord.workers.jobs.fields.encoded import is_encoded
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import plain_params
+from coord.workers.schedules.edits.edits import EditContext, job_space_of
 from coord.workers.schedules.schedule import (
     Schedule,
 )
+from coord.workers.timetable.intervals import read_fired
 from coord.workers.timetable.times import (
     parse_time,
 )
@@ -33,14 +35,15 @@ def span(day: Day, zone: str) -> tuple[int, int]:
     return first, parse_time(next_day.isoformat(), zone) - 1
 
 
-def validate_params(
-    schedule: Schedule, params: Mapping[str, object], codecs: Codecs | None
+async def validate_params(
+    context: EditContext, schedule: Schedule, params: Mapping[str, object]
 ) -> dict[str, Any]:
     """Return parameter overrides as they are stored, converted to the types of the defaults.
 
     Raises:
         Misuse: a parameter is unknown, or has the wrong type.
     """
+    codecs = context.codecs
     overrides = plain_params(dict(params))
     defaults = decode_run_params(codecs, schedule.params)
     for name, value in overrides.items():
@@ -56,6 +59,11 @@ def validate_params(
             except msgspec.ValidationError as error:
                 raise invalid_option_error(f"parameter {name!r}: {error}") from None
     overrides = encode_run_params(codecs, overrides, schedule.params)
+    if overrides and codecs and codecs.seals:
+        with if_permitted():
+            runs = await read_fired(context.client, job_space_of(context).places, schedule.name)
+            earlier = (run.firing.params or {} for run in runs)
+            overrides = reuse_stored_forms(codecs, overrides, [schedule.params, *earlier])
     plain_params(schedule.params | overrides)
     return overrides
 

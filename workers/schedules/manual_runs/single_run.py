@@ -215,11 +215,10 @@ async def _decide_run(context: EditContext, name: str, options: RunOptions) -> _
     schedule = snapshot.schedule
     now = context.timer.now_unix_ms()
     overlap = options.overlap
-    params = validate_params(schedule, options.params or {}, context.codecs)
+    params = await validate_params(context, schedule, options.params or {})
     if options.due is None and not options.occurrence_unix_ms:
-        return await _decide_for_now(
-            context, snapshot, options, Interval(now, Cause.RUN, params=params)
-        )
+        interval = Interval(now, Cause.RUN, params=params, _is_again=options.again)
+        return await _decide_for_now(context, snapshot, options, interval)
     series = await read_series(job_space, schedule, snapshot.state, all_runs=True)
     options = _bind_to_occurrence(options, series)
     if options.due is None and is_overdue(series, options.occurrence_unix_ms):
@@ -338,6 +337,11 @@ async def _decide_for_now(
     if options.repair and not interval.params and (overdue := find_overdue(series)):
         return await _decide_run(
             context, schedule.name, evolve(options, occurrence_unix_ms=overdue)
+        )
+    if schedule.pipeline and (stages := schedule.pipeline.item_stages):
+        raise Refused(
+            f"an additional run of {schedule.name} would repeat the items of stage {stages[0]}, "
+            "because items belong to a scheduled time. Name the run with --due or --period (due=)"
         )
     if (due := series.latest_due()) is None:
         return additional_run
