@@ -20,7 +20,7 @@ from coord.workers.app.schedules import (
     Schedules,
     apply_declared_settings,
     call_or_pipeline_of,
-    check_unique_key,
+    warn_of_unapplied_key,
 )
 from coord.workers.functions.call import Call
 from coord.workers.functions.foreign_tasks import is_job_function
@@ -121,7 +121,7 @@ class Declarations(Schedules):
             if isinstance(call_or_pipeline, Pipeline):
                 schedule = Schedule.of_pipeline(schedule_name, call_or_pipeline, rule)
             else:
-                check_unique_key(schedule_name, call_or_pipeline)
+                warn_of_unapplied_key(call_or_pipeline)
                 schedule = schedule_for(
                     schedule_name, rule, evolve(call_or_pipeline, codecs=None).new_job(0)
                 )

@@ -1,5 +1,7 @@
 """Stores the schedules that a program sets, singly or as one source."""
 
+import functools
+import logging
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 from typing import TYPE_CHECKING, Any, Unpack, cast
@@ -206,7 +208,7 @@ class Schedules(Stores):
             call = evolve(
                 apply_enqueue_hooks(call, hooks), codecs=call.codecs or self.codecs, module=""
             )
-            check_unique_key(name, call)
+            warn_of_unapplied_key(call)
             schedule = schedule_for(name, rule, call.new_job(0))
         kind = manifests.schedules
         why = why or settings.get("note", "")
@@ -277,21 +279,26 @@ def apply_declared_settings(
     return with_settings(schedule.name, schedule, with_default_overlap(stated), catalog), stated
 
 
-def check_unique_key(name: str, call: Call[Any]) -> None:
-    """Raise Misuse if a schedule cannot apply the unique key of its call; see `scheduled_keys`."""
+def warn_of_unapplied_key(call: Call[Any]) -> None:
+    """Warn if a worker cannot compute the unique key of a scheduled call; see `scheduled_keys`.
+
+    The schedule's own key still keeps its runs apart, which is all that many applications need.
+    """
     unique = call.options.unique
     if unique is None or not unique.applies_to_schedules:
         return
     if call.declared and call.declared.unique != unique:
-        reason = "is not the one that its function declares"
+        _warn_once(call.name, "is not the one that its function declares")
     elif callable(unique.key) or (call.codecs and call.codecs.encrypts):
-        reason = "is computed by a function, or from encrypted arguments"
-    else:
-        return
-    raise Misuse(
-        f"schedule {name}: the unique key of {call.name} cannot be applied, because it {reason}; "
-        f"schedule {call.name}.options(unique=None) to run without it",
-        ErrorCode.INVALID_OPTION,
+        _warn_once(call.name, "is computed by a function, or from encrypted arguments")
+
+
+@functools.cache
+def _warn_once(job_name: str, reason: str) -> None:
+    logging.getLogger("coord.workers").warning(
+        "job %s: its unique key does not apply in a schedule, because it %s. To keep scheduled and "
+        "enqueued jobs apart, declare order=... too; options(unique=None) silences this warning",
+        *(job_name, reason),
     )
 
 

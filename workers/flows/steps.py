@@ -12,7 +12,7 @@ import attrs
 from coord.workers.flows.errors import misuse
 from coord.workers.flows.identity import READ
 from coord.workers.flows.source import callers, calling_frame
-from coord.workers.flows.step_options import StepOptions, with_declared_options
+from coord.workers.flows.step_options import StepOptions
 from coord.workers.functions.context import DurableContext
 from coord.workers.functions.foreign_tasks import is_job_function, job_type_of
 from coord.workers.functions.function import JobType
@@ -42,10 +42,6 @@ class Step:
         if is_job_function(self.function):
             self.function = job_type_of(self.function)
         self._is_bare = _is_bare(self.function)
-        if not self._is_bare and (job := self.job_type):
-            self.options = with_declared_options(
-                self.options, job.default_options, job._no_retry_for
-            )
         self.arguments = self._bind_arguments()
 
     @property

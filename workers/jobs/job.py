@@ -312,6 +312,7 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
     # The name of a new bookkeeping field begins with an underscore; see `private_fields`.
     _type_notes: dict[str, str] = {}  # by argument
     _reads_type_notes: bool = False  # see `durable.Mark`
+    _applies_job_options: Annotated[bool, Since(8, is_optional=True)] = False  # see `durable.Mark`
     _patience_end_unix_ms: Annotated[int, Since(8, is_optional=True)] = 0  # set by its schedule
     _stage_note: Annotated[StageNote | None, Since(8)] = None
     _spawned_in: Annotated[str, Since(8, is_optional=True)] = ""  # a `run_jobs.run_key`

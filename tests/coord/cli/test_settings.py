@@ -4,6 +4,7 @@ import json
 import os
 import tomllib
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -366,3 +367,14 @@ def test_the_example_file_suits_a_member_and_a_worker() -> None:
     worker = parsed(COMMANDS["worker"], "--config", str(file))
     assert (worker["queues"], worker["tags"]) == (("mail", "default"), ("gpu", "ssd"))
     assert (worker["slots"], worker["fair"], worker["grace_s"]) == (4, True, 60)
+
+
+def test_a_worker_accepts_the_explicit_form_of_waiting_for_unrestartable_jobs(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    worker = partial(parsed, COMMANDS["worker"], "--app", "a:b")
+    assert worker("--finish-unrestartable")["finish_unrestartable"]
+    for variable in ("COORD_FINISH_UNRESTARTABLE", "COORD_WORKER_FINISH_UNRESTARTABLE"):
+        monkeypatch.setenv(variable, "1")
+        assert worker()["finish_unrestartable"]
+        monkeypatch.delenv(variable)

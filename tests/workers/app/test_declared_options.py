@@ -2,8 +2,18 @@
 
 import pytest
 
-from coord import Misuse
-from coord.workers import App, DuplicateJob, Flow, JobFailed, Kit, NotReplayable, State, Unique
+from coord.workers import (
+    App,
+    DuplicateJob,
+    Encryption,
+    Flow,
+    JobFailed,
+    Kit,
+    NotReplayable,
+    State,
+    Unique,
+)
+from coord.workers.flows.replay.run import Run
 
 pytestmark = pytest.mark.quick
 
@@ -88,12 +98,45 @@ def test_a_scheduled_job_waits_for_its_unique_key_and_holds_it():
     assert events == ["hand", "schedule", "afterwards"]
 
 
-def test_a_schedule_refuses_a_unique_key_that_it_cannot_apply():
+@pytest.mark.parametrize("is_encrypted", [False, True])
+def test_a_schedule_runs_and_warns_if_no_worker_can_compute_its_key(
+    is_encrypted, caplog
+):
+    app = App(codecs=[Encryption({1: bytes(32)})] if is_encrypted else [])
+    unique = Unique() if is_encrypted else Unique(key=lambda: "one")
+    runs = []
+
+    @app.periodic("0 1 * * *")
+    @app.job(name=f"sync_{is_encrypted}", unique=unique)
+    def sync() -> None:
+        runs.append(1)
+
+    with Kit(app, start="2026-01-01T00:00") as kit:
+        kit.advance(hours=2)
+    assert runs == [1]
+    assert caplog.text.count("its unique key does not apply in a schedule") == 1
+
+
+def test_a_function_that_an_earlier_release_started_ignores_the_options_of_its_steps(monkeypatch):
     app = App()
+    attempts = []
 
-    @app.job(unique=Unique(key=lambda: "one"))
-    def sync() -> None: ...
+    @app.job(order="bank", max_attempts=1)
+    def wire() -> str:
+        attempts.append(1)
+        if len(attempts) == 1:
+            raise ConnectionError
+        return "sent"
 
-    with pytest.raises(Misuse, match=r"sync.options\(unique=None\)"):
-        app.periodic("0 1 * * *", sync)
-    app.periodic("0 1 * * *", sync.options(unique=None))
+    @app.job
+    def pay(flow: Flow) -> str:
+        flow.sleep(hours=1)
+        return flow.step(wire)
+
+    with Kit(app) as kit:
+        with monkeypatch.context() as earlier:  # which stored no such mark
+            earlier.setattr(Run, "mark_first_run", lambda run: None)
+            started = pay.enqueue()
+            kit.run()
+        kit.advance(hours=2)
+        assert started.result() == "sent"

@@ -48,7 +48,7 @@ def with_first_arguments(
         noted = read_notes() if read_notes else {}
         _record_first_reading(run, kwargs, noted)
     elif read_notes and not (record or run.has_read_type_note):  # the first run applied none
-        run.set_reads_type_notes(False)
+        run.ignore_type_notes()
     elif read_notes and run.mark.reads_type_notes:
         noted = read_notes()
     if read_notes and not run.mark.reads_type_notes:
@@ -74,8 +74,8 @@ def with_first_arguments(
 
 
 def _record_first_reading(run: Run, kwargs: Mapping[str, object], noted: Noted) -> None:
-    """Record that the job reads type notes, and the noted arguments that it has read."""
-    run.set_reads_type_notes(True)
+    """Record the rules of the first run, and the noted arguments that it has read."""
+    run.mark_first_run()
     if noted:
         run.mark_type_note_read()
         _, noted_kwargs = replace_arguments((), kwargs, noted)

@@ -198,9 +198,13 @@ class Run:
         """Note the code of the function, before it is called."""
         self.body = body
 
-    def set_reads_type_notes(self, reads_type_notes: bool) -> None:
-        """Decide whether the type notes of the job's arguments and children apply."""
-        self.mark = replace(self.mark, reads_type_notes=reads_type_notes)
+    def ignore_type_notes(self) -> None:
+        """Decide that the type notes of the job's arguments and children do not apply."""
+        self.mark = replace(self.mark, reads_type_notes=False)
+
+    def mark_first_run(self) -> None:
+        """Record that the job starts with the rules of this release, which its replays follow."""
+        self.mark = replace(self.mark, reads_type_notes=True, applies_job_options=True)
 
     def mark_restart(self) -> None:
         """Start the job from the beginning, with the current version and new keys for its steps."""

@@ -31,7 +31,7 @@ from coord.workers.flows.replay.effects import Effects
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.replay.step_attempts import StepAttempts
 from coord.workers.flows.source import short_hash
-from coord.workers.flows.step_options import options_only_for_jobs
+from coord.workers.flows.step_options import options_only_for_jobs, with_declared_options
 from coord.workers.flows.steps import Step
 from coord.workers.functions.context import Context
 from coord.workers.functions.function import JobType
@@ -75,9 +75,13 @@ class StepCalls:
         if objects:
             call.hint = run.keyed(short_hash(b"".join(map(self._hash_initial_state, objects))))
         call.may_read_key = step.may_read_key(objects)
-        # A call that an earlier release has recorded stays valid.
-        if (job := step.job_type) and run.matcher.find(task_calls, call) is None:
-            _check_can_be_step(job, call.line)
+        if run.mark.applies_job_options and (job := step.job_type):
+            step.options = with_declared_options(
+                step.options, job.default_options, job._no_retry_for
+            )
+            # A recorded call stays valid, even if its function has gained a limit since.
+            if run.matcher.find(task_calls, call) is None:
+                _check_can_be_step(job, call.line)
         return run.match(task_calls, call)
 
     def _hash_defaults(self, step: Step, names: Iterable[str]) -> dict[str, bytes | None]:

@@ -6,6 +6,7 @@ programs of all versions keep those, and a worker leaves a job with unknown argu
 
 import hashlib
 from collections.abc import Sequence
+from typing import Annotated
 
 import msgspec
 from attrs import frozen
@@ -16,6 +17,7 @@ from coord.protocol.requests import Compare, CompareResult, CompareTarget, Put, 
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fields.names import FLOW_GROUPS, check_name
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.job import (
     FLOW,
     FLOW_FORMAT,
@@ -59,6 +61,8 @@ class Mark(msgspec.Struct, frozen=True, array_like=True):
         format: the journal's format; workers that do not know the format do not run the job.
         reads_type_notes: whether the type notes of its arguments and children apply. The first run
             decides this, because every replay must read the same values.
+        applies_job_options: whether a step has the options that its function declares as a job.
+            False if a release before 0.12.0 started the job, because its code may rely on that.
     """
 
     version: int
@@ -66,6 +70,7 @@ class Mark(msgspec.Struct, frozen=True, array_like=True):
     highest: int
     format: int = 1
     reads_type_notes: bool = False
+    applies_job_options: Annotated[bool, Since(8, is_optional=True)] = False
 
 
 def mark_of(job: Job, version: int = 1) -> Mark:
@@ -74,8 +79,9 @@ def mark_of(job: Job, version: int = 1) -> Mark:
         case [int(first_version), int(start), int(highest)]:
             highest = max(highest, version)
             return Mark(
-                first_version, start, highest, _journal_format_of(job), job._reads_type_notes
-            )
+                first_version, start, highest, _journal_format_of(job), job._reads_type_notes,
+                job._applies_job_options,
+            )  # fmt: skip
         case _:
             return Mark(version, 0, version)
 
@@ -93,6 +99,7 @@ def marked(job: Job, mark: Mark) -> Job:
         job.args.get(FLOW) == value
         and is_same_format
         and job._reads_type_notes == mark.reads_type_notes
+        and job._applies_job_options == mark.applies_job_options
     ):
         return job
     args = {**own_args(job.args), FLOW: value}
@@ -102,8 +109,9 @@ def marked(job: Job, mark: Mark) -> Job:
         args[f"{FLOW_FORMAT}{mark.format}"] = None
     # Older workers give up a job that they cannot run if it is not checked.
     return msgspec.structs.replace(
-        job, args=args, checked=True, _reads_type_notes=mark.reads_type_notes
-    )
+        job, args=args, checked=True, _reads_type_notes=mark.reads_type_notes,
+        _applies_job_options=mark.applies_job_options,
+    )  # fmt: skip
 
 
 def mark_restarted(job: Job) -> Job:

@@ -4,8 +4,8 @@ The stored job has the key of its schedule, which the overlap policy needs. So t
 declared key before each attempt, under its own lease, and frees it with the attempt's outcome. If
 another job has the key, the scheduled job waits, because dropping it would leave a hole.
 
-Debounce keys and `per_run` keys do not apply. Keys that only the application can compute are
-refused when the schedule is declared.
+Debounce keys and `per_run` keys do not apply. Neither do keys that only the application can
+compute, which cause a warning when the schedule is declared.
 """
 
 from contextlib import suppress

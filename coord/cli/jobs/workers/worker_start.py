@@ -179,6 +179,12 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     "cannot run again may always finish.",
 )
 @click.option(
+    "--finish-unrestartable",
+    is_flag=True,
+    envvar="COORD_FINISH_UNRESTARTABLE",
+    help="Even with --grace, wait for jobs that cannot run again. This is the default.",
+)
+@click.option(
     "--cleanup",
     "cleanup_s",
     type=click.FloatRange(0, SECONDS_MAX),

@@ -54,8 +54,6 @@ spec:
             {{- if and $worker.checkSpace (or $scaling.enabled (ne $.Values.space "coord/")) }}
             - {name: COORD_EXPECT_SPACE, value: {{ quote $.Values.space }}}
             {{- end }}
-            {{- if dig "stopWaitSeconds" 3600 $worker }}
-            {{- end }}
             {{- with $worker.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
