@@ -109,7 +109,7 @@ class HeldJob(msgspec.Struct, eq=False):
         held_s: since when it waits in this worker or runs, on the clock of the event loop.
         stage: the stage of its pipeline, once the worker has read whether that stops.
         needs_record: whether its start has yet to be recorded before it may happen.
-        borrowed_key: the entry of a unique key that it holds until this claim ends; b"" for none.
+        borrowed_key: the hash of a unique key that it holds until this claim ends; "" for none.
         is_probe: whether it is to show that its function works again; see `circuit_breaker`.
 
     From ASSIGNED on:
@@ -164,7 +164,7 @@ class HeldJob(msgspec.Struct, eq=False):
     open_waits: int = 0
     spawn_pages: SpawnPages | None = None
     cancel_code: str = cause_codes.OTHER
-    borrowed_key: bytes = b""
+    borrowed_key: str = ""
 
     @property
     def phase(self) -> Phase:
@@ -243,9 +243,9 @@ class HeldJob(msgspec.Struct, eq=False):
         self.kv = msgspec.structs.replace(self.kv, value=value)
         self.job = msgspec.structs.replace(self.job, headers=headers)
 
-    def note_borrowed_key(self, entry: bytes) -> None:
-        """Note the entry of a unique key that must be deleted when the claim ends."""
-        self.borrowed_key = entry
+    def note_borrowed_key(self, unique: str) -> None:
+        """Note the hash of a unique key that must be freed when the claim ends."""
+        self.borrowed_key = unique
 
     def use_as_probe(self) -> None:
         """Let the job run here although its function fails on this worker."""

@@ -4,6 +4,7 @@ import pytest
 
 from coord.workers import (
     App,
+    Context,
     DuplicateJob,
     Encryption,
     Flow,
@@ -99,9 +100,7 @@ def test_a_scheduled_job_waits_for_its_unique_key_and_holds_it():
 
 
 @pytest.mark.parametrize("is_encrypted", [False, True])
-def test_a_schedule_runs_and_warns_if_no_worker_can_compute_its_key(
-    is_encrypted, caplog
-):
+def test_a_schedule_runs_and_warns_if_no_worker_can_compute_its_key(is_encrypted, caplog):
     app = App(codecs=[Encryption({1: bytes(32)})] if is_encrypted else [])
     unique = Unique() if is_encrypted else Unique(key=lambda: "one")
     runs = []
@@ -140,3 +139,20 @@ def test_a_function_that_an_earlier_release_started_ignores_the_options_of_its_s
             kit.run()
         kit.advance(hours=2)
         assert started.result() == "sent"
+
+
+@pytest.mark.parametrize("policy", ["keep", "reject", "replace"])
+def test_a_scheduled_job_can_spawn_a_job_with_its_own_key(policy):
+    app = App()
+    pages = []
+
+    @app.periodic("0 1 * * *")
+    @app.job(unique=Unique(key="sync", policy=policy))
+    def sync(ctx: Context, page: int = 0) -> None:
+        pages.append(page)
+        if page < 2:
+            ctx.spawn(sync.call(page + 1))
+
+    with Kit(app, start="2026-01-01T00:00") as kit:
+        kit.advance(hours=2)
+    assert pages == [0, 1, 2]

@@ -52,7 +52,7 @@ async def take_declared_key(context: SessionContext, held: HeldJob) -> Defer | N
         )
         if not reply.succeeded and only(reply.replies[0]) is None:
             return Defer(context.timer.now_unix_ms() + RECHECK_MS)
-        held.note_borrowed_key(own_key)
+        held.note_borrowed_key(unique)
     return None
 
 

@@ -208,7 +208,8 @@ def _build_txn_within_limit(
     """Return `decision` and its transaction; raise `Misuse` if that is too large to store."""
     txn = _build_decision_txn(places, worker, held, decision, lease, now_unix_ms)
     if held.borrowed_key:
-        txn = Txn(txn.compare, (*txn.success, ops.delete(held.borrowed_key)), txn.failure)
+        entry = places.unique(held.borrowed_key) + held.id.encode()
+        txn = Txn(txn.compare, (*txn.success, ops.delete(entry)), txn.failure)
     if (
         size_bytes(txn) > SETTLEMENT_BYTES_MAX
         and size_bytes(split_oversized(places, held, txn)[1]) > SETTLEMENT_BYTES_MAX
@@ -377,7 +378,8 @@ def _build_end_txn(
         return PendingTxn(txn.compare, (*txn.ops, *fan_out_ops))
     if not decision.spawned:
         return txn
-    spawn_ops = spawn_steps(places, held.job, decision.spawned, decision.contested, now_unix_ms)
+    contested = {held.borrowed_key, *decision.contested}
+    spawn_ops = spawn_steps(places, held.job, decision.spawned, contested, now_unix_ms)
     return PendingTxn(txn.compare, (*txn.ops, *spawn_ops))
 
 
@@ -448,7 +450,7 @@ def spawn_steps(
         places: the keys of the space.
         parent: the job that ends.
         spawned: its jobs. Those of another group belong to a later stage, and wait for that stage.
-        contested: unique keys that earlier jobs of the same transaction spawn.
+        contested: other unique keys than the parent's that the same transaction takes or frees.
         now_unix_ms: the current time.
     """
     immediate_jobs: list[NewJob] = []
