@@ -29,6 +29,21 @@ def wrap_outage():
     raise OutOfStock from ConnectionRefusedError()
 
 
+class CarrierDown(ConnectionError):
+    pass
+
+
+def raise_own_connection_error():
+    raise CarrierDown
+
+
+def wrap_outage_without_from():
+    try:
+        refuse_connection()
+    except OSError:
+        raise OutOfStock  # noqa: B904
+
+
 def run_out_of_stock():
     raise OutOfStock
 
@@ -82,7 +97,13 @@ class Shop:
 
 
 @pytest.mark.parametrize("where", ["step", "body"])
-@pytest.mark.parametrize("problem", [refuse_connection, time_out, read_bad_setting, wrap_outage])
+@pytest.mark.parametrize(
+    "problem",
+    [
+        *(refuse_connection, time_out, read_bad_setting),
+        *(wrap_outage, wrap_outage_without_from, raise_own_connection_error),
+    ],
+)
 def test_an_outage_suspends_the_function_until_it_is_over(problem, where):
     shop = Shop(problem, where)
     with Kit(shop.app, check_flows=False) as kit:
@@ -131,3 +152,52 @@ def test_a_function_without_undos_is_dead_after_six_hours_of_outage():
         assert handle.status().state is State.LATER
         kit.advance(hours=2)
         assert handle.status().state is State.DEAD
+
+
+@pytest.mark.parametrize("is_undo", [False, True])
+def test_an_own_error_that_nothing_acts_on_is_retried_like_that_of_a_job(is_undo):
+    app = App()
+    transfers = []
+    outage = [True]
+
+    def transfer() -> None:
+        if outage:
+            raise OutOfStock
+        transfers.append("sent")
+
+    @app.job
+    def pay(flow: Flow) -> None:
+        if is_undo:
+            flow.undo(transfer)
+            raise NoRetry("declined")
+        flow.step(transfer)
+
+    with Kit(app, check_flows=False) as kit:
+        handle = pay.enqueue()
+        kit.advance(hours=1)
+        outage.clear()
+        kit.advance(hours=2)
+        assert handle.status().state is (State.DEAD if is_undo else State.DONE)
+    assert transfers == ["sent"]
+
+
+def test_a_function_can_give_up_deliberately_after_it_has_caught_an_outage():
+    app = App()
+    ledger = []
+
+    def refund() -> None:
+        ledger.append("refunded")
+
+    @app.job(max_attempts=2)
+    def fulfil(flow: Flow) -> None:
+        flow.undo(refund)
+        try:
+            flow.step(refuse_connection)
+        except ConnectionError:
+            raise OutOfStock  # noqa: B904
+
+    with Kit(app) as kit:
+        handle = fulfil.enqueue()
+        kit.advance(minutes=2)
+        assert handle.status().state is State.DEAD
+    assert ledger == ["refunded"]

@@ -80,7 +80,19 @@ def _is_intended(error: Exception, declared: Declaration) -> bool:
             return outcome.state is not State.DEAD or outcome.cause_code == cause_codes.DELIBERATE
         if is_library_class(type(link), declared.module):
             return False
-    return True
+    return not _reports_lost_connection(link)
+
+
+def _reports_lost_connection(error: BaseException) -> bool:
+    """Tell whether an exception is a ConnectionError, or was raised while one was handled."""
+    for link in chain(error, "__context__"):
+        if isinstance(link, StepFailed | JobFailed):
+            return False  # the function has caught a recorded failure, and decides what follows
+        if isinstance(link, ConnectionError):
+            return True
+        if link is error and error.__suppress_context__:
+            return False
+    return False
 
 
 def _is_raised_explicitly(error: BaseException, declared: Declaration | None) -> bool:

@@ -369,11 +369,15 @@ class Run:
         if (bug := find_bug(error, self.declared)) is not None:
             return bug
         unintended = find_unintended(error, self.declared)
-        if unintended is None or self.declared.undo_for is not None:
-            return unintended
+        return unintended if unintended is not None and self.guards_undos else None
+
+    @property
+    def guards_undos(self) -> bool:
+        """Whether it matters now if a failure is deliberate, because only such a one may undo."""
         records = self.journal.records
-        has_undos = any(record.is_pending_undo for record in records.values())
-        return unintended if has_undos and UNDOING not in records else None
+        return self.declared.undo_for is not None or (
+            UNDOING not in records and any(record.is_pending_undo for record in records.values())
+        )
 
     def find_mistake(self, error: BaseException) -> BaseException | None:
         """Return the first bug within `error`; a Misuse counts if failing would lose work."""
@@ -721,7 +725,8 @@ class Run:
             if child := _get_dead_job_id(error):  # a retry only reads its outcome again
                 advice = f"After a fix, use `coord job retry {child}`, then `coord job retry {job}`"
         if not is_mistake:
-            advice += f". It is not in `undo_for`; `coord job cancel {job}` runs the undos"
+            reason = "a deliberate failure" if self.declared.undo_for is None else "in `undo_for`"
+            advice += f". It is not {reason}; `coord job cancel {job}` runs the undos"
         if handlers is not None and handlers.may_catch_unnoticed(is_mistake=is_mistake):
             advice += f". {explain_uncaught(kind_of(error))}"
         self.suspend_for_fix(line, f"{cause}{message}. {advice}", cause_of(error), cause=cause)

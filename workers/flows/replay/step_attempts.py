@@ -461,6 +461,18 @@ class StepAttempts:
         # A clause elsewhere in a calling task must not let `except Exception` swallow a bug.
         return mentions(codes, classes) or handlers.catch(classes, also_later=not is_mistake)
 
+    def _is_expected(self, call: Call, error: Exception) -> bool:
+        """Tell whether a failure is deliberate, and the function would catch it or run its undos.
+
+        Otherwise, giving up early gains nothing, so the step is retried for as long as a job.
+        """
+        run = self._run
+        if call.kind is Kind.UNDO or not is_deliberate(error, run.declared):
+            return False
+        return run.guards_undos or self._is_caught(
+            call, error, run.find_handlers(), is_mistake=False
+        )
+
     def _is_hopeless(self, step: Step, error: Exception) -> bool:
         """Return whether an error is NoRetry, or in the step's or the job's `no_retry_for`."""
         return has_any(
@@ -497,7 +509,7 @@ class StepAttempts:
             after_ms = max(after_ms, retry_time.wait_ms_min(self._job, attempts))
         record = replace(record, due_unix_ms=now_unix_ms + after_ms)
         if self._job.backoff.patient and (
-            is_lasting(error, run.declared) or is_deliberate(error, run.declared)
+            is_lasting(error, run.declared) or self._is_expected(call, error)
         ):
             return record  # waiting does not help, so it gets no further attempts
         return self._adjust_attempt_limit(step, record, has_crashed=has_crashed)
