@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from datetime import date, datetime
 from enum import Enum
+from functools import cached_property
 from types import MappingProxyType
 from typing import Any
 
@@ -15,7 +16,7 @@ import msgspec
 from coord.errors import ErrorCode, Misuse
 from coord.workers.errors import BadArguments
 from coord.workers.functions.allowed_classes import allowed_by, class_name
-from coord.workers.functions.call import SetArguments
+from coord.workers.functions.call import Defaults, SetArguments
 from coord.workers.functions.class_traits import digest_of_annotation, has_validators
 from coord.workers.functions.context import Context, body_here
 from coord.workers.functions.hints import FlowClass, Hints, signature_of
@@ -110,6 +111,18 @@ class Signature:
             parameter.replace(annotation=self._hints.find(parameter.name))
             for parameter in self._parameters.values()
         )
+
+    @cached_property
+    def defaults(self) -> Defaults:
+        """The defaults of the function's parameters in plain form; only those that have one."""
+        defaults = {}
+        for name, parameter in self._parameters.items():
+            if parameter.default is not _Kind.empty:
+                with suppress(TypeError, ValueError, OverflowError, RecursionError):
+                    plain = to_checked_plain(parameter.default)
+                    sort_sets(parameter.default, plain, sorts_numbers=True)
+                    defaults[name] = plain
+        return defaults
 
     def bind(self, args: Sequence[object], kwargs: Mapping[str, object]) -> dict[str, object]:
         """Return arguments by name and in plain form, without defaults, which the worker adds.

@@ -36,6 +36,10 @@ HASH_CHARS = 32
 _NOTED_JOB_BYTES_MAX = VALUE_BYTES_MAX - 1024  # the rest is for the fields that are added later
 _encoder = msgspec.json.Encoder(order="deterministic")
 
+Defaults = Mapping[str, object]
+"""The default values of a function's parameters, converted to built-in types."""
+NO_DEFAULTS: Defaults = {}  # not a MappingProxyType, because calls can be copied
+
 
 class SetArguments(NotedArguments):
     """Arguments with a set of numbers or UUIDs that does not iterate in sorted order.
@@ -103,6 +107,7 @@ def _make_job_builder(
     checked: bool,
     codecs: Codecs | None,
     module: str = "",
+    defaults: Defaults = NO_DEFAULTS,
 ) -> Callable[[dict[str, object]], NewJob]:
     """Do the part of `new_job` that needs no arguments; return the function that does the rest."""
     unique = options.unique
@@ -149,17 +154,18 @@ def _make_job_builder(
         if stored_args is not call_args and (notes := notes_of(call_args)):
             call_job = _add_type_notes(call_job, notes, codecs)
         if unique:
-            key = unique_hash(name, options.queue, unique, args, codecs)
+            key_args = without_defaults(unique, args, defaults)
+            key = unique_hash(name, options.queue, unique, key_args, codecs)
             call_job = replace(call_job, unique=key, key_filling=key_filling(unique, args, codecs))
         if has_templates:
             call_job = replace(call_job, limits=limit_names(name, limits, args))
         if options.partition:
             call_job = replace(call_job, partition=partition_name(name, options.partition, args))
             call_job = with_partition_order(call_job, options.queue)
-        if unique and type(call_args) is SetArguments:
-            old_key = unique_hash(name, options.queue, unique, call_args.unsorted, codecs)
+        if unique and (old_args := former_key_arguments(call_args, args, key_args)):
+            old_key = unique_hash(name, options.queue, unique, old_args, codecs)
             if old_key != call_job.unique:
-                old_filling = key_filling(unique, call_args.unsorted, codecs)
+                old_filling = key_filling(unique, old_args, codecs)
                 return replace(template, job=call_job, legacy_unique=(old_key, old_filling))
         return replace(template, job=call_job)
 
@@ -176,6 +182,37 @@ def _compute_due_unix_ms(options: JobOptions, now_unix_ms: int) -> int:
 def _add_optional_span(now_unix_ms: int, span_ms: int) -> int:
     """Return the time `span_ms` from now, or 0 if `span_ms` is 0 (not set)."""
     return now_unix_ms + span_ms if span_ms else 0
+
+
+def without_defaults(
+    unique: Unique, args: dict[str, object], defaults: Defaults
+) -> dict[str, object]:
+    """Return the arguments from which a key is made, so that a default is like an omitted argument.
+
+    Defaults are removed and not filled in, because keys must survive a new optional parameter.
+    """
+    if unique.key != ARGS or not defaults:
+        return args
+    return {
+        name: value
+        for name, value in args.items()
+        if name not in defaults or _encoder.encode(value) != _encoder.encode(defaults[name])
+    }
+
+
+def former_key_arguments(
+    call_args: dict[str, object], args: dict[str, object], key_args: dict[str, object]
+) -> dict[str, object] | None:
+    """Return the arguments from which an earlier release made the key, if they differ.
+
+    Args:
+        call_args: the arguments of the call.
+        args: the result of `for_keys`.
+        key_args: the result of `without_defaults`.
+    """
+    if len(key_args) < len(args):
+        return args  # up to 0.11.0, a default that was passed was part of the key
+    return call_args.unsorted if type(call_args) is SetArguments else None
 
 
 def unique_hash(
@@ -223,6 +260,7 @@ class Call(Generic[R_co]):
         created_unix_ms: the enqueue time to record; 0 to use the actual time.
         module: the module name to store in a job header, if any; see `name_conflicts`.
         declared: the options that its function declares, if they are known.
+        defaults: the defaults of its function, if its unique key needs them.
     """
 
     name: str
@@ -234,6 +272,7 @@ class Call(Generic[R_co]):
     created_unix_ms: int = attrs.field(default=0, repr=False)
     module: str = attrs.field(default="", eq=False, repr=False)
     declared: JobOptions | None = attrs.field(default=None, eq=False, repr=False)
+    defaults: Defaults = attrs.field(default=NO_DEFAULTS, eq=False, repr=False)
 
     def with_headers(self, headers: Mapping[str, str]) -> "Call[R_co]":
         """Return a copy with additional headers, replacing headers that have the same names."""
@@ -252,8 +291,9 @@ class Call(Generic[R_co]):
     def _make_builder(self, now_unix_ms: int) -> Callable[[dict[str, object]], NewJob]:
         since_unix_ms = self.created_unix_ms or now_unix_ms
         return _make_job_builder(
-            self.name, self.options, since_unix_ms, self.checked, self.codecs, self.module
-        )
+            self.name, self.options, since_unix_ms, self.checked, self.codecs, self.module,
+            self.defaults,
+        )  # fmt: skip
 
 
 def refuse_non_calls(calls: Iterable[object]) -> None:

@@ -32,10 +32,10 @@ from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.codecs.chain import Codecs
 from coord.workers.functions.arguments import Signature
-from coord.workers.functions.call import Call
+from coord.workers.functions.call import NO_DEFAULTS, Call, Defaults
 from coord.workers.functions.function import JobType
 from coord.workers.functions.plain import to_plain
-from coord.workers.functions.published import options_from, signature_from
+from coord.workers.functions.published import defaults_from, options_from, signature_from
 from coord.workers.functions.rounding import leaves, rounded_numbers, rounding_warning
 from coord.workers.functions.runnable import Runnable
 from coord.workers.functions.schema_check import find_schema_error, ignored_fields
@@ -83,6 +83,7 @@ class _Declaration:
 
     options: JobOptions
     signature: Signature
+    defaults: Defaults
     missing_options: Collection[str] = ()
     misses_key: bool = False
     needs_app: bool = False
@@ -270,6 +271,7 @@ class Catalog:
             checked=is_checked,
             codecs=self.codecs(name),
             declared=declared,
+            defaults=declaration.defaults if declaration else NO_DEFAULTS,
         )
 
     def check_params(self, params: Mapping[str, object]) -> None:
@@ -337,7 +339,7 @@ class Catalog:
         """Yield the application's declaration, or else the published ones, newest first."""
         if self.app is not None and self.app._find(name) is not None:
             job = self.app.job_type(name)
-            yield _Declaration(job.default_options, job.signature)
+            yield _Declaration(job.default_options, job.signature, job.signature.defaults)
             return
         for release in self.published:
             parameters = release.functions.get(name)
@@ -346,6 +348,7 @@ class Catalog:
                 yield _Declaration(
                     options=options,
                     signature=signature_from(name, parameters),
+                    defaults=defaults_from(parameters),
                     missing_options=missing_options,
                     misses_key=any(
                         codec_name.startswith(ENCRYPTED) for codec_name in parameters.codecs

@@ -22,7 +22,14 @@ from attrs import frozen
 from coord.errors import ErrorCode, Misuse
 from coord.workers.codecs.chain import Codecs
 from coord.workers.functions.arguments import Signature
-from coord.workers.functions.call import Call, SetArguments, key_filling, unique_hash
+from coord.workers.functions.call import (
+    NO_DEFAULTS,
+    Call,
+    former_key_arguments,
+    key_filling,
+    unique_hash,
+    without_defaults,
+)
 from coord.workers.functions.context import Context, refuse_in_body
 from coord.workers.functions.handle import AsyncJobHandle, JobHandle
 from coord.workers.functions.hints import signature_of
@@ -184,7 +191,7 @@ class JobType(Generic[P, R]):
         codecs = self._app.codecs
         return Call(
             self.name, plain, self.default_options, returns, True, codecs, 0, self._module,
-            self._declared,
+            self._declared, self.signature.defaults if self.default_options.unique else NO_DEFAULTS,
         )  # fmt: skip
 
     def enqueue(self, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
@@ -264,7 +271,8 @@ class JobType(Generic[P, R]):
                 if uses_all_arguments
                 else self.signature.bind_some(arguments)
             )
-            unique = unique_hash(self.name, options.queue, options.unique, args, codecs)
+            key_args = without_defaults(options.unique, args, self.signature.defaults)
+            unique = unique_hash(self.name, options.queue, options.unique, key_args, codecs)
         except TypeError as error:
             raise BadArguments(f"{self.name}: cannot compute its unique key: {error}") from error
         # Imported on first use, so that declaring jobs does not load the job store.
@@ -272,8 +280,8 @@ class JobType(Generic[P, R]):
 
         store = await self._app.store()
         status = await find_by_key(store.job_space, unique)
-        if status is None and isinstance(args, SetArguments):  # 0.7.0 may have enqueued it
-            args = args.unsorted
+        if status is None and (old_args := former_key_arguments(args, args, key_args)):
+            args = old_args
             unique = unique_hash(self.name, options.queue, options.unique, args, codecs)
             status = await find_by_key(store.job_space, unique)
         if status is None:

@@ -25,6 +25,7 @@ from coord.workers.functions.call import (
     keep_notes,
     refuse_non_calls,
     unique_hash,
+    without_defaults,
 )
 from coord.workers.functions.foreign_tasks import job_type_of
 from coord.workers.functions.function import JobType
@@ -135,6 +136,7 @@ def arrival_of(call: AppCall[Any]) -> Arrived:
         )
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     args = for_keys(call.args) if type(call.args) is PackedArguments else call.args
+    args = without_defaults(unique, args, call.defaults)
     return Arrived(queue, call.name, unique_hash(call.name, queue, unique, args, call.codecs))
 
 

@@ -1,5 +1,6 @@
 """A declared option is applied or refused, also for a step, a retry and a schedule."""
 
+import attrs
 import pytest
 
 from coord.workers import (
@@ -156,3 +157,50 @@ def test_a_scheduled_job_can_spawn_a_job_with_its_own_key(policy):
     with Kit(app, start="2026-01-01T00:00") as kit:
         kit.advance(hours=2)
     assert pages == [0, 1, 2]
+
+
+def declare_export(policy="reject"):
+    app = App()
+
+    @app.job(unique=Unique(policy=policy), delay="1h")
+    def export(user: int, pages: int = 1, kinds: tuple[str, ...] = ("csv",), log=print) -> None: ...
+
+    return app, export
+
+
+def test_passing_a_default_gives_the_same_key_as_omitting_it():
+    app, export = declare_export("keep")
+    with Kit(app):
+        first = export.enqueue(7, 1)
+        assert export.enqueue(7).id == export.enqueue(7, kinds=("csv",)).id == first.id
+        assert export.find(user=7).id == export.find(user=7, pages=1).id == first.id
+        assert export.enqueue(7, 2).id != first.id
+
+
+@pytest.mark.parametrize("arguments", [{"user": 7}, {"user": 7, "pages": 1}])
+def test_a_key_of_an_earlier_release_still_holds_the_same_call_back(arguments):
+    app, export = declare_export()
+    with Kit(app):
+        earlier = app.enqueue(attrs.evolve(export.call(**arguments), defaults={}))
+        assert export.find(**arguments).id == earlier.id
+        with pytest.raises(DuplicateJob):
+            export.enqueue(**arguments)
+        with pytest.raises(DuplicateJob):
+            app.enqueue_many([export.call(**arguments)])
+
+
+def test_a_scheduled_default_argument_does_not_bypass_the_key():
+    app = App()
+    runs = []
+
+    @app.job(unique=Unique())
+    def sync(is_full: bool = False) -> None:
+        runs.append(is_full)
+
+    app.periodic("0 1 * * *", sync.call(False))
+    with Kit(app, start="2026-01-01T00:00") as kit:
+        sync.options(delay="62m").enqueue()
+        kit.advance(minutes=61)
+        assert runs == []
+        kit.advance(minutes=2)
+    assert runs == [False, False]

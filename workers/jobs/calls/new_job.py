@@ -50,7 +50,7 @@ class NewJob(msgspec.Struct, frozen=True):
         origin: for a pending spawn, where it comes from; not for `enqueue_many`.
         quota_wait_ms: how long to wait for room in a full quota.
         receipts: prefixes like `note`. They are also written if the job is deduplicated.
-        legacy_unique: the unique key and its filling as 0.7.0 computed them, if the key differs.
+        legacy_unique: the unique key and its filling of an earlier release, if that key differs.
     """
 
     queue: str

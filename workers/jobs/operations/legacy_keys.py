@@ -1,4 +1,4 @@
-"""Deduplicates calls against jobs whose unique key 0.7.0 made from an unsorted set."""
+"""Deduplicates calls against jobs whose unique key an earlier release made differently."""
 
 from collections.abc import Iterable
 

@@ -59,13 +59,14 @@ async def take_declared_key(context: SessionContext, held: HeldJob) -> Defer | N
 def _compute_key(context: SessionContext, held: HeldJob) -> str:
     """Return the hash that an enqueued call with this job's arguments would get; "" for none."""
     # Imported here because they are slow to import, and most workers never need them.
-    from coord.workers.functions.call import unique_hash
-    from coord.workers.functions.published import options_from
+    from coord.workers.functions.call import unique_hash, without_defaults
+    from coord.workers.functions.published import defaults_from, options_from
 
     job = held.job
     parameters = context.pool.known.functions.get(job.name)
     unique: Unique | None = options_from(parameters)[0].unique if parameters else None
-    if unique is not None and unique.applies_to_schedules:
+    if parameters and unique and unique.applies_to_schedules:
+        args = without_defaults(unique, own_args(job.args), defaults_from(parameters))
         with suppress(Misuse):  # the arguments do not fit, which the attempt reports
-            return unique_hash(job.name, held.id.queue, unique, own_args(job.args), None)
+            return unique_hash(job.name, held.id.queue, unique, args, None)
     return ""
