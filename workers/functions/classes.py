@@ -289,6 +289,16 @@ def _get_mapping_name(value: dict[Any, Any]) -> str:
     return name if name in _MAPPINGS else "dict"
 
 
+def is_kept_exactly(value: Any) -> bool:
+    """Tell whether `join` restores a container or a data class with its class and settings."""
+    cls = type(value)
+    if field_defaults(cls) is not None:
+        return True
+    if isinstance(value, dict):
+        return type(_MAPPINGS[_get_mapping_name(value)]()) is cls
+    return cls in _COLLECTIONS.values() and getattr(value, "maxlen", None) is None
+
+
 def join(plain: Any, shape: Any, likely: tuple[type, ...] = (), *, may_import: bool = True) -> Any:
     """Restore a value from the plain form and shape that `split` returned.
 
@@ -399,6 +409,21 @@ def restore_model(cls: Any, fields: dict[str, object], set_fields: set[str]) -> 
         object.__setattr__(
             model, "__pydantic_private__", (model.__pydantic_private__ or {}) | private
         )
+    return model
+
+
+def update_model(model: Any, attributes: Mapping[str, object], set_fields: set[str]) -> object:
+    """Set fields and private attributes of a Pydantic model without validation, and return it."""
+    cls = type(model)
+    for name, attribute in attributes.items():
+        if name in cls.model_fields:
+            vars(model)[name] = attribute
+        elif name in cls.__private_attributes__:
+            model.__pydantic_private__[name] = attribute
+        elif model.__pydantic_extra__ is not None:
+            model.__pydantic_extra__[name] = attribute
+    names = {*cls.model_fields, *(model.__pydantic_extra__ or ())}
+    object.__setattr__(model, "__pydantic_fields_set__", set_fields & names)
     return model
 
 

@@ -7,7 +7,7 @@ the same fields here. Any other value is validated.
 
 import sys
 from collections import Counter, OrderedDict, deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from datetime import date, datetime
 from enum import Enum
@@ -31,9 +31,14 @@ from coord.workers.functions.allowed_classes import (
     items_of,
 )
 from coord.workers.functions.class_traits import digest_of_annotation, has_validators, traits_of
-from coord.workers.functions.classes import restore_all, restore_instance, restore_model
+from coord.workers.functions.classes import (
+    restore_all,
+    restore_instance,
+    restore_model,
+    update_model,
+)
 from coord.workers.functions.object_state import restore_attribute
-from coord.workers.functions.plain import from_plain
+from coord.workers.functions.plain import from_plain, to_plain
 from coord.workers.functions.pydantic_types import validator_of
 from coord.workers.jobs.fields.type_notes import (
     SentObject,
@@ -308,6 +313,8 @@ class _Builder:
             except msgspec.ValidationError:
                 if not is_model(cls):  # a model gets the defaults of its private attributes
                     raise
+        if type(instance) is not cls:
+            instance = None
         if is_model(cls):
             none_fields = (
                 field.name
@@ -315,11 +322,12 @@ class _Builder:
                 if field.key is not None and field.key not in plain
             )
             given = attributes.keys() - {*node.unset, *sent.unset, *none_fields}
-            private = getattr(instance, "__pydantic_private__", None) or {}
-            return restore_model(cls, private | attributes, given)
+            if instance is None:
+                return restore_model(cls, attributes, given)
+            return update_model(instance, _select_changes(instance, attributes, state), given)
         if instance is None or isinstance(instance, msgspec.Struct | tuple):
             return restore_instance(cls, attributes)
-        for name, attribute in attributes.items():
+        for name, attribute in _select_changes(instance, attributes, state).items():
             object.__setattr__(instance, name, attribute)
         return instance
 
@@ -378,6 +386,37 @@ class _Builder:
         model = from_plain(plain, cls)
         model.__pydantic_fields_set__.difference_update(unset)
         return model
+
+
+def _select_changes(
+    instance: Any, attributes: dict[str, Any], state: Collection[str]
+) -> dict[str, Any]:
+    """Return the sent `attributes` that differ from those of a newly constructed object.
+
+    The object keeps its equal parts, because its code may have linked them, as in an index.
+    """
+    cls: type = type(instance)
+    hidden = traits_of(cls).hidden
+    changes = {}
+    for name, attribute in attributes.items():
+        constructed = getattr(instance, name, UNREAD)
+        if name in hidden and name not in state and constructed is not UNREAD:
+            continue  # it could not be stored
+        if not _is_same_part(constructed, attribute, is_in_plain_form=name not in state):
+            changes[name] = attribute
+    return changes
+
+
+def _is_same_part(constructed: object, sent: object, *, is_in_plain_form: bool) -> bool:
+    if type(constructed) is not type(sent) or not (
+        is_data_class(type(sent)) or container_of(type(sent))
+    ):
+        return False
+    try:
+        # The links of the constructed objects would make them unequal to the others.
+        return to_plain(constructed) == to_plain(sent) if is_in_plain_form else constructed == sent
+    except Exception:  # noqa: BLE001 - the value's own code may raise anything
+        return False
 
 
 def _hint_of(hint: Any, name: str) -> Any:

@@ -23,15 +23,17 @@ from coord.workers.functions.allowed_classes import (
     is_model,
     items_of,
 )
-from coord.workers.functions.class_traits import traits_of
+from coord.workers.functions.class_traits import ClassTraits, traits_of
 from coord.workers.functions.object_state import (
     are_implied,
     have_only_implied_fields,
+    is_copied_exactly,
     is_plain_value,
     is_restored,
     list_unset_fields,
     other_attributes,
     store_attribute,
+    walk_mutable_parts,
 )
 from coord.workers.functions.plain import is_dumped_by_pydantic
 from coord.workers.functions.pydantic_types import is_of_pydantic, missing_sentinel
@@ -55,9 +57,16 @@ class NoteWriter:
         self.lost: type | None = None
         self._sent_objects = 0
         self._unvalidated_states = 0
+        self._links = 0
+        self._root: object = None
+        self._part_ids: set[int] | None = None
 
     def describe(self, value: Any, hint: Any) -> TypeNode | None:
         """Return the node for a value that has a plain form; None if it needs none."""
+        self._root, self._part_ids = value, None
+        return self._describe(value, hint)
+
+    def _describe(self, value: Any, hint: Any) -> TypeNode | None:
         cls: type = type(value)
         if hint is UNKNOWN:
             return None if cls in SCALARS else self._describe_fully(value)
@@ -112,7 +121,7 @@ class NoteWriter:
                 return TypeNode(container.__name__, nodes)
         items = items_of(value, container)
         hints = member.item_hints(items) if member else [UNKNOWN] * len(items)
-        parts = list(map(self.describe, items, hints))
+        parts = list(map(self._describe, items, hints))
         return TypeNode(container.__name__, parts if any(parts) else None)
 
     def _describe_rows(self, rows: Sequence[Any], hint: Any) -> list[TypeNode | None]:
@@ -137,8 +146,9 @@ class NoteWriter:
     def _describe_object(self, value: Any, cls: type, hint: Any) -> TypeNode:
         traits = traits_of(cls)
         sent_before = self._sent_objects
+        links_before = self._links
         parts = {}
-        state = {}
+        state: dict[str, tuple[Any, Any]] = {}
         for field in fields_of(cls if hint is UNKNOWN else hint):
             part = getattr(value, field.name, None)
             is_invalid = part is traits.invalid_defaults.get(field.name, ...)
@@ -150,7 +160,9 @@ class NoteWriter:
                 continue
             lost_before = self.lost
             states_before = self._unvalidated_states
-            if node := self.describe(part, UNKNOWN if hint is UNKNOWN else field.hint):
+            if field.name in traits.hidden and self._is_link(part):
+                continue  # describing it might lead back to this object
+            if node := self._describe(part, UNKNOWN if hint is UNKNOWN else field.hint):
                 parts[field.name] = node
             if traits.is_table or field.name in traits.hidden:
                 continue
@@ -169,12 +181,9 @@ class NoteWriter:
         )
         if traits.is_table:
             return node
-        needs_constructor = False
-        for name, attribute in other_attributes(value, traits).items():
-            if stored := store_attribute(attribute, Any):
-                state[name] = stored
-            else:
-                needs_constructor = True
+        needs_constructor = not self._store_other_attributes(value, traits, state)
+        # A stored link arrives as a copy. Any object around it may have the code that has set it.
+        needs_constructor |= traits.runs_code and self._links > links_before
         if traits.is_passive and not state and self._sent_objects == sent_before:
             return node
         self._sent_objects += 1
@@ -186,6 +195,32 @@ class NoteWriter:
         )
         sent = SentObject(traits.digest, state, needs_constructor, unset_hidden)
         return TypeNode(node.name, node.parts, node.unset, sent)
+
+    def _store_other_attributes(
+        self, value: Any, traits: ClassTraits, state: dict[str, tuple[Any, Any]]
+    ) -> bool:
+        """Add an object's `other_attributes` to its `state`; tell whether all could be stored."""
+        is_complete = True
+        for name, attribute in other_attributes(value, traits).items():
+            is_link = self._is_link(attribute)
+            self._links += is_link
+            # No constructor can create a field that the sender has given, so any copy is better.
+            is_given = name in traits.hidden and not is_link
+            is_storable = is_given or is_copied_exactly(attribute, value)
+            if is_storable and (stored := store_attribute(attribute, Any)):
+                state[name] = stored
+            else:
+                is_complete = False
+        return is_complete
+
+    def _is_link(self, attribute: object) -> bool:
+        """Tell whether an attribute refers to a part of the value, as an index or a parent does."""
+        if type(attribute) in SCALARS:
+            return False
+        if self._part_ids is None:
+            self._part_ids = set(map(id, walk_mutable_parts(self._root, with_attributes=False)))
+        parts = walk_mutable_parts(attribute, with_attributes=True)
+        return not self._part_ids.isdisjoint(map(id, parts))
 
     def _note_loss(self, value: object, allowed: Allowed) -> None:
         """Record a value's class, unless the value is plain or the annotation restores it."""

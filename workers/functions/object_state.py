@@ -3,7 +3,8 @@
 A type note carries these attributes in the form in which a journal stores the result of a step.
 """
 
-from collections.abc import Sequence
+from collections import deque
+from collections.abc import Iterator, Sequence
 from itertools import chain, repeat
 from operator import attrgetter, is_
 from typing import Any
@@ -21,11 +22,12 @@ from coord.workers.functions.allowed_classes import (
     is_model,
 )
 from coord.workers.functions.class_traits import ClassTraits, has_validators, traits_of
-from coord.workers.functions.classes import classes_in, join, split
+from coord.workers.functions.classes import classes_in, is_kept_exactly, join, split
 from coord.workers.functions.plain import is_converted_type
 
 _NONE = {type(None)}
 _FLAT_CONTAINERS = (list, set, frozenset, tuple, dict)
+_CONTAINERS = (*_FLAT_CONTAINERS, deque)
 
 
 def is_plain_value(value: Any, *, with_tuples: bool) -> bool:
@@ -169,6 +171,45 @@ def other_attributes(value: Any, traits: ClassTraits) -> dict[str, object]:
             if not (name in names or hasattr(cls, name) or name.startswith("__")):
                 attributes[name] = attribute
     return attributes
+
+
+def walk_mutable_parts(value: object, *, with_attributes: bool) -> Iterator[Any]:
+    """Yield each container and data class object within a value once, except for tuples.
+
+    Without `with_attributes`, this follows only the fields that the plain form has.
+    """
+    unvisited: list[Any] = [value]
+    visited = set()
+    while unvisited:
+        part = unvisited.pop()
+        cls: type = type(part)
+        if cls in SCALARS or id(part) in visited:
+            continue
+        visited.add(id(part))
+        if not (is_data_class(cls) or isinstance(part, _CONTAINERS)):
+            continue
+        if not isinstance(part, tuple | frozenset):
+            yield part
+        if is_data_class(cls):
+            traits = traits_of(cls)
+            names = (field.name for field in fields_of(cls) if field.name not in traits.hidden)
+            unvisited += (getattr(part, name, None) for name in names)
+            if with_attributes:
+                unvisited += other_attributes(part, traits).values()
+        else:
+            unvisited += dict.values(part) if isinstance(part, dict) else part
+
+
+def is_copied_exactly(attribute: object, owner: object) -> bool:
+    """Tell whether a stored copy of an attribute would behave like it.
+
+    That is not so if the attribute leads back to its owner, or has a container with behaviour of
+    its own, such as a maximum length.
+    """
+    return type(attribute) in SCALARS or all(
+        part is not owner and is_kept_exactly(part)
+        for part in walk_mutable_parts(attribute, with_attributes=True)
+    )
 
 
 def store_attribute(value: object, hint: Any) -> tuple[object, object] | None:
