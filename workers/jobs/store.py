@@ -16,6 +16,8 @@ from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.errors import UnknownJob
+from coord.workers.jobs.fields.bad_arguments import BadArguments
+from coord.workers.jobs.fields.depth import TOO_DEEP, is_too_deep
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, JobId, JobOutcome
 from coord.workers.jobs.job_space import JobSpace
@@ -106,8 +108,12 @@ class JobStore:
                 cancelled but still running.
             QuotaExceeded: a quota has no room for it.
             Misuse: the name of the queue or the priority is invalid, or the job cannot be encoded.
+            BadArguments: an argument is nested more than 100 levels deep.
             MaybeDone: the job may have been enqueued; see the module.
         """
+        for name, argument in job.args.items():
+            if is_too_deep(argument):
+                raise BadArguments(f"{job.name}: argument {name!r}: {TOO_DEEP}")
         wait_max_ms = to_ms("max_wait", max_wait, 0)
         quota_wait_ms = to_ms("quota_wait", quota_wait, 0)
         new_job = NewJob(queue, job, priority, when_taken, wait_max_ms, quota_wait_ms=quota_wait_ms)

@@ -10,6 +10,7 @@ from coord.workers import App, BadArguments, Job, Kit
 from coord.workers.formatting.redaction import redacted
 from coord.workers.functions.catalog import Catalog
 from coord.workers.functions.pipeline_data import pipeline_from
+from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.fields.depth import DEPTH_MAX, is_too_deep
 
 pytestmark = pytest.mark.quick
@@ -89,8 +90,16 @@ def test_a_value_that_contains_itself_is_too_deep():
     assert is_too_deep(value)
 
 
+@BEYOND
+def test_the_store_refuses_a_deeper_job(app, depth):
+    with pytest.raises(BadArguments, match=f"argument 'payload'.*{TOO_DEEP}"):
+        app.jobs.enqueue("default", Job("echo", {"payload": nested(depth)}))
+
+
 def test_a_deeper_job_that_is_already_stored_runs_and_can_be_shown(app):
-    handle = app.handle(app.jobs.enqueue("default", Job("count", {"payload": nested(600)})))
+    # In this way, a relay enqueues a row that an older program has committed.
+    (job_id,) = app.jobs.enqueue_many([NewJob("default", Job("count", {"payload": nested(600)}))])
+    handle = app.handle(job_id)
     app.job(name="count")(lambda payload: len(payload))
     assert "…" in json.dumps(redacted(handle.status().job.args), ensure_ascii=False)
     assert handle.result() == 1
