@@ -29,6 +29,7 @@ from coord.workers.flows.replay.steps import StepCalls
 from coord.workers.flows.source import LIBRARIES, callers, calling_frame, line_text
 from coord.workers.flows.steps import closure_of
 from coord.workers.flows.tasks import FlowTask
+from coord.workers.functions.arguments import Signature
 from coord.workers.functions.context import body_here
 
 _CLOCK = ("the clock", "flow.now()")
@@ -89,11 +90,11 @@ class FlowInspector:
                 sys.setprofile(previous_profiler)
 
     def _record_unsafe_call(self, name: str, frame: FrameType, source: str, instead: str) -> None:
-        """Record a use of the clock or of randomness, unless a library or codec made it."""
+        """Record a use of the clock or of randomness, unless a library or coord made it."""
         while frame.f_globals.get("__name__") in _WRAPPER_MODULES and frame.f_back is not None:
             frame = frame.f_back
         path = frame.f_code.co_filename
-        if not (path.startswith(LIBRARIES) or _is_in_codec(frame)):
+        if not (path.startswith(LIBRARIES) or _is_called_by_coord(frame)):
             line = f"{os.path.basename(path)}:{frame.f_lineno}"
             self._faults[f"{name} uses {source} at {line}; use {instead} or a step"] = None
 
@@ -243,10 +244,14 @@ def _has_random_order(loop: ast.For, frame: FrameType) -> bool:
     return _is_set(loop.iter, frame) and not is_stable
 
 
-def _is_in_codec(frame: FrameType) -> bool:
-    return any(
-        caller.f_code is Codecs._encode.__code__ for caller, _ in traceback.walk_stack(frame)
+def _is_called_by_coord(frame: FrameType) -> bool:
+    """Tell whether coord runs a codec, or a class's code for a copy that the body never sees."""
+    callers = (
+        Codecs._encode.__code__,
+        Signature.typed.__code__,
+        Signature._check_argument.__code__,
     )
+    return any(caller.f_code in callers for caller, _ in traceback.walk_stack(frame))
 
 
 def _classify_builtin(called: Any) -> tuple[str, str] | None:

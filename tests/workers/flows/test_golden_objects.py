@@ -54,7 +54,7 @@ def order(flow: Flow, charge: Charge) -> list[object]:
 
 def test_a_stored_journal_with_objects_continues():
     golden = json.loads(GOLDEN.read_text())
-    with Kit(app, start="2026-01-01T00:01:00", check_flows=False) as kit:
+    with Kit(app, start="2026-01-01T00:01:00") as kit:
         for _ in range(golden["revision"]):  # new jobs and signals must get later numbers
             kit.client.put("revision")
         kit.client.txn((), [ops.put(k, bytes.fromhex(v)) for k, v in golden["keys"].items()])

@@ -62,6 +62,7 @@ from coord.workers.flows.source import calling_line
 from coord.workers.flows.values import type_by_fields
 from coord.workers.functions.arguments import Signature
 from coord.workers.functions.classes import SCALARS
+from coord.workers.functions.object_state import is_plain_value
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.calls.order import order_limit
 from coord.workers.jobs.fields.encoded import is_marked
@@ -200,7 +201,8 @@ class Children:
         ]
         typed_calls = [(name, self._normalize_arguments(name, args)) for name, args in plain_calls]
         run.give(call, {"jobs": typed_calls} if typed_calls[1:] else typed_calls[0][1])
-        if any(new_job.job._type_notes for new_job in jobs):
+        has_notes = any(new_job.job._type_notes for new_job in jobs)
+        if has_notes or not is_plain_value(typed_calls, with_tuples=True):
             # Validation may give another object at each replay, but the plain form stays the same.
             call.hint = run.keyed(digest_of(plain_calls))
         call.former_digests = partial(legacy.enqueue_digests, stored_calls, plain_calls, run.keyed)
