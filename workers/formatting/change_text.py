@@ -9,6 +9,8 @@ from coord.durations import exact_text
 from coord.workers.formatting.redaction import redacted
 from coord.workers.formatting.schedule_text import pipeline_text
 from coord.workers.jobs.fields.encoded import describe_encoded_values
+from coord.workers.jobs.fields.secret_patterns import HIDDEN
+from coord.workers.jobs.fields.type_notes import NOTE_HEADER
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.reconcile.merge import ABSENT, Difference, field_label
 from coord.workers.reconcile.plan import EXISTS, Change, Drift
@@ -112,6 +114,8 @@ def _prepare_for_display(field: str, value: Any) -> Any:
             if isinstance(stored, Pipeline)
             else describe_encoded_values(stored)
         )
+    if field.startswith(f"headers.{NOTE_HEADER}"):
+        return HIDDEN  # it may have the private attributes of an object
     if field == "days_off":
         return value and f"the dates for {value.partition(':')[0]}"
     if "." not in field and unit_of(field) == "ms":

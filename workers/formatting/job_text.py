@@ -9,6 +9,7 @@ from coord.workers.jobs.calls.checks import UNIX_MS_MAX
 from coord.workers.jobs.fields.encoded import describe_encoded_args, describe_encoded_values
 from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
 from coord.workers.jobs.fields.tracebacks import headline
+from coord.workers.jobs.fields.type_notes import without_notes
 from coord.workers.jobs.job import Job, JobOutcome, own_args, plain_result, plain_value
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.queries.status import attempts_of as attempts_of
@@ -101,7 +102,7 @@ def _format_call(record: Job | JobOutcome) -> Iterator[str]:
 
 
 def _format_details(job: Job) -> Iterator[str]:
-    for name, value in job.headers.items():
+    for name, value in without_notes(job.headers).items():
         yield f"header    {name}: {value}"
     if job.position:
         yield f"position  {describe_encoded_values(job.position)}"

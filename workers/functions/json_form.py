@@ -14,8 +14,10 @@ from coord.workers.jobs.fields.depth import (
     DOCUMENT_DEPTH_MAX,
 )
 from coord.workers.jobs.fields.private_fields import public_fields
-from coord.workers.jobs.job import JobOutcome
+from coord.workers.jobs.fields.type_notes import as_input_headers, as_input_tags
+from coord.workers.jobs.job import Job, JobOutcome
 from coord.workers.jobs.queries.status import JobStatus
+from coord.workers.pipelines.spec import JobTemplate
 
 
 def as_json(value: Any) -> Any:
@@ -40,6 +42,10 @@ def _convert(value: Any, levels_left: int) -> Any:
             # In a job's result, a name such as `_id` is the application's data.
             is_record = type(value).__module__.startswith("coord.")
             fields = public_fields(value) if is_record else msgspec.structs.asdict(value)
+            if isinstance(value, Job):
+                fields["headers"] = as_input_headers(value.headers)
+            elif isinstance(value, JobTemplate):
+                fields["tags"] = as_input_tags(value.tags)
             return tagged | _convert(fields, levels_left + 1)
         case Enum():
             return value.value

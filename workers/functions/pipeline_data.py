@@ -17,7 +17,7 @@ from coord.workers.functions.stages import (
 )
 from coord.workers.jobs.calls.options import JobOptions
 from coord.workers.jobs.fields.encoded import split_encoded
-from coord.workers.jobs.fields.type_notes import as_input_headers, notes_in_headers
+from coord.workers.jobs.fields.type_notes import as_input_tags
 from coord.workers.pipelines.checks import check_stage_count
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage, map_calls
 
@@ -54,8 +54,7 @@ def pipeline_from(data: object, catalog: Catalog) -> Pipeline:
 
     def complete_call(call: JobTemplate, stage: Stage) -> JobTemplate:
         path, call_data = next(written_calls)
-        if notes_in_headers(call.headers):
-            call = call._with_headers(as_input_headers(call.headers))
+        call = _as_input(call)
         changes = {name: getattr(call, name) for name in call_data if name not in ("name", "args")}
         try:
             call = msgspec.structs.replace(call, args=catalog.from_json(call.name, call.args))
@@ -74,6 +73,7 @@ def pipeline_from(data: object, catalog: Catalog) -> Pipeline:
 
 def pipeline_as_data(pipeline: Pipeline, catalog: Catalog) -> Any:
     """Convert a pipeline to plain data, omitting options that equal the declared ones."""
+    pipeline = map_calls(pipeline, lambda call, _: _as_input(call))
     plain = msgspec.to_builtins(pipeline, builtin_types=(bytes,))
     calls = (call for stage in pipeline.stages for call in stage.calls)
     for call, (_, call_data) in zip(calls, _iterate_call_data(plain), strict=True):
@@ -87,6 +87,10 @@ def pipeline_as_data(pipeline: Pipeline, catalog: Catalog) -> Any:
         if call_data.get("partition"):
             call_data["latest_wins"] = call.latest_wins
     return plain
+
+
+def _as_input(call: JobTemplate) -> JobTemplate:
+    return msgspec.structs.replace(call, tags=as_input_tags(call.tags))
 
 
 def _apply_options(

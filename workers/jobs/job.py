@@ -20,7 +20,7 @@ from coord.workers.jobs.fields.names import FLOW_GROUPS, PIPELINE_GROUPS, check_
 from coord.workers.jobs.fields.private_fields import public_fields, without_private
 from coord.workers.jobs.fields.stage_note import StageNote
 from coord.workers.jobs.fields.stored_fields import Since
-from coord.workers.jobs.fields.type_notes import NOTE_HEADER, notes_in_headers
+from coord.workers.jobs.fields.type_notes import NOTE_HEADER, as_input_headers, notes_in_headers
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.states import State
 
@@ -377,6 +377,8 @@ class Job(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_de
     def __iter__(self) -> Iterator[tuple[str, Any]]:
         """Yield (name, value) pairs, so that `dict(job)` can be serialized as JSON."""
         fields = without_private(plain_value(self))
+        if self.headers:
+            fields["headers"] = as_input_headers(self.headers)
         if self.failed_step is not None:
             fields["failed_step"] = without_private(fields["failed_step"])
         fields.update(args=plain_value(own_args(self.args)), history=_to_public_dicts(self.history))

@@ -52,8 +52,10 @@ def merge_notes(old: Job, headers: Mapping[str, str]) -> dict[str, str]:
     """Return a job's notes with those in new headers. Input can keep an object, but not add one."""
     notes = notes_in_headers(old.headers)
     for name, note in notes_in_headers(headers).items():
-        if note != notes.get(name):
-            notes[name] = as_input_note(str(note)) if isinstance(note, _InputNote) else note
+        if not isinstance(note, _InputNote):
+            notes[name] = note
+        elif note != notes.get(name) and note != as_input_note(notes.get(name, "")):  # as shown
+            notes[name] = as_input_note(str(note))
     return notes
 
 

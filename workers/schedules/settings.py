@@ -25,6 +25,7 @@ from coord.workers.jobs.fields.depth import (
     DOCUMENT_DEPTH_MAX,
     check_depth,
 )
+from coord.workers.jobs.fields.type_notes import as_input_headers
 from coord.workers.jobs.lifecycle import retry_time
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.schedules.argument_types import with_marked_notes
@@ -81,6 +82,15 @@ def settings_of(schedule: Schedule) -> dict[str, Any]:
     else:
         settings["pipeline"] = schedule.pipeline
     return settings | {name: getattr(schedule, name) for name in _SCHEDULE_FIELD_TYPES}
+
+
+def shown_settings(schedule: Schedule) -> dict[str, Any]:
+    """Return the settings of a schedule for people, without the private attributes of objects."""
+    settings = settings_of(schedule)
+    del settings["days_off"], settings["gaps"]  # they are visible in the scheduled times
+    if "headers" in settings:
+        settings["headers"] = as_input_headers(settings["headers"])
+    return settings
 
 
 def checked_settings(given: Mapping[str, object]) -> dict[str, Any]:
@@ -227,8 +237,7 @@ def stated_settings(schedule: Schedule, catalog: Catalog) -> dict[str, Any]:
             )
         except Misuse:  # its declaration no longer fits, so every option has to be stated
             defaults = {name: defaults[name] for name in defaults if name not in JOB_OPTIONS}
-    settings = settings_of(schedule)
-    del settings["days_off"], settings["gaps"]
+    settings = shown_settings(schedule)
     if schedule.job.retry_for_ms:
         del settings["attempts_max"]
         settings["retry_for_ms"] = schedule.job.retry_for_ms

@@ -5,7 +5,7 @@ import sys
 import threading
 import uuid
 import zlib
-from collections import deque
+from collections import defaultdict, deque
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from ipaddress import IPv4Address
@@ -28,7 +28,7 @@ from coord.workers.jobs.fields import type_notes
 from coord.workers.jobs.fields.type_notes import NOTE_HEADER, comparable_notes, notes_of
 from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.lifecycle.durable import mark_of
-from coord.workers.schedules.settings import settings_of
+from coord.workers.schedules.settings import settings_of, shown_settings
 
 pytestmark = pytest.mark.quick
 
@@ -134,13 +134,14 @@ def test_input_cannot_bring_a_note_in_a_header(app, kit, way):
     assert last_result(app, kit) == 50_000
 
 
-def test_a_schedule_keeps_its_object_when_its_settings_are_saved_again(app, kit):
+@pytest.mark.parametrize("read_settings", [settings_of, shown_settings])
+def test_a_schedule_keeps_its_object_when_its_settings_are_saved_again(app, kit, read_settings):
     @app.job
     def store(upload: Upload, remark: str = "") -> list[object]:
         return [upload.content.decode(), upload.limit]
 
     app.schedule("daily", HOURLY, store.call(Upload(content=b"YWJjZA==")))
-    settings = settings_of(app.schedules.find("daily").schedule)
+    settings = read_settings(app.schedules.find("daily").schedule)
     args = settings["args"] | {"remark": "edited"}
     app.schedules.edit("daily", args=args, headers=settings["headers"])
     kit.advance(hours=1)
@@ -198,6 +199,88 @@ def test_an_attribute_that_cannot_be_stored_is_created_again(app, kit):
     assert use.enqueue(charge, Connected(cents=5)).result() == [charge.key, 500]
 
 
+class Folder(BaseModel):
+    size: Cents
+    children: list["Folder"] = []
+    owner: Any = pydantic.Field(None, exclude=True)
+    _parent: Any = None
+
+    @pydantic.model_validator(mode="after")
+    def link(self):
+        for child in self.children:
+            child._parent = child.owner = self
+        return self
+
+
+@dataclass
+class Branch:
+    size: int
+    children: list["Branch"] = field(default_factory=list)
+
+    def __post_init__(self):
+        self.size *= 100
+        for child in self.children:
+            child._parent = child.owner = self
+
+
+@pytest.mark.parametrize("cls", [Folder, Branch])
+def test_children_point_to_their_parent_on_arrival(app, kit, cls):
+    @app.job
+    def walk(root: cls) -> list[object]:
+        (child,) = root.children
+        (leaf,) = child.children
+        links = [child._parent is root, child.owner is root, leaf._parent is child]
+        return [all(links), root.size, child.size, leaf.size]
+
+    tree = cls(size=1, children=[cls(size=2, children=[cls(size=3)])])
+    assert walk.enqueue(tree).result() == [True, 100, 200, 300]
+
+
+@dataclass
+class Ledger:
+    charges: list[Charge]
+
+    def __post_init__(self):
+        self.key = uuid.uuid4().hex
+        self.by_key = {charge.key: charge for charge in self.charges}
+        self.selected = None
+
+
+def test_an_index_has_the_objects_of_its_list_on_arrival(app, kit):
+    @app.job
+    def read(ledger: Ledger) -> list[object]:
+        (charge,) = ledger.charges
+        return [ledger.by_key[charge.key] is charge, ledger.key, ledger.selected.key]
+
+    ledger = Ledger([Charge(5)])
+    ledger.selected = ledger.charges[0]  # which no constructor repeats
+    assert read.enqueue(ledger).result() == [True, ledger.key, ledger.selected.key]
+
+
+class Settings(dict):
+    def describe(self):
+        return sorted(self)
+
+
+@dataclass
+class Window(Charge):
+    def __post_init__(self):
+        super().__post_init__()
+        self.latest = deque(maxlen=3)
+        self.prices = defaultdict(lambda: 5)
+        self.settings = [Settings(unit="cents")]
+
+
+def test_containers_that_an_object_has_created_keep_their_behaviour(app, kit):
+    @app.job
+    def use(window: Window) -> list[object]:
+        settings = window.settings[0].describe()
+        return [window.key, window.latest.maxlen, window.prices["new"], settings]
+
+    window = Window(5)
+    assert use.enqueue(window).result() == [window.key, 3, 5, ["unit"]]
+
+
 def test_a_time_that_was_valid_at_the_enqueue_arrives(app, kit):
     deadline = {"has_passed": False}
 
@@ -236,7 +319,7 @@ def test_a_time_that_would_be_rounded_is_refused(app):
         take.call(NanoTimestamp(2031, 1, 2))
 
 
-def test_a_child_with_a_new_key_at_each_validation_is_enqueued_once(app, kit):
+def test_a_child_with_a_new_key_at_each_validation_is_enqueued_once(app):
     keys = []
 
     @app.job
@@ -249,9 +332,28 @@ def test_a_child_with_a_new_key_at_each_validation_is_enqueued_once(app, kit):
         flow.sleep(hours=1)
 
     charge = Charge(5)
-    handle = order.enqueue(charge)
-    kit.advance(hours=1)
-    assert (handle.status().state, keys) == (State.DONE, [charge.key])
+    with Kit(app) as kit:  # which checks that the function is deterministic
+        handle = order.enqueue(charge)
+        kit.advance(hours=1)
+        assert (handle.status().state, keys) == (State.DONE, [charge.key])
+
+
+def test_a_dict_that_becomes_another_object_at_each_validation_is_enqueued_once(app):
+    payments = []
+
+    @app.job
+    def pay(charge: Charge) -> None:
+        payments.append(charge.cents)
+
+    @app.job
+    def order(flow: Flow) -> None:
+        pay.enqueue({"cents": 5, "key": ""}).result()
+        flow.sleep(hours=1)
+
+    with Kit(app) as kit:
+        handle = order.enqueue()
+        kit.advance(hours=1)
+        assert (handle.status().state, payments) == (State.DONE, [5])
 
 
 @pytest.mark.parametrize(

@@ -73,6 +73,7 @@ from coord.workers.schedules.settings import (
     MAPPINGS,
     checked_settings,
     settings_of,
+    shown_settings,
     with_entries,
     with_settings,
 )
@@ -749,8 +750,7 @@ def _describe_edit(old: Schedule | None, edit: Edit) -> JsonObject:
 
 def _flatten_settings(schedule: Schedule) -> dict[str, Any]:
     """Return the settings of a schedule, with each argument by itself as "args.NAME"."""
-    settings: dict[str, Any] = json_form.as_json(settings_of(schedule))
-    del settings["days_off"], settings["gaps"]  # they are visible in the scheduled times
+    settings: dict[str, Any] = json_form.as_json(shown_settings(schedule))
     for name in MAPPINGS:
         settings |= {
             f"{name}.{key}": nested_value for key, nested_value in settings.pop(name, {}).items()

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.fields.encoded import ENCODED, ENCRYPTED
-from coord.workers.jobs.fields.headers import HEADERS_BYTES_MAX
+from coord.workers.jobs.fields.headers import HEADERS_BYTES_MAX, exchange_headers
 from coord.workers.jobs.fields.stored_fields import Since
 
 T = TypeVar("T")
@@ -42,7 +42,8 @@ class SentObject(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
     Attributes:
         digest: a hash of the fields of its class. A class with another hash validates the value.
         state: the attributes that the plain form does not restore; see `classes.split`.
-        needs_constructor: whether it has an attribute that cannot be stored, such as a lock.
+        needs_constructor: whether only its own code can create some attribute, such as a lock or a
+            link to another part of the value.
         unset: the unset fields of a model that are only in `state`.
     """
 
@@ -200,11 +201,23 @@ def as_input_note(stored: str) -> str:
 
 
 def as_input_headers(headers: Mapping[str, str]) -> dict[str, str]:
-    """Return headers whose notes have passed `as_input_note`."""
+    """Return headers whose notes have passed `as_input_note`.
+
+    Headers are also shown and exported in this form, because the state of a sent object has its
+    private attributes.
+    """
     notes = {name: as_input_note(note) for name, note in notes_in_headers(headers).items()}
     return without_notes(headers) | {
         NOTE_HEADER + name: note for name, note in notes.items() if note
     }
+
+
+def as_input_tags(stored_tags: tuple[str, ...]) -> tuple[str, ...]:
+    """Apply `as_input_headers` to the headers in the stored tags of a job template."""
+    tags, headers = exchange_headers(stored_tags, {})
+    if not notes_in_headers(headers):
+        return stored_tags
+    return exchange_headers(tags, as_input_headers(headers))[0]
 
 
 def canonical_order(plain_items: Sequence[object]) -> list[int]:
