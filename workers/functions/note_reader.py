@@ -408,9 +408,8 @@ def _select_changes(
 
 
 def _is_same_part(constructed: object, sent: object, *, is_in_plain_form: bool) -> bool:
-    if type(constructed) is not type(sent) or not (
-        is_data_class(type(sent)) or container_of(type(sent))
-    ):
+    cls: Any = type(sent)
+    if not (is_data_class(cls) or container_of(cls)) or type(constructed) is not cls:
         return False
     try:
         # The links of the constructed objects would make them unequal to the others.

@@ -60,6 +60,7 @@ class NoteWriter:
         self._links = 0
         self._root: object = None
         self._part_ids: set[int] | None = None
+        self._enclosing_ids: list[int] = []
 
     def describe(self, value: Any, hint: Any) -> TypeNode | None:
         """Return the node for a value that has a plain form; None if it needs none."""
@@ -144,6 +145,12 @@ class NoteWriter:
         return list(map(nodes.get, unset))
 
     def _describe_object(self, value: Any, cls: type, hint: Any) -> TypeNode:
+        self._enclosing_ids.append(id(value))
+        node = self._describe_attributes(value, cls, hint)
+        self._enclosing_ids.pop()
+        return node
+
+    def _describe_attributes(self, value: Any, cls: type, hint: Any) -> TypeNode:
         traits = traits_of(cls)
         sent_before = self._sent_objects
         links_before = self._links
@@ -206,7 +213,7 @@ class NoteWriter:
             self._links += is_link
             # No constructor can create a field that the sender has given, so any copy is better.
             is_given = name in traits.hidden and not is_link
-            is_storable = is_given or is_copied_exactly(attribute, value)
+            is_storable = is_given or is_copied_exactly(attribute, self._enclosing_ids)
             if is_storable and (stored := store_attribute(attribute, Any)):
                 state[name] = stored
             else:

@@ -4,7 +4,7 @@ A type note carries these attributes in the form in which a journal stores the r
 """
 
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from itertools import chain, repeat
 from operator import attrgetter, is_
 from typing import Any
@@ -200,14 +200,14 @@ def walk_mutable_parts(value: object, *, with_attributes: bool) -> Iterator[Any]
             unvisited += dict.values(part) if isinstance(part, dict) else part
 
 
-def is_copied_exactly(attribute: object, owner: object) -> bool:
+def is_copied_exactly(attribute: object, enclosing_ids: Container[int]) -> bool:
     """Tell whether a stored copy of an attribute would behave like it.
 
-    That is not so if the attribute leads back to its owner, or has a container with behaviour of
-    its own, such as a maximum length.
+    That is not so if the attribute leads back to an object that encloses it, or has a container
+    with behaviour of its own, such as a maximum length.
     """
     return type(attribute) in SCALARS or all(
-        part is not owner and is_kept_exactly(part)
+        id(part) not in enclosing_ids and is_kept_exactly(part)
         for part in walk_mutable_parts(attribute, with_attributes=True)
     )
 
