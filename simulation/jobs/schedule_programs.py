@@ -23,7 +23,15 @@ from coord.workers.errors import (
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
 from coord.workers.schedules.keys import SchedulePlaces
-from coord.workers.schedules.schedule import CatchUp, Cron, Every, Overlap, Rule, Schedule
+from coord.workers.schedules.schedule import (
+    CATCH_UP_MS,
+    CatchUp,
+    Cron,
+    Every,
+    Overlap,
+    Rule,
+    Schedule,
+)
 from coord.workers.schedules.scheduler.chore import ScheduleChore
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.steward.steward import Steward
@@ -111,7 +119,7 @@ async def _act(actor: Actor, store: ScheduleStore, name: str) -> None:
     if listed is None and way < 0.8:
         await store.set(_drawn(actor, name), by=actor.name)
     elif listed is not None and way < 0.4:
-        changed = msgspec.structs.replace(listed.schedule, **_changes(actor))
+        changed = _changed(actor, listed.schedule)
         revision = rng.choice((None, listed.revision))
         await store.set(changed, by=actor.name, revision=revision)
     elif way < 0.9:
@@ -127,16 +135,11 @@ async def _act(actor: Actor, store: ScheduleStore, name: str) -> None:
 
 def _drawn(actor: Actor, name: str) -> Schedule:
     rng = actor.rng
-    schedule = Schedule(
-        name,
-        JOB,
-        rng.choice(RULES),
-        overlap=rng.choice([policy for policy in Overlap if policy is not Overlap.MERGE]),
-    )
-    return msgspec.structs.replace(schedule, **_changes(actor))
+    schedule = Schedule(name, JOB, rng.choice(RULES), overlap=rng.choice(list(Overlap)))
+    return _changed(actor, schedule)
 
 
-def _changes(actor: Actor) -> Mapping[str, object]:
+def _changed(actor: Actor, schedule: Schedule) -> Schedule:
     rng = actor.rng
     every: Mapping[str, tuple[object, ...]] = {
         "rule": RULES,
@@ -146,7 +149,10 @@ def _changes(actor: Actor) -> Mapping[str, object]:
         "jitter_ms": (0, 70),
         "priority": (4, 5),
     }
-    return {field: rng.choice(every[field]) for field in rng.sample(sorted(every), 2)}
+    changes = {field: rng.choice(every[field]) for field in rng.sample(sorted(every), 2)}
+    if changes.get("overlap", schedule.overlap) is Overlap.MERGE:  # it refuses other values
+        changes |= {"catch_up": CatchUp.ALL, "catch_up_ms": CATCH_UP_MS}
+    return msgspec.structs.replace(schedule, **changes)
 
 
 def _is_over(actor: Actor) -> bool:

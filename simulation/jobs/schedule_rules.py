@@ -1,7 +1,7 @@
 """Checks schedules from the log alone: each scheduled time is decided once, and the numbers add up.
 
 A rule applies from its own edit until the next one. The scheduled times in this period must be
-those that fired, were skipped or missed, or are waiting for the previous job.
+those that fired, were merged into a later run, were skipped or missed, or are still waiting.
 """
 
 from collections import Counter
@@ -105,7 +105,11 @@ def _balance(name: str, book: _Book) -> None:
     for (since, schedule), (until, _) in pairwise([*book.edits, (state.settled_unix_ms, None)]):
         if schedule is not None and (not schedule.paused or schedule.overlap is Overlap.QUEUE_ALL):
             expected += dues(schedule.rule, since, until)
-    fired = [run.due_unix_ms for run in book.fired if run.cause in (Cause.DUE, Cause.BUFFERED)]
+    runs = [run for run in book.fired if run.cause in (Cause.DUE, Cause.BUFFERED)]
+    fired = [run.due_unix_ms for run in runs]
+    for run in runs:
+        if run.merged_from_unix_ms:
+            fired += (due for due in expected if run.merged_from_unix_ms <= due < run.due_unix_ms)
     if len(set(fired)) != len(fired):
         raise Violation(f"schedule {name}: a due time was fired twice: {sorted(fired)}")
     if not set(fired) <= set(expected):
@@ -121,6 +125,7 @@ def _balance(name: str, book: _Book) -> None:
 def _count(counts: Counter[str], book: _Book) -> None:
     for cause in Cause:
         counts[f"schedules: fired, {cause.value}"] += sum(f.cause is cause for f in book.fired)
+    counts["schedules: merged runs"] += sum(run.merged_from_unix_ms > 0 for run in book.fired)
     counts["schedules: edits"] += len(book.edits)
     counts["schedules: skipped"] += book.state.skipped
     counts["schedules: missed"] += book.state.missed
