@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from datetime import datetime, timedelta
 from functools import cached_property
-from typing import Any, ClassVar
+from typing import Any, ClassVar, cast
 
 from asgiref.sync import sync_to_async
 from attrs import evolve
@@ -43,8 +43,8 @@ from coord.django.options import (
     function_options,
     job_name_of,
     options_of,
+    refuse_task_fields,
     task_class,
-    warn_of_ignored,
 )
 from coord.django.results import (
     change,
@@ -65,7 +65,7 @@ from coord.workers.app.app import App
 from coord.workers.app.django_setup import DjangoConnections
 from coord.workers.app.importing import import_all
 from coord.workers.errors import BadArguments
-from coord.workers.functions.call import Call
+from coord.workers.functions.call import Call, PackedArguments
 from coord.workers.functions.context import body_here
 from coord.workers.functions.function import JobType
 from coord.workers.jobs.calls.new_job import NewJob
@@ -121,7 +121,7 @@ class _Shared:
         defaults = dict(options.get("defaults", {}))
         self.of_function = {name: defaults.pop(name, usual) for name, usual in OF_FUNCTION.items()}
         self.defaults = DEFAULTS.changed(defaults)
-        warn_of_ignored(defaults)
+        refuse_task_fields(defaults)
         self.validated: dict[str, tuple[Any, JobOptions]] = {}
 
 
@@ -208,11 +208,12 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         return job_type
 
     def declared_call(self, task: Any, args: Any, kwargs: Any) -> Call[Any]:
-        """Return the call of a task for a stage or a schedule, with named arguments if possible."""
+        """Return the call of a task in both stored forms, checked against its annotations."""
         call = self._checked_call(task, args, kwargs)
-        if not call.checked:
-            return call
-        return self.job_type_of(task).call(*args, **kwargs)
+        if call.checked:
+            named = self.job_type_of(task).call(*args, **kwargs)
+            cast("PackedArguments", call.args).by_name = named.args
+        return call
 
     def call_of(self, task: Any, args: Any, kwargs: Any) -> Call[Any]:
         """Return the call of a task's job function, with packed arguments.

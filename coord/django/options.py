@@ -1,10 +1,7 @@
 """The options of coord's jobs for Django's tasks, which have no retries or limits of their own."""
 
 import dataclasses
-import json
-import warnings
 from collections.abc import Callable, Iterable
-from contextlib import suppress
 from datetime import datetime, timedelta
 from functools import cache
 from typing import Any, TypeVar, Unpack
@@ -14,15 +11,15 @@ from django.utils import timezone
 
 from coord.aliases import Duration, aliased
 from coord.django.framework import MAIN, Framework, is_task
-from coord.django.signatures import PACKED, arguments_for_keys
-from coord.errors import Misuse
+from coord.django.signatures import arguments_for_keys, positional_names
+from coord.errors import ErrorCode, Misuse
 from coord.workers.functions.hints import signature_of
+from coord.workers.functions.task_arguments import PACKED, AllArguments
 from coord.workers.jobs.calls.option_types import OptionChanges
 from coord.workers.jobs.calls.options import (
     ARGS,
     OPTIONS,
     JobOptions,
-    Unique,
     refuse_field_names,
     resolve_options,
 )
@@ -101,7 +98,7 @@ def job_options(
     """
     refuse_field_names(options)
     DEFAULTS.changed(options)
-    warn_of_ignored(options)
+    refuse_task_fields(options)
     own = {
         "job_name": name if name is None else check_name("job", name),
         "no_retry_for": no_retry_for,
@@ -122,12 +119,12 @@ def job_options(
     return note
 
 
-def warn_of_ignored(options: Iterable[str]) -> None:
-    """Warn of the options that every task overrides with a field of its own."""
+def refuse_task_fields(options: Iterable[str]) -> None:
+    """Raise Misuse for an option that every task overrides with a field of its own."""
     for name in options:
         if field := {"queue": "queue_name", "priority": "priority"}.get(name):
-            text = f"the job option {name} has no effect on a task; use @task({field}=...)"
-            warnings.warn(text, stacklevel=3)
+            detail = f"a task cannot have the job option {name}; use @task({field}=...)"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
 
 
 def options_of(task: Any, defaults: JobOptions) -> JobOptions:
@@ -144,8 +141,11 @@ def options_of(task: Any, defaults: JobOptions) -> JobOptions:
     if task.run_after is not None:
         changes |= {"at": _moment(task.run_after), "delay_ms": 0}
     unique = changes.get("unique", defaults.unique)
-    if unique and (unique.key == ARGS or callable(unique.key)):
-        changes["unique"] = attrs.evolve(unique, key=_UniqueKey(task, unique))
+    if unique and unique.key == ARGS:
+        all_arguments = AllArguments.in_scope(unique.scope, positional_names(task))
+        changes["unique"] = attrs.evolve(unique, key=all_arguments)
+    elif unique and callable(unique.key):
+        changes["unique"] = attrs.evolve(unique, key=_KeyFunction(task, unique.key))
     return defaults.changed(changes)
 
 
@@ -159,7 +159,10 @@ def needs_packing(options: JobOptions) -> bool:
     """Tell whether a task's keys depend on how its arguments are passed, as `{args[0]}` does."""
     templates = [*options.limits, options.partition, options.order.key if options.order else ""]
     key = options.unique.key if options.unique else ""
-    if isinstance(key, _UniqueKey) and key.needs_packing:
+    is_shared = options.unique is not None and options.unique.scope != "job"
+    if (isinstance(key, AllArguments) and is_shared) or (
+        isinstance(key, _KeyFunction) and key.needs_packing
+    ):
         return True
     templates += [key] if isinstance(key, str) else []
     return any(not named_arguments(template).isdisjoint(PACKED) for template in templates)
@@ -180,35 +183,23 @@ def _moment(run_after: datetime | timedelta) -> datetime:
 
 
 @attrs.frozen(repr=False)
-class _UniqueKey:
-    """A key of all arguments, or a key function, for arguments in either stored form."""
+class _KeyFunction:
+    """The key function of a task, for arguments in either stored form."""
 
     _task: Any = attrs.field(eq=False)
-    _unique: Unique
+    _function: Callable[..., str]
 
     def __repr__(self) -> str:
-        return repr(self._unique.key)
+        return repr(self._function)
 
     @property
     def needs_packing(self) -> bool:
         """Whether the key depends on how the arguments are passed."""
-        if not callable(key := self._unique.key):
-            return self._unique.scope != "job"  # other tasks have other names for a position
-        parameters = signature_of(key).parameters.values()
+        parameters = signature_of(self._function).parameters.values()
         return any(each.name in PACKED and each.kind != each.VAR_KEYWORD for each in parameters)
 
     def __call__(self, /, **arguments: Any) -> str:
-        task = self._task
         if not {"args", "kwargs"} <= arguments.keys():
-            arguments = arguments_for_keys(task, arguments)
-        args = arguments.pop("args")
-        kwargs = arguments.pop("kwargs")
-        if callable(key := self._unique.key):
-            return key(args=args, kwargs=kwargs) if self.needs_packing else key(**arguments)
-        if not self.needs_packing:  # the same key by position and by name
-            context = [None] if task.takes_context else []
-            with suppress(TypeError):  # a decorator changes the signature, or the task will fail
-                bound = signature_of(task.func).bind(*context, *args, **kwargs)
-                args = list(bound.args[len(context) :])
-                kwargs = bound.kwargs
-        return json.dumps([args, kwargs], sort_keys=True)
+            arguments = arguments_for_keys(self._task, arguments)
+        packed = {"args": arguments.pop("args"), "kwargs": arguments.pop("kwargs")}
+        return self._function(**(packed if self.needs_packing else arguments))

@@ -1,8 +1,9 @@
 """The parameters of a task, and the two forms in which its job stores the arguments.
 
 `task.enqueue` *packs* them into `args` and `kwargs`, because Django's results show them as they
-were passed. Stages, schedules, sheets and forms store them by name, as for any job. A task without
-a name for each argument, such as one with `*args`, has only the packed form.
+were passed. So does `call_of`, whose jobs then run on workers of every version. Stages, schedules,
+sheets and forms store them by name, as for any job. A task without a name for each argument, such
+as one with `*args`, has only the packed form.
 
 If you enqueue a task with arguments that do not match its signature in your own release, `enqueue`
 raises `BadArguments`. It cannot make this check if a decorator of the task accepts arbitrary
@@ -23,9 +24,8 @@ from coord.workers.functions.call import PackedArguments
 from coord.workers.functions.context import Context, Misfit
 from coord.workers.functions.hints import Hints, signature_of
 from coord.workers.functions.plain import to_plain
+from coord.workers.functions.task_arguments import PACKED, name_stored, split_stored
 
-PACKED = ("args", "kwargs", "using")
-"""The stored names of the packed form. `using` has the changes from `task.using`."""
 _VARIADIC = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
 _POSITIONAL = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
 _PACKED_PARAMETERS = (
@@ -113,28 +113,14 @@ def pack(task: Any, args: Sequence[object], kwargs: Mapping[str, object]) -> Pac
 
 
 def split_arguments(task: Any, stored: Mapping[str, Any]) -> tuple[list[Any], dict[str, Any]]:
-    """Return the `args` and `kwargs` of a call that is stored in either form.
-
-    An operator's edit of `args` or `kwargs` alone replaces the named arguments that it covers.
-    """
-    args = stored.get("args")
-    kwargs = stored.get("kwargs")
-    named = {name: value for name, value in stored.items() if name not in PACKED}
-    # A finished job keeps only a note in place of a large argument.
-    args = args if isinstance(args, list) else []
-    if named and kwargs is None:
-        for name in _positional_names(task)[: len(args)]:
-            named.pop(name, None)
-    return args, named | (kwargs if isinstance(kwargs, dict) else {})
+    """Return the `args` and `kwargs` of a call that is stored in either form."""
+    return split_stored(positional_names(task), stored)
 
 
 def arguments_for_keys(task: Any, stored: Mapping[str, Any]) -> dict[str, object]:
     """Return what templates can use: each argument by name, and also `args` and `kwargs`."""
-    args, kwargs = split_arguments(task, stored)
-    named = dict(zip(_positional_names(task), args, strict=False))
-    if is_decorated(task) and misfit(task, args, kwargs):
-        named.clear()  # the decorator changes the positions
-    return named | kwargs | {"args": args, "kwargs": kwargs}
+    changes_positions = is_decorated(task) and misfit(task, *split_arguments(task, stored))
+    return name_stored(() if changes_positions else positional_names(task), stored)
 
 
 def explain_misfit(task: Any, stored: Mapping[str, Any], *, below_decorators: bool) -> str:
@@ -203,7 +189,8 @@ def _parameters_of(task: Any) -> list[Parameter]:
     )
 
 
-def _positional_names(task: Any) -> list[str]:
+def positional_names(task: Any) -> list[str]:
+    """Return the names of the parameters that a caller can fill by position."""
     return [parameter.name for parameter in _parameters_of(task) if parameter.kind in _POSITIONAL]
 
 

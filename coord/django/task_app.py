@@ -16,11 +16,12 @@ from coord.django.framework import frameworks
 from coord.django.options import job_name_of, needs_packing
 from coord.django.schedules import declared_schedules, periodic_of
 from coord.django.signatures import (
-    PACKED,
     TaskSignature,
     arguments_for_keys,
     explain_misfit,
+    pack,
     parameters_text,
+    positional_names,
 )
 from coord.django.worker_checks import (
     CHECKED,
@@ -34,15 +35,19 @@ from coord.workers.declarations.releases import digest_of
 from coord.workers.declarations.store import ManifestStore
 from coord.workers.errors import BadArguments
 from coord.workers.functions.arguments import Signature
-from coord.workers.functions.call import Call
+from coord.workers.functions.call import Call, by_name
 from coord.workers.functions.function import JobType
 from coord.workers.functions.handle import AsyncJobHandle
 from coord.workers.functions.runnable import Runnable
+from coord.workers.functions.task_arguments import PACKED
 from coord.workers.jobs.calls.options import JobOptions
+from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.fleet.functions import Parameters
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.reconcile.kind import Definition
 from coord.workers.schedules.schedule import Schedule, When
+
+_NAMED_ARGUMENTS_LEVEL = 8
 
 
 @attrs.frozen
@@ -59,7 +64,14 @@ class _TaskRunnable(Runnable):
         # Workers tell releases apart by this hash, and offer a refused call to other releases.
         types = hashlib.sha256(parameters_text(self.task).encode()).hexdigest()[: len(named.types)]
         names = tuple(dict.fromkeys((*named.required, *named.optional, *PACKED)))
-        return replace(named, required=(), optional=names, types=types, is_alias=self.is_alias)
+        return replace(
+            named,
+            required=(),
+            optional=names,
+            types=types,
+            is_alias=self.is_alias,
+            positional=tuple(positional_names(self.task)),
+        )
 
 
 class TaskApp(App):
@@ -202,7 +214,7 @@ class TaskApp(App):
     def _check_always_imported(self) -> None:
         """Check nothing, because every worker discovers the same modules."""
 
-    def _definition(
+    async def _definition(
         self,
         manifests: ManifestStore,
         name: str,
@@ -212,12 +224,14 @@ class TaskApp(App):
         /,
         **settings: Any,
     ) -> Definition[Schedule]:
-        """Schedule a task without a unique key that only this application could compute."""
-        if isinstance(call, Call) and call.name in self._tasks:
-            options = call.options
-            if options.unique and (callable(options.unique.key) or self.codecs):
-                call = attrs.evolve(call, options=attrs.evolve(options, unique=None))
-        return super()._definition(manifests, name, when, call, zone, **settings)
+        """Store a task's arguments by name, for people to edit, once all workers can run that."""
+        if isinstance(call, Call) and (task := self._tasks.get(call.name)):
+            level = FormatLevel((await self.store()).client, self.places)
+            if await level.is_reached(_NAMED_ARGUMENTS_LEVEL):
+                call = attrs.evolve(call, args=by_name(call.args))
+            elif call.args.keys().isdisjoint(PACKED):
+                call = attrs.evolve(call, args=pack(task, (), call.args))
+        return await super()._definition(manifests, name, when, call, zone, **settings)
 
     @property
     def _release(self) -> tuple[str, str]:
@@ -240,5 +254,5 @@ class TaskApp(App):
         for name, (task, entry) in declared_schedules(backend).items():
             call = backend.declared_call(task, entry.get("args", ()), entry.get("kwargs", {}))
             periodic = periodic_of(entry, call)
-            definitions.append(self._build_periodic_definition(manifests, name, periodic))
+            definitions.append(await self._build_periodic_definition(manifests, name, periodic))
         return definitions

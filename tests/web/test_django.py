@@ -20,7 +20,29 @@ def test_the_backend_passes_its_cases(manage, tmp_path):
 
 def test_a_task_is_a_job_like_any_other(manage, tmp_path):
     manage("test", "shop.task_cases")
-    assert "Ran 20 tests" in (tmp_path / "log").read_text()
+    assert "Ran 43 tests" in (tmp_path / "log").read_text()
+
+
+def test_a_plain_app_follows_transactions_without_any_setting_for_coord(start, tmp_path):
+    script = """
+        import django
+        from django.conf import settings
+        from django.db import transaction
+        from coord.workers import App, Kit
+        app = App()
+        charge = app.job(name="charge")(lambda order: order)
+        database = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
+        settings.configure(DATABASES={"default": database})
+        django.setup()
+        with Kit(app) as kit:
+            for order in ("withdrawn", "kept"):
+                with transaction.atomic():
+                    handle = charge.enqueue(order)
+                    transaction.set_rollback(order == "withdrawn")
+            assert handle.result() == "kept"
+            assert len(kit.jobs()) == 1
+    """
+    assert start("-c", textwrap.dedent(script)).wait() == 0, (tmp_path / "log").read_text()
 
 
 def test_a_worker_starts_only_after_the_migration(start, manage, tmp_path):

@@ -280,20 +280,22 @@ class Declarations(Schedules):
         definitions: list[Definition[Any]] = []
         for (kind, name), declaration in self._declared.items():
             if kind == "schedule":
-                definitions.append(self._build_periodic_definition(manifests, name, declaration))
+                definitions.append(
+                    await self._build_periodic_definition(manifests, name, declaration)
+                )
             elif kind == "gate":
                 definitions.append(Definition(manifests.gates, name, declaration))
             else:
                 definitions.append(manifests.limits.definition(name, declaration))
         return definitions
 
-    def _build_periodic_definition(
+    async def _build_periodic_definition(
         self, manifests: "ManifestStore", name: str, periodic: Periodic
     ) -> "Definition[Any]":
         when = periodic.when
         call = periodic.call
         zone = periodic.zone
-        return self._definition(manifests, name, when, call, zone, **periodic.settings)
+        return await self._definition(manifests, name, when, call, zone, **periodic.settings)
 
     async def _store_declarations(self) -> list["Change"]:
         """Store the declarations immediately, even if workers run another release."""

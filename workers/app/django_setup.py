@@ -56,6 +56,16 @@ def set_up_django() -> bool:
     return True
 
 
+def find_transaction_support() -> Any:
+    """Return the module that makes any `App` follow Django's transactions; None without Django.
+
+    It is loaded by name, like a backend of Django, because it builds on this package.
+    """
+    registry = getattr(sys.modules.get("django.apps"), "apps", None)
+    is_set_up = registry is not None and registry.apps_ready
+    return importlib.import_module("coord.django.other_apps") if is_set_up else None
+
+
 def lacks_settings(error: Exception) -> bool:
     """Return whether Django raised `error` because no settings module is configured."""
     conf = sys.modules.get("django.conf")

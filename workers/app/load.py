@@ -7,7 +7,12 @@ from pathlib import Path
 from types import ModuleType
 
 from coord.workers.app.app import App
-from coord.workers.app.django_setup import DjangoConnections, lacks_settings, set_up_django
+from coord.workers.app.django_setup import (
+    DjangoConnections,
+    find_transaction_support,
+    lacks_settings,
+    set_up_django,
+)
 from coord.workers.app.importing import import_all, import_or_raise, make_not_found_error
 
 NAMES_LISTED = 10
@@ -51,6 +56,8 @@ def load_app(path: str, include: Iterable[str] = ()) -> App:
         import_all(import_or_raise(module_name, module_name))
     if uses_django and not any(isinstance(hook, DjangoConnections) for hook in app.hooks):
         app.add_hooks(DjangoConnections(app))
+    if uses_django and (django := find_transaction_support()):
+        django.share_outboxes(app)
     return app
 
 

@@ -28,6 +28,7 @@ from coord.aliases import Duration, to_seconds
 from coord.client.concurrency.event_loop import refuse_to_stop_loop
 from coord.errors import ErrorCode, Misuse, Unavailable
 from coord.workers.app.base import AppBase
+from coord.workers.app.django_setup import find_transaction_support
 from coord.workers.app.job_lookup import resolve_id
 from coord.workers.codecs.chain import run_without_blocking
 from coord.workers.functions.call import (
@@ -506,17 +507,16 @@ class Producer(AppBase):
             )
 
     def _enqueue_with_transaction(self, calls: Sequence[Call[Any]]) -> list[AsyncJobHandle[Any]]:
-        """Attach calls to an open database transaction, and return their handles; [] without one.
-
-        Only the application of a web framework can detect a transaction.
-        """
-        return []
+        """Attach calls to Django's open transaction, and return their handles; [] without one."""
+        django = find_transaction_support()
+        return django.enqueue_with_transaction(self, calls) if django else []
 
     async def _enqueue_with_transaction_async(
         self, calls: Sequence[Call[Any]]
     ) -> list[AsyncJobHandle[Any]]:
         """Like `_enqueue_with_transaction`, on an event loop."""
-        return []
+        django = find_transaction_support()
+        return await django.enqueue_with_transaction_async(self, calls) if django else []
 
     async def _store_with_jobs(self, handles: Iterable[Any]) -> "JobStore":
         """Return the job store, after giving each handle from a transaction the ID of its job."""

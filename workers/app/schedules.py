@@ -16,6 +16,7 @@ from coord.workers.functions.context import refuse_in_body
 from coord.workers.functions.foreign_tasks import is_job_function, job_type_of
 from coord.workers.functions.function import JobType
 from coord.workers.functions.hooks import Hooks
+from coord.workers.functions.task_arguments import is_key_function
 from coord.workers.jobs.fields.headers import TRACE_HEADERS
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.schedules.schedule import Schedule, When, rule_of, schedule_for
@@ -79,7 +80,7 @@ class Schedules(Stores):
         refuse_in_body("app.schedule()")
         manifests = await self._manifests()
         call_or_pipeline = call_or_pipeline_of(call)
-        definition = self._definition(
+        definition = await self._definition(
             manifests,
             name,
             when,
@@ -185,7 +186,7 @@ class Schedules(Stores):
             yield changes
         changes += await self._apply(source, collected, overwrite=overwrite, by=by, why=why)
 
-    def _definition(
+    async def _definition(
         self,
         manifests: "ManifestStore",
         name: str,
@@ -289,7 +290,7 @@ def warn_of_unapplied_key(call: Call[Any]) -> None:
         return
     if call.declared and call.declared.unique != unique:
         _warn_once(call.name, "is not the one that its function declares")
-    elif callable(unique.key) or (call.codecs and call.codecs.encrypts):
+    elif is_key_function(unique.key) or (call.codecs and call.codecs.encrypts):
         _warn_once(call.name, "is computed by a function, or from encrypted arguments")
 
 

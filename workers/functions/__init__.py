@@ -3,6 +3,7 @@
 Declaring and running:
   function             a declared job function
   foreign_tasks        accepts a Django task in place of one
+  task_arguments       reads both stored forms of such a task's arguments
   batch_function       a function that processes many jobs in one call
   name_conflicts       detects job functions of different modules with the same name
   context, log_fields  what a running job can use

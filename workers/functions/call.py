@@ -65,6 +65,13 @@ class PackedArguments(dict[str, object]):
         super().__init__(stored)
         self.name_all = name_all
         """Converts the stored form to the names that templates and unique keys use."""
+        self.by_name: dict[str, object] | None = None
+        """The same arguments under their names, if the function can also be stored in that form."""
+
+
+def by_name(args: dict[str, object]) -> dict[str, object]:
+    """Return the arguments of a call as stages and schedules store them."""
+    return args.by_name if type(args) is PackedArguments and args.by_name is not None else args
 
 
 def for_keys(args: dict[str, object]) -> dict[str, object]:

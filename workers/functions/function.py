@@ -197,8 +197,8 @@ class JobType(Generic[P, R]):
     def enqueue(self, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
         """Enqueue a job with these arguments, and return its handle.
 
-        The job is on disk when this call returns, and runs when a worker is free. It does not wait
-        for your database transaction to commit; use an `Outbox` for that.
+        The job is on disk when this call returns, and runs when a worker is free. Inside Django's
+        `atomic`, it is enqueued with the commit instead. Other transactions need an `Outbox`.
 
         Raises:
             BadArguments: the arguments do not match the function, or their unique key collides with
@@ -214,8 +214,8 @@ class JobType(Generic[P, R]):
     async def enqueue_async(self, *args: P.args, **kwargs: P.kwargs) -> AsyncJobHandle[R]:
         """Enqueue a job with these arguments, and return its handle.
 
-        The job is on disk when this call returns, and runs when a worker is free. It does not wait
-        for your database transaction to commit; use an `Outbox` for that.
+        The job is on disk when this call returns, and runs when a worker is free. Inside Django's
+        `atomic`, it is enqueued with the commit instead. Other transactions need an `Outbox`.
 
         Raises:
             BadArguments: the arguments do not match the function, or their unique key collides with

@@ -12,6 +12,7 @@ from coord.workers.functions.arguments import Signature
 from coord.workers.functions.call import Defaults
 from coord.workers.functions.schemas import json_text, schema_of
 from coord.workers.functions.shapes import ANY, shape_of, type_of
+from coord.workers.functions.task_arguments import AllArguments, is_key_function
 from coord.workers.jobs.calls.options import JobOptions, options_from_data
 from coord.workers.jobs.fields.encoded import ENCRYPTED
 from coord.workers.jobs.fleet.functions import Parameters
@@ -30,8 +31,11 @@ def with_declaration(
         name: value for name, value in all_options.items() if value != getattr(defaults, name)
     }
     is_secret = any(codec_name.startswith(ENCRYPTED) for codec_name in parameters.codecs)
-    if options.unique is not None and (is_secret or callable(options.unique.key)):
+    if options.unique is not None and (is_secret or is_key_function(options.unique.key)):
         changed_options["unique"] = _IN_CODE
+    elif options.unique is not None and isinstance(options.unique.key, AllArguments):
+        # Not "args", from which 0.11.0 would compute another key. It refuses None.
+        changed_options["unique"] = attrs.asdict(options.unique) | {"key": None}
     shapes = {parameter.name: shape_of(parameter.annotation) for parameter in signature.parameters}
     shapes = {
         name: shape
@@ -51,6 +55,9 @@ def options_from(parameters: Parameters) -> tuple[JobOptions, tuple[str, ...]]:
     missing = []
     published = msgspec.json.decode(parameters.options)
     latest_wins = {"latest_wins": published.pop("latest_wins", False)}
+    unique = published.get("unique")
+    if isinstance(unique, dict) and unique["key"] is None:
+        unique["key"] = AllArguments.in_scope(unique["scope"], parameters.positional or ())
     for name, value in published.items():
         try:
             changes = {name: value} | (latest_wins if name == "partition" else {})

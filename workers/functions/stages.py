@@ -21,6 +21,7 @@ from coord.workers.codecs.type_notes import seal_note
 from coord.workers.functions.call import Call as AppCall
 from coord.workers.functions.call import (
     PackedArguments,
+    by_name,
     for_keys,
     keep_notes,
     refuse_non_calls,
@@ -64,7 +65,8 @@ def listed(*calls: AppCall[Any]) -> tuple[JobTemplate, ...]:
     for call in calls:
         _warn_if_unique(call.name, call.options)
     templates = (
-        (call, stage_call(call.name, call.options, call.args, call.declared)) for call in calls
+        (call, stage_call(call.name, call.options, by_name(call.args), call.declared))
+        for call in calls
     )
     return tuple(
         CheckedCall(**msgspec.structs.asdict(job_template)) if call.checked else job_template

@@ -43,6 +43,7 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
         schema: its arguments as JSON Schema; "" if unknown. See `coord.workers.functions.schemas`.
         queues: the queues or patterns from which it runs; () for all, or if unknown.
         is_alias: whether this is another path of a Django task, which forms do not offer.
+        positional: the positional parameters of a Django task; None for any other function.
     """
 
     required: tuple[str, ...] = ()
@@ -60,6 +61,7 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
     schema: str = ""
     queues: tuple[str, ...] = ()
     is_alias: Annotated[bool, Since(8, is_optional=True)] = False
+    positional: Annotated[tuple[str, ...] | None, Since(8, is_optional=True)] = None
 
     def fault(self, args: Collection[str]) -> str:
         """Explain why the function cannot take arguments with these names; "" if it can."""

@@ -61,12 +61,15 @@ def _compute_key(context: SessionContext, held: HeldJob) -> str:
     # Imported here because they are slow to import, and most workers never need them.
     from coord.workers.functions.call import unique_hash, without_defaults
     from coord.workers.functions.published import defaults_from, options_from
+    from coord.workers.functions.task_arguments import name_stored
 
     job = held.job
     parameters = context.pool.known.functions.get(job.name)
     unique: Unique | None = options_from(parameters)[0].unique if parameters else None
     if parameters and unique and unique.applies_to_schedules:
         args = without_defaults(unique, own_args(job.args), defaults_from(parameters))
+        if parameters.positional is not None:
+            args = name_stored(parameters.positional, args)
         with suppress(Misuse):  # the arguments do not fit, which the attempt reports
             return unique_hash(job.name, held.id.queue, unique, args, None)
     return ""

@@ -300,11 +300,11 @@ class Settings(SimpleTestCase):
             assert get_app().job_type(job.name).default_options.partition
 
     def test_no_option_is_dropped_silently(self):
-        with self.assertWarnsMessage(UserWarning, "@task(queue_name="):
+        with self.assertRaisesMessage(Misuse, "@task(queue_name="):
             job_options(queue="mail")
         with (
             with_options(defaults={"priority": 9}),
-            self.assertWarnsMessage(UserWarning, "@task(priority="),
+            self.assertRaisesMessage(Misuse, "@task(priority="),
         ):
             get_app()
         with self.assertRaisesMessage(Misuse, "below @task"):

@@ -1,12 +1,15 @@
 """A task is a job like any other, and jobs follow transactions; run by Django's test runner."""
 
 import functools
+import json
 import sys
 from datetime import date, timedelta
+from pathlib import Path
 from types import ModuleType
 from typing import TYPE_CHECKING
 from unittest import mock
 
+import msgspec
 from asgiref.sync import async_to_sync
 from django.core import checks
 from django.db import connections, transaction
@@ -15,8 +18,11 @@ from shop.cases import START, with_tasks
 
 from coord.django import call_of, get_app, job_options
 from coord.django.framework import MAIN
+from coord.django.models import OutboxRow
+from coord.django.results import error_of
 from coord.errors import Misuse
 from coord.workers import (
+    App,
     BadArguments,
     Context,
     DuplicateJob,
@@ -26,6 +32,7 @@ from coord.workers import (
     Kit,
     Limit,
     Order,
+    Outbox,
     PipelineBuilder,
     State,
     Unique,
@@ -33,12 +40,15 @@ from coord.workers import (
     current_job,
     make_context,
 )
+from coord.workers.app.load import load_app
 from coord.workers.functions.catalog import Catalog
+from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.fleet.functions import KnownFunctions
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+GOLDEN = Path(__file__).parents[3] / "golden/django-tasks-level-8.json"
 task = MAIN.root.task
 ran = []
 
@@ -77,6 +87,19 @@ def total(cents: "Sequence[int]"):
 
 
 @task
+@job_options(unique=Unique())
+def export(customer, pages=1, *, zipped=False):
+    ran.append(customer)
+
+
+@task
+@job_options(unique=Unique(key="{customer}"))
+@passing_on
+def archive(customer):
+    ran.append(customer)
+
+
+@task
 @job_options(name="remind", limits=["default"])
 def remind(day: date, event: int = 0):
     ran.append((day, event))
@@ -99,7 +122,7 @@ class InNewApp:
         ran.clear()
         space = f"{self._testMethodName}/"
         self.enterContext(with_tasks(OPTIONS=self.options | {"space": space}))
-        for each in (sync, decorated, customers, total, remind, fail):
+        for each in (sync, decorated, customers, total, export, archive, remind, fail):
             each.get_backend().validate_task(each)
         self.app = get_app()
 
@@ -151,6 +174,58 @@ class AsJobs(InNewApp, TestCase):
             self.app.schedules.edit("s", args=args)
             kit.advance(minutes=1)
             assert ran.pop() == expected
+
+    def test_a_scheduled_task_waits_for_the_job_that_has_its_unique_key(self):
+        kit = self.start()
+        for each, args in ((export, ("acme", 2)), (archive, ("acme",))):
+            held = each.using(run_after=START + timedelta(days=1)).enqueue(*args)
+            self.app.schedule("s", timedelta(minutes=1), call_of(each, *args))
+            kit.advance(minutes=2)
+            assert ran == []
+            self.app.jobs.cancel(held.id)
+            kit.advance(seconds=30)
+            assert set(ran) == {"acme"}
+            self.app.schedules.remove("s")
+            ran.clear()
+
+    def test_a_command_without_the_application_computes_the_same_unique_key(self):
+        name = export.module_path
+        published = KnownFunctions(functions={name: self.app._find(name).parameters})
+        catalog = Catalog(None, [published])
+        call = catalog.call(name, {"zipped": True, "pages": 2, "customer": "acme"}, {})
+        own = call_of(export, "acme", 2, zipped=True)
+        assert call.new_job(0).job.unique == own.new_job(0).job.unique
+        assert not catalog.warnings
+
+    def test_a_schedule_warns_that_it_cannot_apply_a_key_function(self):
+        self.start()
+        with self.assertLogs("coord.workers", "WARNING") as logs:
+            self.app.schedule("s", "0 8 * * *", call_of(decorated, "acme"))
+            self.app.schedule("t", "0 8 * * *", call_of(export, "acme"))
+        (warning,) = logs.output
+        assert "decorated: its unique key does not apply in a schedule" in warning
+
+    def test_arguments_stay_packed_while_a_previous_worker_runs(self):
+        kit = self.start()
+        packed = {"args": ["acme"], "kwargs": {}}
+        assert call_of(sync, "acme").new_job(0).job.args == packed
+        with mock.patch.object(FormatLevel, "is_reached", return_value=False):
+            self.app.schedule("s", timedelta(minutes=1), call_of(sync, "acme"))
+            self.app.schedule("bare", "0 8 * * *", customers)
+        assert self.app.schedules.get("s").schedule.job.args == packed
+        assert self.app.schedules.get("bare").schedule.job.args == {"args": [], "kwargs": {}}
+        kit.advance(minutes=1)
+        assert ran == [("acme", 1)]
+        self.app.schedule("s", timedelta(minutes=1), call_of(sync, "acme"))
+        assert self.app.schedules.get("s").schedule.job.args == {"customer": "acme"}
+
+    def test_a_stage_that_lists_calls_fills_their_templates(self):
+        night = PipelineBuilder("night")
+        night.calls("all", [call_of(sync, "acme")])
+        kit = self.start()
+        kit.pipelines.start(night.build())
+        kit.run()
+        assert [job.ending.limits[0] for job in kit.jobs()] == ["customer.acme"]
 
     def test_sheets_and_forms_get_the_parameters_and_options_of_a_task(self):
         catalog = Catalog(self.app)
@@ -232,6 +307,28 @@ class AsJobs(InNewApp, TestCase):
             task(job_options(name="remind")(passing_on(with_tasks)))
 
 
+class StoredForms(InNewApp, SimpleTestCase):
+    golden = json.loads(GOLDEN.read_text())
+
+    def read(self, name, kind):
+        value = msgspec.convert(self.golden[name], kind)
+        assert json.loads(msgspec.json.encode(value)) == self.golden[name]
+        return value
+
+    def test_stored_attempts_have_the_classes_of_their_errors(self):
+        errors = [error_of(fail, attempt) for attempt in self.read("dead job", Job).history]
+        assert [error.exception_class for error in errors] == [ExceptionGroup, RuntimeError]
+
+    def test_published_tasks_have_their_aliases_and_unique_keys(self):
+        published = self.read("functions", KnownFunctions)
+        aliases = [name for name, each in published.functions.items() if each.is_alias]
+        assert aliases == [remind.module_path]
+        args = {"zipped": True, "pages": 2, "customer": "acme"}
+        catalog = Catalog(None, [published])
+        calls = catalog.call(export.module_path, args, {}), call_of(export, "acme", 2, zipped=True)
+        assert {call.new_job(0).job.unique for call in calls} == {self.golden["unique key"]}
+
+
 class JobsInTransactions(InNewApp, TransactionTestCase):
     options = {}  # noqa: RUF012
 
@@ -240,9 +337,14 @@ class JobsInTransactions(InNewApp, TransactionTestCase):
         self.charge = self.app.job(name="charge")(lambda order: ran.append(order) or order)
         self.kit = self.start()
 
+    def enqueue_one(self, name):
+        sync.enqueue(name)
+
+    ran_one = ("kept", 1)
+
     def test_work_is_enqueued_if_and_only_if_its_transaction_commits(self):
         def order(name):
-            sync.enqueue(name)
+            self.enqueue_one(name)
             async_to_sync(self.charge.enqueue_async)(f"{name} async")
             return self.app.enqueue_many([self.charge.call(name)])[0]
 
@@ -254,7 +356,7 @@ class JobsInTransactions(InNewApp, TransactionTestCase):
             assert self.kit.jobs() == []
         assert [each.result() for each in self.app.results([kept])] == ["kept"]
         self.kit.run()
-        assert set(ran) == {("kept", 1), "kept", "kept async"}
+        assert set(ran) == {self.ran_one, "kept", "kept async"}
         with self.assertRaises(UnknownJob):
             withdrawn.result()
 
@@ -275,6 +377,54 @@ class JobsInTransactions(InNewApp, TransactionTestCase):
 
 class JobsOnCommit(JobsInTransactions):
     options = {"enqueue": "on_commit"}  # noqa: RUF012
+
+
+class JobsOfPlainApp(JobsInTransactions):
+    """An `App` in the backend's space shares its outbox."""
+
+    uses_outbox = True
+
+    def setUp(self):
+        InNewApp.setUp(self)
+        self.app = self.make_app(get_app().places.space)
+        self.charge = self.app.job(name="charge")(lambda order: ran.append(order) or order)
+        self.kit = self.start()
+
+    def make_app(self, space):
+        return App(space=space)
+
+    def enqueue_one(self, name):
+        self.charge.enqueue(f"{name} one")
+
+    ran_one = "kept one"
+
+    def test_the_job_has_a_row_only_if_its_workers_relay_it(self):
+        with transaction.atomic():
+            self.charge.enqueue(7)
+            assert OutboxRow.objects.exists() == self.uses_outbox
+        module = ModuleType("plain")
+        module.app = self.make_app(get_app().places.space)
+        with mock.patch.dict(sys.modules, plain=module):
+            assert bool(load_app("plain:app")._outboxes) == self.uses_outbox
+
+
+class JobsOfOtherSpace(JobsOfPlainApp):
+    uses_outbox = False
+
+    def make_app(self, space):
+        return App(space="billing/")
+
+
+class JobsOfStrictApp(JobsOfPlainApp):
+    uses_outbox = False
+
+    def make_app(self, space):
+        return App(space=space, strict=True)
+
+
+class JobsOfAppWithOutbox(JobsOfPlainApp):
+    def make_app(self, space):
+        return Outbox(App(space="billing/"), database="django:default").app
 
 
 class OrderedJobs(InNewApp, TransactionTestCase):
