@@ -35,8 +35,8 @@ from coord.workers.functions.call import (
     Call,
     Sending,
     apply_enqueue_hooks,
+    checked_call,
     new_jobs,
-    refuse_non_calls,
 )
 from coord.workers.functions.context import DurableContext, body_here, refuse_in_body
 from coord.workers.functions.handle import (
@@ -161,8 +161,7 @@ class Producer(AppBase):
             return self._children(
                 await body._enqueue_recorded_async(self._new_jobs(hooked_calls)), hooked_calls
             )
-        calls = list(calls)
-        refuse_non_calls(calls)
+        calls = list(map(checked_call, calls))
         later = await self._enqueue_with_transaction_async(calls)
         return later or await self._enqueue_many_now(calls)
 
@@ -194,8 +193,7 @@ class Producer(AppBase):
             )
             return [self._make_blocking_handle(handle) for handle in children]
         self._warn_in_a_loop("enqueue_many")
-        calls = list(calls)
-        refuse_non_calls(calls)
+        calls = list(map(checked_call, calls))
         handles = self._enqueue_with_transaction(calls) or self.wait(self._enqueue_many_now(calls))
         return [self._make_blocking_handle(handle) for handle in handles]
 

@@ -303,15 +303,21 @@ class Call(Generic[R_co]):
         )  # fmt: skip
 
 
+def checked_call(call: object) -> Call[Any]:
+    """Return a value that is a `Call`; raise Misuse for any other."""
+    if not isinstance(call, Call):
+        detail = (
+            f"expected a call, such as job.call(...), but got {call!r:.100}. For a Django "
+            "task, write call_of(task, ...), because task.call(...) runs it"
+        )
+        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+    return call
+
+
 def refuse_non_calls(calls: Iterable[object]) -> None:
     """Raise Misuse unless each value is a `Call`."""
     for call in calls:
-        if not isinstance(call, Call):
-            detail = (
-                f"expected a call, such as job.call(...), but got {call!r:.100}. For a Django "
-                "task, write call_of(task, ...), because task.call(...) runs it"
-            )
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        checked_call(call)
 
 
 def new_jobs(calls: Iterable[Call[Any]], now_unix_ms: int) -> list[NewJob]:

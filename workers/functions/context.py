@@ -23,7 +23,7 @@ from coord.errors import ErrorCode, Misuse
 from coord.recipes.parts.timer import Timer
 from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import BadArguments, Cancelled, WorkerStopping
-from coord.workers.functions.call import Call, EnqueueHook, Sending, new_jobs
+from coord.workers.functions.call import Call, EnqueueHook, Sending, checked_call, new_jobs
 from coord.workers.functions.lazy import lazy
 from coord.workers.jobs.calls.checks import check_duration
 from coord.workers.jobs.calls.new_job import NewJob
@@ -638,12 +638,9 @@ class Context:
             Exception: whatever a `before_enqueue` hook raises; the job is not spawned.
         """
         is_batch = isinstance(call, Iterable)
-        remaining_calls: Iterator[Any] = iter(call if isinstance(call, Iterable) else (call,))
+        # Each is checked as it arrives, because Django's `task.call(...)` has already run its task.
+        remaining_calls = map(checked_call, call if isinstance(call, Iterable) else (call,))
         while calls := [*islice(remaining_calls, _SPAWNED_AT_ONCE)]:
-            for element in calls:
-                if not isinstance(element, Call):
-                    detail = f"spawn takes calls, such as send.call(...), not {element!r:.100}"
-                    raise Misuse(detail, ErrorCode.INVALID_OPTION)
             with Sending(calls, is_batch).within(self._hooks) as hooked_calls:
                 for new_job in new_jobs(hooked_calls, self._timer.now_unix_ms()):
                     self._running.enqueue_when_done(new_job, stage)

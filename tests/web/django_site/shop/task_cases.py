@@ -269,8 +269,11 @@ class AsJobs(InNewApp, TestCase):
         ):
             with self.assertRaisesMessage(Misuse, "write call_of(task, ...)"):
                 declare()
-        with self.assertRaisesMessage(Misuse, "spawn takes calls"):
-            make_context().spawn(sync.call("x"))
+        for send in (make_context().spawn, self.app.enqueue_many):
+            ran.clear()
+            with self.assertRaisesMessage(Misuse, "write call_of(task, ...)"):
+                send(sync.call(name) for name in "abc")
+            assert ran == [("a", 1)]
         with self.assertRaisesMessage(BadArguments, "unexpected keyword argument 'client'"):
             PipelineBuilder("p").stage(sync)("acme", client="x")
 
