@@ -95,7 +95,8 @@ def test_members_survive_a_dead_machine_a_lost_disk_and_a_move(site: Site) -> No
 def test_a_machines_own_store_enters_a_cluster_that_grows_and_shrinks(site: Site) -> None:
     first, second = site.machine("n1"), site.bare_machine("n2")
     saved = str(first.root / "own.snap")
-    first.run("coord", "put", "a", "from the start", COORD_USER="", COORD_PASSWORD="")
+    as_in_a_terminal = {"COORD_EMBEDDED_NO_CREATE": "0", "COORD_USER": "", "COORD_PASSWORD": ""}
+    first.run("coord", "put", "a", "from the start", **as_in_a_terminal)
     first.run(
         "sh",
         "save-embedded.sh",
