@@ -8,17 +8,18 @@ import contextlib
 import re
 import sys
 from collections.abc import Iterator
+from decimal import Decimal
 from pathlib import Path
 
 import click
 import pytest
 
-from coord.workers import App, Flow, State
+from coord.workers import App, Encryption, Flow, Job, State
 from docs.site.commands import commands
 from tests.docs.command_lines import CommandLines, command_lines, parse
 from tests.docs.pages import ROOT, TUTORIALS, blocks
 from tests.docs.snippets import Snippets
-from tests.docs.stubs import steps
+from tests.docs.stubs import job, steps
 
 pytestmark = pytest.mark.usefixtures("isolated")
 ONLY_PARSED = {
@@ -141,8 +142,26 @@ def test_a_changed_file_keeps_the_edit_of_an_operator(page, lines):
 
 @runs("docs/jobs/declarations.md")
 def test_a_submitted_job_gets_its_declared_queue(page, lines):
-    page.run()
+    paid = []
+
+    @page.run().app.job(name="pay")
+    def pay(amount: Decimal) -> None:
+        paid.append(amount)
+
     assert lines.run().startswith("billing:")
+    page.kit.run()
+    assert paid == [Decimal("12345678901234567.89")] * 2
+
+
+@runs("docs/jobs/codecs.md")
+def test_a_waiting_job_is_sealed(page, lines, shop):
+    shop.app = App(codecs=[Encryption({1: bytes(32)})])
+    job(shop.app, "send", lambda to: 17)
+    page.given(app=shop.app)
+    page.enter_kit()
+    lines.work = lambda: None
+    shop.app.jobs.enqueue("default", Job("send", {"to": "ann"}))
+    assert "Jobs sealed: 1" in lines.run()
 
 
 @runs("docs/jobs/durable-functions.md")
