@@ -48,7 +48,7 @@ def charge(order: int, cents: int) -> str:
     raise ConnectionError(f"payments.example did not answer within 30 s (order {order})")
 
 
-@app.job
+@app.job(restartable=True)
 def report(context: Context, month: str) -> str:
     """Run until cancelled, or for more than an hour."""
     for done in range(1, 10_000):
@@ -154,7 +154,7 @@ def running_worker(
     endpoints: str, space: str = "shop/", app: str = APP, queues: str = QUEUES
 ) -> Iterator[None]:
     """Run a worker for the shop."""
-    command = [*COORD, "worker", "start", "-A", app, "-Q", queues, "-c", "2"]
+    command = [*COORD, "worker", "start", "-A", app, "-Q", queues, "-c", "2", "--grace", "1"]
     command += [
         "--endpoints",
         endpoints,
