@@ -8,6 +8,7 @@ from aiohttp import test_utils, web
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers import Backoff, Job, JobStore, State
 from coord.workers.testing.running_worker import ended, result, working
+from coord.workers.worker.children import failure_streaks
 from tests.waiting import TIMEOUT_S, until
 
 pytestmark = [pytest.mark.integration, pytest.mark.foreign]
@@ -19,10 +20,12 @@ async def test_libraries_hold_nothing_up_and_jobs_survive_a_database_restart(ser
     database = server("postgresql")
     monkeypatch.setenv("DATABASE_URL", database.url)
     monkeypatch.setenv("PYTHONPATH", str(HERE), prepend=":")
+    monkeypatch.setattr(failure_streaks, "INTERVAL_S", 0.0)  # recycle without waiting five minutes
     store = JobStore(LocalCluster().client())
 
     async def run(name, **args):
-        ending = await ended(store, Job(name, args, backoff=Backoff(base_ms=0)))
+        job = Job(name, args, attempts_max=100, backoff=Backoff(factor=1))
+        ending = await ended(store, job)
         assert ending.state is State.DONE, ending.cause
         return ending
 
