@@ -144,10 +144,10 @@ LOADERS = """
 import sys
 import pytest
 pytest.register_assert_rewrite("coord.durations")  # as pytest does for an installed wheel
-import coord.durations
+from coord.durations import __loader__ as loader  # pytest would look into a global `coord`
 
 def test_loader():
-    assert type(coord.durations.__loader__).__name__ == "SourceFileLoader"
+    assert type(loader).__name__ == "SourceFileLoader"
     assert not {"coord.workers", "coord.client", "zmq"} & sys.modules.keys()
 """
 
