@@ -350,6 +350,7 @@ def begins_early(kit: Kit, before: int, after: int, hours: int = 1) -> bool:
 
 
 @pytest.mark.parametrize("hours", [1, 9])
+@pytest.mark.usefixtures("earlier_schedules")
 def test_an_early_duplicate_job_does_not_shift_later_counts_permanently(
     kit: Kit, hours: int
 ) -> None:
@@ -361,6 +362,7 @@ def test_an_early_duplicate_job_does_not_shift_later_counts_permanently(
 
 
 @pytest.mark.parametrize("timeout", ["6h", 0])
+@pytest.mark.usefixtures("earlier_schedules")
 def test_a_renamed_stage_does_not_count_the_straggler_of_its_last_night(
     kit: Kit, timeout: Any
 ) -> None:
@@ -370,6 +372,7 @@ def test_a_renamed_stage_does_not_count_the_straggler_of_its_last_night(
     assert (len(ran), days(outdated=True)) == (4, [2])
 
 
+@pytest.mark.usefixtures("earlier_schedules")
 def test_jobs_that_may_be_of_either_run_are_shown_until_a_timeout_decides(kit: Kit) -> None:
     release(stage("load", gate=all_done("uploads", 2)))
     assert begins_early(kit, 2, 1)
@@ -381,18 +384,21 @@ def test_jobs_that_may_be_of_either_run_are_shown_until_a_timeout_decides(kit: K
     assert (days(outdated=True), warned(kit)) == ([1, 2, 3], [])
 
 
+@pytest.mark.usefixtures("earlier_schedules")
 def test_a_whole_early_count_is_kept_but_shown_if_the_stage_has_waited(kit: Kit) -> None:
     release(stage("load", gate=all_done("uploads", 1)))
     assert [begins_early(kit, *it) for it in ((0, 1), (1, 1), (0, 0))] == [False, True, True]
     assert (days(outdated=True), len(warned(kit))) == ([2], 1)
 
 
+@pytest.mark.usefixtures("earlier_schedules")
 def test_a_whole_doubled_count_ends_with_the_next_punctual_night(kit: Kit) -> None:
     release(stage("load", gate=all_done("uploads", 2)))
     assert [begins_early(kit, *it) for it in ((2, 2), (2, 0), (0, 2))] == [True, True, False]
 
 
 @pytest.mark.parametrize("timeout", ["6h", 0])
+@pytest.mark.usefixtures("earlier_schedules")
 def test_only_a_timeout_tells_a_whole_doubled_count_from_early_jobs(kit: Kit, timeout: Any) -> None:
     release(stage("load", gate=all_done("uploads", 2), gate_timeout=timeout))
     begins_early(kit, 2, 2)
@@ -401,6 +407,7 @@ def test_only_a_timeout_tells_a_whole_doubled_count_from_early_jobs(kit: Kit, ti
 
 
 @pytest.mark.parametrize(("timeout", "loads"), [(0, 2), ("30h", 1)])
+@pytest.mark.usefixtures("earlier_schedules")
 def test_only_a_gate_timeout_stops_an_early_job_counting_for_the_next_run(
     kit: Kit, timeout: Any, loads: int
 ) -> None:
@@ -418,6 +425,7 @@ def test_only_a_gate_timeout_stops_an_early_job_counting_for_the_next_run(
     assert ran == ["load 1", "load 2"]  # no job is counted twice
 
 
+@pytest.mark.usefixtures("earlier_schedules")
 def test_a_run_that_is_redone_at_once_leaves_its_straggler_to_no_other(kit: Kit) -> None:
     release(stage("load", gate=all_done("uploads", 2)))
     begins_early(kit, 1, 1)
@@ -429,6 +437,7 @@ def test_a_run_that_is_redone_at_once_leaves_its_straggler_to_no_other(kit: Kit)
     assert (begins_early(kit, 1, 1), days(outdated=True)) == (False, [])
 
 
+@pytest.mark.usefixtures("earlier_schedules")
 def test_the_doctor_warns_of_a_run_that_has_waited_for_the_jobs_of_the_next(kit: Kit) -> None:
     release(stage("load", gate=all_done("uploads", 2)))
     begins_early(kit, 1, 0)
@@ -437,6 +446,7 @@ def test_the_doctor_warns_of_a_run_that_has_waited_for_the_jobs_of_the_next(kit:
     assert (ran, len(warned(kit))) == (["load 1"], 1)
 
 
+@pytest.mark.usefixtures("earlier_schedules")
 def test_a_count_without_a_timeout_keeps_early_jobs_for_the_next_night(
     kit: Kit, caplog: Any
 ) -> None:
@@ -452,6 +462,7 @@ def test_a_count_without_a_timeout_keeps_early_jobs_for_the_next_night(
 
 
 @pytest.mark.parametrize("timeout", ["6h", 0])
+@pytest.mark.usefixtures("earlier_schedules")
 def test_a_doubled_upload_outdates_its_night_and_shifts_no_other(kit: Kit, timeout: Any) -> None:
     release(stage("load", gate=all_done("uploads", 2), gate_timeout=timeout))
     kit.advance(hours=2)
@@ -478,6 +489,7 @@ def test_the_days_of_a_pause_until_a_time_are_holes(kit: Kit) -> None:
     assert [each for each in ran if "report" in each] == ["report 1", "report 2", "report 3"]
 
 
+@pytest.mark.usefixtures("earlier_schedules")
 def test_the_first_of_two_holes_does_not_starve_the_second_of_its_uploads(kit: Kit) -> None:
     release(stage("load", gate=all_done("uploads", 1), gate_timeout="6h"))
     app.schedules.pause("s", until="2026-01-03")
@@ -732,6 +744,7 @@ def test_a_signal_after_a_mark_outdates_the_day(kit, hours, marked):
     assert (ran, days(outdated=True)) == (["load 1"], [])
 
 
+@pytest.mark.usefixtures("earlier_schedules")
 def test_the_night_after_a_mark_counts_only_its_own_jobs(kit):
     release(stage("load", gate=all_done("uploads", 3)))
     kit.advance(hours=2)
