@@ -30,7 +30,7 @@ def test_a_changed_default_is_noticed(tmp_path, is_planted):
             module.write("sends_once_by_default = lambda old, new: False\n")
     folder = tmp_path / "run"
     folder.mkdir()
-    arguments = ["tests/workers/schedules/occurrences/test_sending_once.py", "-k", "no_interval"]
+    arguments = ["tests/workers/schedules/edits/test_retries.py", "-k", "moved_to_a_later_hour"]
     results = previous_tests.run(code, folder, arguments)
     assert results
     assert bool(find_problems(results, read_listed())) == is_planted
