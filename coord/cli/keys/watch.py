@@ -38,7 +38,7 @@ def watch(client: coord.Client, form: Format, key: bytes, rev: int, **options: A
     \b
     Example:
         coord watch greeting
-        coord watch --prefix config/ --rev 1      # from the beginning
+        coord watch --prefix config/ --rev 4      # from an earlier revision
         coord watch --prefix job/ -w json
     """
     with client.watch(key, start_revision=rev, **options) as changes:

@@ -57,7 +57,9 @@ async def switch_on_while_it_works(endpoints: list[str]) -> None:
     """Ask everybody for a log-in when the first index is there, and the second begins."""
     txn = users_on(0, *user_ops("ann", "anns", ALL))
     async with aio.connect(endpoints, timeout=60) as client:
-        published = await client.watch(PUBLISHED, start_revision=1)
+        before = await client.get(PUBLISHED)
+        since = before.kvs[0].mod_revision if before.kvs else before.revision + 1
+        published = await client.watch(PUBLISHED, start_revision=since)
         assert await published.take() is not None
         await published.cancel()
     await asyncio.to_thread(change_users, endpoints, txn)
