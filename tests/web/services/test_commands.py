@@ -24,6 +24,9 @@ def test_a_task_that_is_cut_off_by_a_deploy_does_not_begin_again(
     manage("shell", "-c", enqueue, **more, COORD_ENDPOINTS=f"ipc://{tmp_path}/down")
     wait_for(lambda: sent.exists() and sent.read_text(), 200, (tmp_path / "log").read_text)
     worker.terminate()
+    log = (tmp_path / "log").read_text
+    until(lambda: "waiting for jobs that cannot run again" in log(), log)
+    worker.terminate()
     assert worker.wait() == 0
     assert sent.read_text() == f"{environment['PYTHONPATH']} True\n"
     with App(endpoints, space=f"{tmp_path.name}/") as app:
@@ -158,7 +161,7 @@ def check_mail(**kwargs):
 """
 
 
-def start_as_in_the_guide(start, tmp_path, level, module="checked"):
+def start_as_in_the_guide(start, tmp_path, level, module="backends"):
     (tmp_path / "mail_settings.py").write_text(CHECK.format(level=level))
     command = f"-m coord worker start -A coord.django.{module}:default -Q * --preload -c2"
     paths = f"{tmp_path}:{SITE}"
@@ -166,8 +169,9 @@ def start_as_in_the_guide(start, tmp_path, level, module="checked"):
     return start(*command.split(), "--until-empty", **variables)
 
 
-def test_a_failed_system_check_stops_the_start_and_is_named(start, tmp_path):
-    assert start_as_in_the_guide(start, tmp_path, "Error").wait(300) == 2
+@pytest.mark.parametrize("module", ["backends", "checked"])
+def test_a_failed_system_check_stops_the_start_and_is_named(start, tmp_path, module):
+    assert start_as_in_the_guide(start, tmp_path, "Error", module).wait(300) == 2
     log = (tmp_path / "log").read_text()
     assert "(shop.X001) there is no mail server" in log
     assert "system checks have failed" in log.splitlines()[-1]
@@ -175,15 +179,10 @@ def test_a_failed_system_check_stops_the_start_and_is_named(start, tmp_path):
     assert "Traceback" not in log
 
 
-@pytest.mark.parametrize(
-    ("level", "module", "messages"), [("Warning", "checked", 1), ("Error", "backends", 0)]
-)
-def test_a_worker_starts_despite_a_warning_or_without_checks(
-    start, endpoints, tmp_path, level, module, messages
-):
-    assert start_as_in_the_guide(start, tmp_path, level, module).wait(300) == 0
+def test_a_worker_starts_despite_a_warning(start, endpoints, tmp_path):
+    assert start_as_in_the_guide(start, tmp_path, "Warning").wait(300) == 0
     log = (tmp_path / "log").read_text()
-    assert log.count("shop.X001") == messages
+    assert log.count("shop.X001") == 1
     assert "cannot preload" not in log
     with App(endpoints, space=f"{tmp_path.name}/") as app:
         assert [each.schedule.name for each in app.schedules.list()] == ["shop.tasks.own_id"]
