@@ -13,10 +13,11 @@ def exposure(config: NodeConfig) -> Iterator[str]:
 
 def without_users(config: NodeConfig) -> str:
     """Say which ports are open if no login is required, and the remedies; empty if none is."""
+    gateway = config.listen_etcd.strip().rpartition("://")[2]  # it may be given as a URL
     ports = {
         "--listen-client": (config.listen_client, config.client_tls),
         "--listen-peer": (config.listen_peer, config.peer_tls),
-        "--listen-etcd": (config.listen_etcd and f"tcp://{config.listen_etcd}", config.client_tls),
+        "--listen-etcd": (gateway and f"tcp://{gateway}", config.client_tls),
     }
     open_ports = " or ".join(
         f"{option} {address}"

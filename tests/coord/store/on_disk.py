@@ -31,12 +31,12 @@ def scale_down(monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in {
         "footprint._STEP_BYTES": 1_500,
         "packed.page.PAGE_BLOCKS": 2,
-        "archive.CHUNK_CHANGES": 3,
-        "archive.LEAN_BYTES": 1,
-        "archive.SEGMENT_CHUNKS": 3,
-        "archive._SLICE_KEYS": 3,
-        "incremental.GROUP_BYTES": 200,
-        "ledger.SMALL_FILES_MAX": 6,
+        "mvcc.archive.CHUNK_CHANGES": 3,
+        "mvcc.archive.LEAN_BYTES": 1,
+        "mvcc.archive.SEGMENT_CHUNKS": 3,
+        "mvcc.archive._SLICE_KEYS": 3,
+        "snapshots.incremental.GROUP_BYTES": 200,
+        "snapshots.ledger.SMALL_FILES_MAX": 6,
         "part.FILE_BYTES": 4_000,
     }.items():
         monkeypatch.setattr(f"coord.store.{name}", value)

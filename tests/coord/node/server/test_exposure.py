@@ -54,6 +54,8 @@ def test_names_the_ports_that_are_open_without_login(tmp_path: Path) -> None:
     assert "--allow-open" in told("10.0.0.1")
     assert "--allow-open" not in told("10.0.0.1", allow_open=True)
     assert told("127.0.0.1") == told("127.0.0.1", listen_etcd="localhost:2379") == ""
+    assert told("127.0.0.1", listen_etcd="http://127.0.0.1:2379") == ""
+    assert "--listen-etcd" in told("127.0.0.1", listen_etcd="http://0.0.0.0:2379")
     assert "--listen-etcd" in told("127.0.0.1", listen_etcd="*:2379")
 
 
