@@ -254,7 +254,7 @@ def may(rights: dict[str, Any], path: str, queue: str) -> bool:
 def test_pages_offer_what_the_cluster_allows_and_nothing_else(browser: Browser, user: str) -> None:
     browser.post("/api/log-in", user="root", password=ROOT_PASSWORD)
     browser.post("/api/v1/queues/mail/resume")  # another user may have paused it
-    if browser.get("/api/v1/schedule-names?search=report")["names"]:
+    if "report" in browser.get("/api/v1/schedule-names")["names"]:
         browser.post("/api/v1/schedules/report/remove")
     browser.post(
         "/api/v1/schedules",
