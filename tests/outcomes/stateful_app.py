@@ -139,6 +139,11 @@ def encode() -> int:
     return subprocess.run(["sh", "-c", script], cwd=path(""), check=False).returncode
 
 
+@plain.job(restartable=True)
+def encode_restartably() -> int:
+    return encode()
+
+
 @plain_with_hook.job
 def upload() -> None:
     if path("provider down").exists():

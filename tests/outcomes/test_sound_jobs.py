@@ -103,11 +103,24 @@ async def test_a_failed_gather_neither_writes_during_its_retry_nor_ends_a_shared
         assert result(await ended(store, job("ask"))) == pid
 
 
+@pytest.mark.parametrize(
+    ("encoding", "state"),
+    [
+        (Job("encode"), State.READY),
+        (Job("encode_restartably", attempts_max=1), State.READY),
+        (Job("encode", attempts_max=1), State.DEAD),
+    ],
+    ids=["default", "restartable", "one attempt"],
+)
 @in_loop
-async def test_a_job_runs_again_if_the_stop_of_its_worker_cuts_its_encoder_short(store, folder):
-    job_id = await store.enqueue("default", Job("encode", attempts_max=1))
+async def test_a_job_is_interrupted_if_the_stop_of_its_worker_cuts_its_encoder_short(
+    store, folder, encoding, state
+):
+    job_id = await store.enqueue("default", encoding)
     async with working(store.client, "stateful_app:plain", urgency=Urgency.STOP) as worker:
         await until_async((folder / "encoding").exists)
         for pid in worker.pids:  # as a service manager signals all processes
             os.killpg(pid, signal.SIGTERM)
-    assert (await store.find(job_id)).state is State.READY
+    status = await store.find(job_id)
+    assert status.state is state
+    assert "interrupted" in status.job.history[-1].cause
