@@ -21,6 +21,7 @@ from simulation.jobs.combinations.record import Record
 
 SCHEDULE = "regular"
 _REPEATED_WORK = re.compile("another run|was run again|repeat steps|repeat its finished jobs")
+_DELETED_JOB = re.compile(r"job (\S+) of stage \S+ was deleted")
 _UNFINISHED_CHILDREN = re.compile(r"has unfinished child jobs, .*?: (.*?)( and \d+ more)?\. ")
 
 
@@ -36,7 +37,7 @@ class RunRequests:
     async def backfill(self) -> None:
         """Start a backfill of the last seconds."""
         rng = self.rng
-        with suppress(BackfillInProgress, UnknownSchedule), self._unless_work_would_repeat():
+        with suppress(BackfillInProgress, UnknownSchedule), self._unless_rightly_refused():
             first = iso(self.schedules.timer.now_unix_ms() - rng.randrange(500, 3_000))
             failed = rng.random() < 0.2
             missing = rng.random() < 0.2
@@ -63,12 +64,12 @@ class RunRequests:
             else:
                 for run in await self.schedules.runs(SCHEDULE):
                     if is_pipeline_id(run.id) and run.state in ("failed", "cancelled"):
-                        with self._unless_work_would_repeat():
+                        with self._unless_rightly_refused():
                             await self.pipelines.retry(run.id, removed=())
 
     @contextmanager
-    def _unless_work_would_repeat(self) -> Iterator[None]:
-        """Accept the refusals that keep a scheduled time from doing its work twice."""
+    def _unless_rightly_refused(self) -> Iterator[None]:
+        """Accept the refusals that keep a scheduled time from repeating or skipping work."""
         asked_revision = self.record.revision
         try:
             yield
@@ -76,6 +77,10 @@ class RunRequests:
             if listed := _UNFINISHED_CHILDREN.search(str(error)):
                 for job in listed[1].split(", "):
                     self._check_unfinished_child(JobId.parse(job), asked_revision)
+            elif deleted := _DELETED_JOB.search(str(error)):
+                trace = self.record.history.traces[JobId.parse(deleted[1])]
+                if trace.last.state is not None:
+                    raise Violation(f"{trace.id} still exists, but: {error}") from error
             elif not _REPEATED_WORK.search(str(error)):
                 raise
 
