@@ -270,7 +270,13 @@ function backfillForm(path, { revision, runs, queue, rule: { zone } }, today, ch
           "Start the backfill",
           await sendWarning([{ runs, queue }]),
           beforeAndAfter(
-            [[dueList(dues, zone), only !== "all" ? only : period.again ? "in any state" : "not successful", "run now"]],
+            [
+              [
+                dueList(dues, zone),
+                only !== "all" ? only : period.again ? "in any state" : "not successful",
+                "run now",
+              ],
+            ],
             only === "all" &&
               period.again &&
               "Occurrences that have already run will run again, so their messages are sent a second time.",
