@@ -17,7 +17,7 @@ from coord.workers.functions.foreign_tasks import is_job_function, job_type_of
 from coord.workers.functions.function import JobType
 from coord.workers.functions.hooks import Hooks
 from coord.workers.functions.task_arguments import is_key_function
-from coord.workers.jobs.fields.headers import TRACE_HEADERS
+from coord.workers.jobs.fields.headers import SCHEDULE_NO_KEY, TRACE_HEADERS
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.schedules.schedule import Schedule, When, rule_of, schedule_for
 from coord.workers.schedules.setting_types import ScheduleSettings
@@ -210,7 +210,7 @@ class Schedules(Stores):
                 apply_enqueue_hooks(call, hooks), codecs=call.codecs or self.codecs, module=""
             )
             warn_of_unapplied_key(call)
-            schedule = schedule_for(name, rule, call.new_job(0))
+            schedule = schedule_for(name, rule, _noting_replaced_key(call).new_job(0))
         kind = manifests.schedules
         why = why or settings.get("note", "")
         schedule, stated = apply_declared_settings(schedule, settings, kind.catalog)
@@ -292,6 +292,15 @@ def warn_of_unapplied_key(call: Call[Any]) -> None:
         _warn_once(call.name, "is not the one that its function declares")
     elif is_key_function(unique.key) or (call.codecs and call.codecs.encrypts):
         _warn_once(call.name, "is computed by a function, or from encrypted arguments")
+
+
+def _noting_replaced_key(call: Call[Any]) -> Call[Any]:
+    """Tell workers if a scheduled call has removed or replaced its function's unique key."""
+    declared = call.declared.unique if call.declared else None
+    if declared is None or declared == call.options.unique:
+        return call
+    headers = {**call.options.headers, SCHEDULE_NO_KEY: "1"}
+    return evolve(call, options=evolve(call.options, headers=headers))
 
 
 @functools.cache

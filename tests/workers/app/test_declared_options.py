@@ -100,6 +100,54 @@ def test_a_scheduled_job_waits_for_its_unique_key_and_holds_it():
     assert events == ["hand", "schedule", "afterwards"]
 
 
+def test_a_schedule_can_remove_the_unique_key_and_restore_it():
+    app = App()
+    events = []
+
+    @app.job(unique=Unique(key="sync"))
+    def sync(by: str) -> None:
+        events.append(by)
+
+    with Kit(app, start="2026-01-01T00:00") as kit:
+        app.schedule("sync", "0 * * * *", sync.call("with key"))
+        app.schedule("sync", "0 * * * *", sync.options(unique=None).call("without key"))
+        kit.schedules.edit("sync", priority=1)
+        sync.options(delay="150m").enqueue("hand")
+        kit.advance(minutes=61)
+        app.schedule("sync", "0 * * * *", sync.call("with key"))
+        kit.advance(minutes=90)
+    assert events == ["without key", "hand", "with key"]
+
+
+def test_a_declared_schedule_can_remove_the_unique_key():
+    app = App()
+    runs = []
+    sync = app.job(name="sync", unique=Unique())(lambda: runs.append(1))
+    app.periodic("0 1 * * *", sync.options(unique=None))
+    with Kit(app, start="2026-01-01T00:00") as kit:
+        sync.options(delay="5h").enqueue()
+        kit.advance(minutes=61)
+    assert runs == [1]
+
+
+@pytest.mark.parametrize("result_ttl", [0, "1d"])
+def test_a_scheduled_job_waits_for_another_job_but_not_for_its_window(result_ttl):
+    app = App()
+    events = []
+
+    @app.job(unique=Unique(key="sync", window="1d"), result_ttl=result_ttl)
+    def sync(by: str) -> None:
+        events.append(by)
+
+    app.periodic("0 * * * *", sync.call("schedule"))
+    with Kit(app, start="2026-01-01T00:00") as kit:
+        sync.options(delay="62m").enqueue("hand")
+        kit.advance(minutes=121)
+        with pytest.raises(DuplicateJob):
+            sync.enqueue("within the window")
+    assert events == ["hand", "schedule", "schedule"]
+
+
 @pytest.mark.parametrize("is_encrypted", [False, True])
 def test_a_schedule_runs_and_warns_if_no_worker_can_compute_its_key(is_encrypted, caplog):
     app = App(codecs=[Encryption({1: bytes(32)})] if is_encrypted else [])

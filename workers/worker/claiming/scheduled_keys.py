@@ -2,7 +2,8 @@
 
 The stored job has the key of its schedule, which the overlap policy needs. So the worker takes the
 declared key before each attempt, under its own lease, and frees it with the attempt's outcome. If
-another job has the key, the scheduled job waits, because dropping it would leave a hole.
+an unfinished job has the key, the scheduled job waits, because dropping it would leave a hole. It
+does not wait for the `window` of a job that has ended.
 
 Debounce keys and `per_run` keys do not apply. Neither do keys that only the application can
 compute, which cause a warning when the schedule is declared.
@@ -14,11 +15,15 @@ from functools import partial
 from coord.client import ops
 from coord.client.retrying import until_answered
 from coord.errors import Misuse
-from coord.recipes.parts.interfaces import only
+from coord.recipes.parts.expiry import ExpiryLeases
 from coord.workers.jobs.calls.options import Unique
-from coord.workers.jobs.fields.headers import SCHEDULE_RULE
-from coord.workers.jobs.job import Job, own_args
+from coord.workers.jobs.fields.headers import SCHEDULE_NO_KEY, SCHEDULE_RULE
+from coord.workers.jobs.job import Job, JobId, own_args
+from coord.workers.jobs.job_space import JobSpace
+from coord.workers.jobs.queries.business_keys import key_holder
+from coord.workers.jobs.queries.lookup import find
 from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.jobs.states import ENDED
 from coord.workers.worker.held_job import Defer, HeldJob
 from coord.workers.worker.outage_log import warn
 from coord.workers.worker.session_context import SessionContext
@@ -28,7 +33,7 @@ RECHECK_MS = 10_000
 
 def may_need_key(context: SessionContext, job: Job) -> bool:
     """Tell whether a job comes from a schedule, and its function declares a unique key."""
-    if SCHEDULE_RULE not in job.headers:
+    if SCHEDULE_RULE not in job.headers or SCHEDULE_NO_KEY in job.headers:
         return False
     parameters = context.pool.known.functions.get(job.name)
     return parameters is not None and '"unique":' in parameters.options
@@ -38,22 +43,40 @@ async def take_declared_key(context: SessionContext, held: HeldJob) -> Defer | N
     """Take the key for a job that `may_need_key`; return how long it waits if the key is taken."""
     if not (unique := _compute_key(context, held)):
         return None
-    prefix = context.places.unique(unique)
-    own_key = prefix + held.id.encode()
-    take = partial(
-        context.client.txn,
-        [ops.missing(prefix, prefix=True)],
-        [ops.put(own_key, lease=context.lease.lease)],
-        [ops.get(own_key)],
-    )
+    take = partial(_try_take, context, context.places.unique(unique), held.id)
     with if_permitted():
-        reply = await until_answered(
+        if not await until_answered(
             take, warn("cluster unavailable", worker=context.settings.name)
-        )
-        if not reply.succeeded and only(reply.replies[0]) is None:
+        ):
             return Defer(context.timer.now_unix_ms() + RECHECK_MS)
         held.note_borrowed_key(unique)
     return None
+
+
+async def _try_take(context: SessionContext, prefix: bytes, job_id: JobId) -> bool:
+    """Add a job's entry under a unique key, unless an unfinished job has one. Safe to repeat."""
+    client = context.client
+    own_key = prefix + job_id.encode()
+    put = [ops.put(own_key, lease=context.lease.lease)]
+    if (await client.txn([ops.missing(prefix, prefix=True)], put)).succeeded:
+        return True
+    entries = (await client.get(prefix, prefix=True)).kvs
+    if any(kv.key == own_key for kv in entries):
+        return True
+    if len(entries) != 1 or not await _has_ended(context, key_holder(prefix, entries[0])):
+        return False
+    has_no_other_holder = [ops.exists(entries[0].key), ops.count(prefix, "==", 1)]
+    return (await client.txn(has_no_other_holder, put)).succeeded
+
+
+async def _has_ended(context: SessionContext, job_id: JobId) -> bool:
+    """Tell whether a job has ended; False if this worker's role may not read it."""
+    leases = ExpiryLeases(context.client, context.timer)
+    job_space = JobSpace(context.client, context.places, context.timer, leases)
+    with if_permitted():
+        status = await find(job_space, job_id)
+        return status is None or status.state in ENDED
+    return False
 
 
 def _compute_key(context: SessionContext, held: HeldJob) -> str:
