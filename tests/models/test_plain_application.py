@@ -95,6 +95,7 @@ class Business:
         @app.periodic("0 */4 * * *")
         @app.job
         def rotate(ctx: Context) -> None:
+            self.connect()
             self.intervals["rotate"].append(ctx.run.interval)
 
         night = PipelineBuilder("nightly")

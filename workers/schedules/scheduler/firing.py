@@ -457,8 +457,8 @@ def job_of(known: ScheduleSnapshot, fire: Interval, now_unix_ms: int, *, overlap
 def _patience_end_unix_ms(schedule: Schedule, interval: Interval, now_unix_ms: int) -> int:
     """Return when the default retries of a run's job end; 0 if they take their usual time.
 
-    They end at the next scheduled time, unless no later run does the work of this one. A schedule
-    that drops late runs also drops late retries.
+    They end at the next scheduled time, unless no later run does the work of this one; see
+    `failed_runs`. A schedule that drops late runs also drops late retries.
     """
     if not schedule.job.backoff.patient or schedule.owes_all:
         return 0

@@ -1,12 +1,24 @@
 """By default a schedule drops no work, and a pause stops the retries of its job."""
 
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 
 import pytest
 
-from coord import Misuse
-from coord.workers import App, Context, Kit, Overlap, PipelineBuilder, RunDone, Snooze, State
+from coord import Misuse, Refused
+from coord.workers import (
+    App,
+    Context,
+    Flow,
+    Kit,
+    NoRetry,
+    Overlap,
+    PipelineBuilder,
+    RunDone,
+    Snooze,
+    State,
+)
 
 pytestmark = pytest.mark.quick
 START = datetime(2026, 1, 1, tzinfo=UTC)
@@ -62,6 +74,104 @@ def test_blocked_times_merge_into_one_run():
         kit.advance(hours=5)
     assert [run.due.hour for run in loader.runs] == [1, 5, 6]
     loader.assert_no_gaps()
+
+
+def fail_until(kit, loader, **duration):
+    loader.error = ConnectionRefusedError()
+    kit.advance(**duration)
+    loader.error = None
+
+
+@pytest.mark.parametrize("settings", [{}, {"jitter": "5m"}])
+def test_a_run_whose_retries_end_at_the_next_time_merges_into_the_next_run(settings):
+    loader = Loader()
+    with Kit(loader.app, start=START) as kit:
+        loader.app.schedule("load", "0 * * * *", loader.load, **settings)
+        kit.advance(minutes=90)
+        fail_until(kit, loader, hours=3)
+        kit.advance(hours=2)
+        assert not kit.jobs(state=State.DEAD)
+        records = kit.schedules.intervals("load")
+        assert [(record.due.hour, record.state) for record in records] == [
+            (hour, "done") for hour in (1, 4, 5, 6)
+        ]
+        for hour in (2, 3, 4):
+            for repair in (False, True):
+                with pytest.raises(Refused):
+                    kit.schedules.run("load", due=START + timedelta(hours=hour), repair=repair)
+        with suppress(Refused):
+            kit.schedules.start_backfill(
+                "load", START + timedelta(hours=1), START + timedelta(hours=3)
+            )
+        kit.advance(minutes=1)
+    assert [run.due.hour for run in loader.runs] == [1, 4, 5, 6]
+    loader.assert_no_gaps()
+
+
+def test_a_failed_run_merges_after_a_long_time_without_workers():
+    loader = Loader()
+    with Kit(loader.app, start=START) as kit:
+        loader.app.schedule("load", "0 * * * *", loader.load)
+        loader.error = ConnectionRefusedError()
+        kit.advance(minutes=90)
+        without_workers(kit, hours=8)
+        fail_until(kit, loader, minutes=10)
+        kit.advance(hours=1)
+    loader.assert_no_gaps()
+
+
+def test_runs_that_fail_for_six_hours_leave_one_hole_that_a_backfill_fills():
+    loader = Loader()
+    with Kit(loader.app, start=START) as kit:
+        loader.app.schedule("load", "0 * * * *", loader.load)
+        fail_until(kit, loader, hours=7, minutes=1)
+        kit.advance(hours=1)
+        (hole,) = (record for record in kit.schedules.intervals("load") if record.is_hole)
+        assert (hole.start.hour, hole.due.hour) == (0, 6)
+        assert [job.id for job in kit.jobs(state=State.DEAD)] == [hole.id]
+        kit.schedules.start_backfill("load", START + timedelta(hours=1), START + timedelta(hours=8))
+        kit.advance(minutes=1)
+        assert not any(record.is_hole for record in kit.schedules.intervals("load"))
+    loader.runs.sort(key=lambda run: run.due)
+    assert [run.due.hour for run in loader.runs] == [6, 7, 8]
+    loader.assert_no_gaps()
+
+
+@pytest.mark.parametrize(
+    ("error", "overlap"), [(NameError(), "merge"), (NoRetry("no"), "merge"), (OSError(), "skip")]
+)
+def test_other_failed_runs_stay_holes(error, overlap):
+    loader = Loader()
+    loader.error = error
+    with Kit(loader.app, start=START) as kit:
+        loader.app.schedule("load", "0 * * * *", loader.load, overlap=overlap)
+        kit.advance(hours=2, minutes=1)
+        loader.error = None
+        kit.advance(hours=1)
+        assert kit.schedules.intervals("load")[0].is_hole
+        assert kit.jobs(state=State.DEAD)
+    assert {run.due - run.interval[0] for run in loader.runs} == {timedelta(hours=1)}
+
+
+def test_the_next_run_does_not_repeat_the_steps_of_a_failed_run():
+    app = App()
+    starts = []
+
+    def book(hour: int) -> None:
+        starts.append(hour)
+
+    def send() -> None:
+        raise ConnectionRefusedError
+
+    @app.periodic("0 * * * *")
+    @app.job
+    def bill(flow: Flow) -> None:
+        flow.step(book, flow.run.interval[0].hour)
+        flow.step(send)
+
+    with Kit(app, start=START, check_flows=False) as kit:
+        kit.advance(hours=3, minutes=30)
+    assert starts == [0, 1, 2]
 
 
 def test_each_period_runs_once_oldest_first():
@@ -131,7 +241,7 @@ def test_catch_up_settings_are_applied_or_refused():
 @pytest.mark.parametrize(
     ("cron", "settings", "end"),
     [
-        ("0 1-23 * * *", {}, "02:00"),
+        ("0 1-23 * * *", {"overlap": "queue"}, "02:00"),
         ("0 1 * * *", {}, "07:00"),
         ("0 1 * * *", {"overlap": "skip"}, "02:00"),
         ("0 1 * * *", {"expires_after": "20m"}, "01:20"),
