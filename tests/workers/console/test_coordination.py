@@ -110,7 +110,7 @@ def test_leases_and_their_keys_are_paged(browser, client):
     listed = [int(each["id"], 16) for each in all_pages(browser, "leases", "leases")]
     assert [each for each in listed if each in leases] == sorted(leases)
     assert all_pages(browser, f"leases/{leases[0]:x}", "keys") == keys
-    get(browser, "leases/ffffffffffffffff", 400)
+    get(browser, "leases/ffffffffffffffff", 422)
 
 
 @pytest.mark.parametrize(
