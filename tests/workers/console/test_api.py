@@ -44,7 +44,7 @@ def test_a_job_from_before_the_limit_on_depth_is_listed_and_shown(browser: Brows
         payload = {"a": payload}
     (job_id,) = enqueue(browser, Job("send", {"payload": payload}))
     assert [job["id"] for job in browser.get("/api/v1/jobs")["jobs"]] == [job_id]
-    assert "…" in str(browser.get(f"/api/v1/jobs/{job_id}"))
+    assert "…" in str(browser.get(f"/api/v1/jobs/{job_id}/details"))
 
 
 def test_jobs_are_searched_page_by_page(browser: Browser) -> None:
@@ -346,7 +346,7 @@ def test_no_page_shows_the_secrets_of_a_url_in_an_error(browser: Browser) -> Non
     ):
         shown = str(browser.get(f"/api/v1/{path}"))
         assert ("(hidden)" in shown, "sesame" in shown) == (True, False), path
-    assert browser.get(f"/api/v1/jobs/{job}")["error"] == cause
+    assert browser.http.get(f"/api/v1/jobs/{job}").json()["error"] == cause  # not from a page
 
 
 @pytest.mark.parametrize("path", ["v1/jobs", "log-in"])

@@ -47,7 +47,7 @@ def beat_on(log: str, until: str) -> None:
     _await_file(until)
 
 
-@app.job
+@app.job(restartable=True)
 def dump(ctx: Context) -> None:
     with subprocess.Popen(["sleep", str(LONG_S)]) as program:
         ctx.progress(0, 0, "dumping")
