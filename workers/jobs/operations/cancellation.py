@@ -174,6 +174,8 @@ async def cancelled(
             ErrorCode.MALFORMED,
         )
     job = replace(found.job, result_ttl_ms=0, tags=(), history=()) if is_bare else found.job
+    if is_bare and not (found.job.was_started or found.job.history or found.attempt):
+        job = replace(job, _stage_note=None)  # it has had no effect, so it needs no item record
     now_unix_ms = site.timer.now_unix_ms()
     outcome = JobOutcome(
         State.CANCELLED,
