@@ -42,7 +42,7 @@ def push(
     ctx.spawn(send.call(device, text, link) for device in devices_of(audience))
 
 
-@app.job(queue="push", limits=["provider"], expires_after=timedelta(hours=2))
+@app.job(queue="push", limits=["provider"], expires_after="2h", total_limit="10m")
 def send(ctx: Context, device: str, text: str, link: str) -> None:
     """Send a message to one phone."""
     # Call your provider here. With ctx.key as the idempotency key, a retry sends nothing twice.

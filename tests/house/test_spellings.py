@@ -14,7 +14,7 @@ from coord.workers.schedules.settings import SETTINGS
 from tests.house.test_introspection import public_module
 from tests.house.test_public_api import FACES, LAZY
 
-MADE_BY_COORD = re.compile(r"\w+Reply|Session|Run|NewJob")
+MADE_BY_COORD = re.compile(r"\w+Reply|Session|Run|RunProgress|NewJob")
 """Classes whose instances programs get from a call, and do not construct."""
 CLOCKS = {"now_s"}
 SCHEDULE_SETTINGS = ScheduleSettings.__annotations__.keys()

@@ -93,5 +93,5 @@ def test_thousands_of_functions_still_publish_their_options():
     assert len(value) < VALUE_BYTES_MAX
     known = decode_functions(value)
     assert known is not None
-    assert "bind_queues" in known.functions["f0"].unprotected
+    assert known.functions["f0"].unprotected == one.unprotected != ()
     assert Catalog(None, [known]).call("f7", {"x": 1}, {}).options.queue == "q"

@@ -39,6 +39,7 @@ class Attempt:
 
     job = Job("f")
     is_called_off = False
+    is_queue_restricted = False
 
     @property
     def log_fields(self) -> dict[str, object]:

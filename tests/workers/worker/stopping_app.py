@@ -16,7 +16,7 @@ LONG_S = 120
 app = App()
 
 
-@app.job
+@app.job(restartable=True)
 def sleep(ctx: Context) -> object:
     if ctx.position:
         return ctx.position
@@ -29,7 +29,7 @@ def sleep(ctx: Context) -> object:
     raise ValueError("the interruption was swallowed")
 
 
-@app.job
+@app.job(restartable=True)
 async def sleep_async(ctx: Context) -> object:
     if ctx.position:
         return ctx.position
@@ -40,7 +40,7 @@ async def sleep_async(ctx: Context) -> object:
         await asyncio.to_thread(ctx.checkpoint, {"cleaned": bool(ctx.cancelled)})
 
 
-@app.job(run_in="thread")
+@app.job(run_in="thread", restartable=True)
 def return_early(ctx: Context) -> object:
     if ctx.position:
         return ctx.position

@@ -20,13 +20,13 @@ LEASE = 0x3513A202EBAF0C0D
 
 def test_grant_takes_seconds_with_decimals(coord_command: Any) -> None:
     result = coord_command("lease", "grant", "0.5", grant=LeaseGrantReply(LEASE, 500))
-    assert coord_command.call == ("grant", (500, 0), {})
+    assert coord_command.call == ("grant", (), {"ttl": 0.5, "lease": 0})
     assert result.stdout == "lease 3513a202ebaf0c0d granted with TTL(0.5s)\n"
 
 
 def test_grant_can_ask_for_an_id(coord_command: Any) -> None:
     result = coord_command("lease", "grant", "100", "--id", "1f", grant=LeaseGrantReply(31, 100000))
-    assert coord_command.call == ("grant", (100_000, 31), {})
+    assert coord_command.call == ("grant", (), {"ttl": 100, "lease": 31})
     assert result.stdout == "lease 000000000000001f granted with TTL(100s)\n"
 
 

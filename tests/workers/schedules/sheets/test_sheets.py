@@ -55,8 +55,8 @@ def stored(kit, name):
     return kit.schedules.find(name).schedule
 
 
-@pytest.mark.parametrize(("outage_minutes", "outcome"), [(4, "done"), (11, "failed")])
-def test_the_example_retries_a_push_for_ten_minutes(outage_minutes, outcome):
+@pytest.mark.parametrize(("outage_minutes", "sent"), [(4, 3), (11, 0)])
+def test_the_example_retries_a_push_for_ten_minutes(outage_minutes, sent):
     is_down = True
 
     def provider(message):
@@ -73,7 +73,8 @@ def test_the_example_retries_a_push_for_ten_minutes(outage_minutes, outcome):
         kit.advance(minutes=1 + outage_minutes)
         is_down = False
         kit.advance(hours=1)
-        assert [run.outcome for run in kit.schedules.day().due_times] == [outcome]
+        (run,) = kit.schedules.day().due_times
+        assert (run.progress.done, run.progress.failed) == (sent, 3 - sent)
 
 
 def test_the_example_sends_what_its_spreadsheet_says():
