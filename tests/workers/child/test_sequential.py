@@ -31,7 +31,7 @@ def test_each_of_several_recalls_read_together_is_answered(monkeypatch):
 
 def test_jobs_that_waited_long_for_a_stalled_worker_do_not_start(monkeypatch):
     monkeypatch.setattr(sequential, "Listener", Mock())
-    channel, begun, now_s = Mock(), [], [0.0]
+    channel, begun, now_s = Mock(has_requested_replacement=False), [], [0.0]
     unused: Any = None
     runner = SequentialRunner(unused, channel, Configure(False), Mock())
 

@@ -287,7 +287,7 @@ def test_a_version_that_later_stages_have_not_seen_is_not_recorded(shop):
 def test_a_backfill_runs_everything(shop):
     shop.swap()
     shop.factor = 10
-    shop.app.schedules.start_backfill("nightly", DAY, DAY)
+    shop.app.schedules.start_backfill("nightly", DAY, DAY, again=True)
     shop.kit.advance(minutes=10)
     assert shop.sent == shop.reports == [3, 30]
 
@@ -431,7 +431,7 @@ def test_other_jobs_warn_and_other_types_fail(caplog):
     with Kit(app) as kit:
         for job, reason in (
             (plain, "neither a single job with a partition nor"),
-            (plain.options(partition="{day}"), "needs latest_wins=True"),
+            (plain.options(partition="{day}", latest_wins=False), "needs latest_wins=True"),
             (durable, "a durable function can be replayed"),
         ):
             job.enqueue(DAY).result()

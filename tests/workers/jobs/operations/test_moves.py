@@ -210,7 +210,8 @@ def test_the_review_of_a_move_and_the_bound_queues_are_those_of_the_golden_file(
     due = read_due(Places(), KeyValue(key, b"", 1, 1, 1))
     assert ((due.unix_ms, due.job, due.kind), due_put(Places(), *meant).key) == (meant, key)
     known = KnownFunctions(functions={"f": Parameters(queues=("mail", "bulk.*"))})
-    assert (decode_functions(functions), encode_functions(known)) == (known, functions)
+    assert decode_functions(functions) == known
+    assert encode_functions(known).startswith(functions.removesuffix(b"]}}"))  # newer fields follow
 
 
 def test_a_job_has_one_id_and_its_checkpoint_in_every_attempt() -> None:
