@@ -156,11 +156,11 @@ def test_the_key_of_all_arguments_compares_them_as_they_were_passed():
 
     with Kit(app):
         first = bill.enqueue(2, noon)
-        assert bill.enqueue(at=noon, amount=2).id == first.id
+        assert bill.enqueue(at=noon, amount=2).id == bill.enqueue(2, noon, 1).id == first.id
         others = [
             bill.enqueue(2.0, noon),
             bill.enqueue(2, noon.astimezone(timezone(timedelta(hours=1)))),
-            bill.enqueue(2, noon, 1),
+            bill.enqueue(2, noon, 2),
         ]
         assert len({each.id for each in (first, *others)}) == 4
 
