@@ -57,7 +57,7 @@ def print_ticket(path: Path) -> None:
     os.kill(os.getpid(), signal.SIGKILL)
 
 
-@app.job
+@app.job(undo_for=[ChildProcessError])
 def crashing(flow: Flow, path: Path) -> None:
     flow.undo(note, path, "refunded")
     flow.options(max_attempts=2).step(print_ticket, path)
