@@ -23,7 +23,7 @@ import msgspec
 import msgspec.inspect
 
 from coord.durations import parse_ms
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 
 Duration: TypeAlias = timedelta | float | str
 """A `timedelta`, a number of seconds, or a string with units, such as "90s", "1h30m" or "2d"."""
@@ -72,7 +72,7 @@ def seconds(name: str, duration: object) -> float:
     if is_bool or not isinstance(duration, int | float) or not -math.inf < duration < math.inf:
         allowed = 'a string with a unit such as "90s" or "6h", a timedelta or a number of seconds'
         detail = f"{name} must be {allowed}, got {duration!r:.100}"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     return duration
 
 
@@ -111,10 +111,7 @@ def to_seconds(
 
 
 def _given_twice(name: str) -> Misuse:
-    return Misuse(
-        f"{name} is given twice, under two different argument names; pass only one",
-        ErrorCode.INVALID_OPTION,
-    )
+    return Misuse(f"{name} is given twice, under two different argument names; pass only one")
 
 
 def _refuse_bare_number(called: str, keyword: str, value: object) -> None:
@@ -199,7 +196,7 @@ class Aliases:
         for name in given:
             if name in self._names and (alias := alias_of(name)):
                 unit = ", which takes seconds, not milliseconds" if unit_of(name) == "ms" else ""
-                raise Misuse(f"no option {name!r}; write {alias}{unit}", ErrorCode.INVALID_OPTION)
+                raise Misuse(f"no option {name!r}; write {alias}{unit}")
 
     def resolve_positional(self, cls: type, given: tuple[Any, ...]) -> tuple[Any, ...]:
         """Return a constructor's positional arguments with each duration in its field's unit.
@@ -322,9 +319,7 @@ def resolved_names(given: Mapping[Any, Any], fields: tuple[str, ...]) -> dict[st
         name = key if key in fields else field_name(key)
         if name not in fields and name not in aliases.fields:
             known = ", ".join(alias_of(field) or field for field in fields)
-            raise Misuse(
-                f"unknown field `{key}`; the valid fields are {known}", ErrorCode.INVALID_OPTION
-            )
+            raise Misuse(f"unknown field `{key}`; the valid fields are {known}")
         if name in named:
             raise _given_twice(name)
         is_duration = isinstance(value, str) and unit_of(aliases.fields.get(name, ""))
@@ -340,7 +335,7 @@ def field_name(written: object) -> str:
 def _seconds_in(name: str, text: str) -> float:
     if (ms := parse_ms(f"{text}s" if text.isdecimal() else text)) is None:
         detail = f"invalid {name} {text!r:.100}: write a duration such as 90s, 5m, 2h or 1d"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     return ms / 1000
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import attrs
 
 from coord.certificates.port import PortTls
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.monitoring.address import http_address_fault
 from coord.protocol import limits
 from coord.protocol.ids import ClusterId, NodeId
@@ -134,7 +134,7 @@ class NodeConfig:
             *_tls_faults(self),
         ]  # fmt: skip
         if faults:
-            raise Misuse("; ".join(faults), ErrorCode.INVALID_OPTION)
+            raise Misuse("; ".join(faults))
 
     @property
     def node_id(self) -> NodeId:
@@ -205,7 +205,7 @@ def parse_initial_cluster(text: str) -> dict[str, str]:
     if not members and not faults:
         faults.append("no member given; expected n1=tcp://host:port,n2=tcp://host:port,...")
     if faults:
-        raise Misuse("initial cluster: " + "; ".join(faults), ErrorCode.INVALID_OPTION)
+        raise Misuse("initial cluster: " + "; ".join(faults))
     return members
 
 

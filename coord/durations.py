@@ -2,7 +2,7 @@
 
 import re
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 
 _UNITS_MS = {"d": 86_400_000, "h": 3_600_000, "m": 60_000, "s": 1_000, "ms": 1}
 _PART = re.compile(
@@ -20,7 +20,7 @@ def parse_ms(text: str) -> int | None:
     """
     if looks_like_months(text):
         detail = f"the duration {text!r:.100} is ambiguous; write m for minutes, or a month as 30d"
-        raise Misuse(f"{detail}. For a monthly schedule, use `repeat`", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"{detail}. For a monthly schedule, use `repeat`")
     text = text.strip().lower()
     if not text or _PART.sub("", text):
         return None

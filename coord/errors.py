@@ -131,7 +131,7 @@ ERROR_TEXT: dict[ErrorCode, str] = {
 
 
 class CoordError(Exception):
-    """Base class of coord's errors; `code` is set if the error came from a server."""
+    """Base class of coord's errors; `code` is always set if the error came from a server."""
 
     def __init__(self, message: str = "", code: ErrorCode | None = None) -> None:
         super().__init__(message or (type(self).__doc__ or "").split(".")[0])
@@ -165,6 +165,11 @@ class MaybeDone(CoordError):
 
 class Misuse(CoordError):
     """The request is invalid and can never succeed."""
+
+    def __init__(
+        self, message: str = "", code: ErrorCode | None = ErrorCode.INVALID_OPTION
+    ) -> None:
+        super().__init__(message, code)
 
 
 class ProtocolError(CoordError):

@@ -137,7 +137,7 @@ class Balancer:
             if inspect.iscoroutine(result):
                 result.close()
                 detail = "the request is asynchronous; use `await balancer.call_async(...)`"
-                raise Misuse(detail, ErrorCode.INVALID_OPTION)
+                raise Misuse(detail)
             return result
 
     async def call_async(

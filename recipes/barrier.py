@@ -17,7 +17,7 @@ from attrs import frozen
 from coord.aliases import Duration, refuses_bare_ms, to_ms
 from coord.client import ops
 from coord.client.ops import Text
-from coord.errors import ErrorCode, MaybeDone, Misuse
+from coord.errors import MaybeDone, Misuse
 from coord.protocol.model import Event, KeyValue
 from coord.recipes.errors import BarrierFull, session_ends
 from coord.recipes.mirror import Mirror
@@ -76,10 +76,7 @@ class DoubleBarrier:
 
     def __init__(self, client: KeyStore, name: Text, participants: int) -> None:
         if not 1 <= participants <= PARTICIPANTS_MAX:
-            raise Misuse(
-                f"participants must be from 1 to {PARTICIPANTS_MAX}, got {participants}",
-                ErrorCode.INVALID_OPTION,
-            )
+            raise Misuse(f"participants must be from 1 to {PARTICIPANTS_MAX}, got {participants}")
         self._client = client
         self._participants = participants
         self._folder = line_of(name)

@@ -21,7 +21,7 @@ from typing import Any, BinaryIO
 
 from attrs import frozen
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.process.file_sync import sync_file
 from coord.protocol.limits import MIB
 from coord.recipes.errors import StorageMisconfigured, StorageUnavailable, Undecodable
@@ -171,7 +171,7 @@ class BlobStore:
         """
         unwanted = list(names)
         if path := next(filter(_is_path, unwanted), None):
-            raise Misuse(f"{path!r:.200} is not the name of a blob", ErrorCode.INVALID_OPTION)
+            raise Misuse(f"{path!r:.200} is not the name of a blob")
         with self._translate_errors():
             self._objects.delete(unwanted)
 

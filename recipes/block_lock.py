@@ -17,7 +17,7 @@ from coord.client.client import Client
 from coord.client.ops import Text
 from coord.client.retrying import until_answered
 from coord.client.session import Session
-from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, Unavailable
+from coord.errors import CoordError, MaybeDone, Misuse, Unavailable
 from coord.process import forks as process
 from coord.protocol.requests import Compare
 from coord.recipes.errors import NotHolder, SessionLost, session_lost
@@ -108,10 +108,7 @@ class _BlockLock:
         owner = _caller()
         blocks = self._open[::-1]
         if not blocks:
-            raise Misuse(
-                "this lock was not entered; use it in a `with` or `async with` block",
-                ErrorCode.INVALID_OPTION,
-            )
+            raise Misuse("this lock was not entered; use it in a `with` or `async with` block")
         block = next(
             (entered_block for entered_block in blocks if entered_block.owner == owner), blocks[-1]
         )

@@ -23,7 +23,7 @@ from typing import Any, TypeVar
 from coord.client.blocking import Client, Session
 from coord.client.concurrency.callbacks import check_callback, is_async
 from coord.client.concurrency.portal import Portal
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.recipes import stm
 from coord.recipes.parts.threads import calling_thread
 from coord.recipes.view import View
@@ -230,7 +230,7 @@ def _behind(given: Any) -> Any:
             return given._client
         case Session() if given._portal.is_inherited:
             detail = "this session belongs to the parent process; create a new one"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
         case Session():
             return given._session
         case BlockingProxy():

@@ -30,7 +30,7 @@ from coord.client import ops
 from coord.client.concurrency.callbacks import check_callback
 from coord.client.ops import Text
 from coord.client.retrying import until_answered
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.recipes.blobs import BlobStore
 from coord.recipes.builds.builder import Builder, Candidacy, Result
 from coord.recipes.builds.builder import Compute as Compute
@@ -64,7 +64,7 @@ class Build:
     def __init__(self, client: KeyStore, prefix: Text, *, blobs: BlobStore | None = None) -> None:
         if isinstance(cast("object", blobs), str | PathLike):
             detail = f"blobs {blobs!r:.200}: wrap the path or URL in BlobStore(...)"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
         self._client = client
         prefix = ops.key_bytes(prefix)
         self.key: bytes = prefix + b"result"
@@ -249,8 +249,5 @@ class Build:
 def _target(into: str | PathLike[str] | None, load: Callable[[Path], Any] | None) -> Path | None:
     check_callback("load", load)
     if into is None and load is not None:
-        raise Misuse(
-            "`load` requires `into`, the path at which the result is stored",
-            ErrorCode.INVALID_OPTION,
-        )
+        raise Misuse("`load` requires `into`, the path at which the result is stored")
     return None if into is None else checked_target(into)

@@ -17,7 +17,7 @@ from attrs import frozen
 
 from coord.client import ops
 from coord.client.capabilities import implements
-from coord.errors import ErrorCode, MaybeDone, Misuse
+from coord.errors import MaybeDone, Misuse
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Claim, Compare, DeleteRange, GiveBack, SortOrder, Txn, TxnOp
 from coord.recipes.errors import NotHolder, StaleClaim, session_lost
@@ -64,10 +64,7 @@ class Consumer:
     ) -> None:
         refuse_namesakes(gate, "coord.recipes")
         if not name or "/" in name:
-            raise Misuse(
-                f"consumer name {name!r} must not be empty or contain a slash",
-                ErrorCode.INVALID_OPTION,
-            )
+            raise Misuse(f"consumer name {name!r} must not be empty or contain a slash")
         ops.key_bytes(queue.held + name.encode() + b"/" + bytes(_ID_BYTES))
         self._queue = queue
         self._client: KeyStore = queue.client
@@ -239,7 +236,7 @@ class Consumer:
         self._check_own(item)
         steps = tuple(steps)
         if not any(_ends(step, item.key) for step in steps):
-            raise Misuse("one of the steps must delete the item's key or give it back")
+            raise Misuse("one of the steps must delete the item's key or give it back", code=None)
         writing = partial(self._client.txn, compare=[item.guard()], success=steps)
         while True:
             try:
@@ -353,7 +350,7 @@ def _json(result: object) -> msgspec.Raw:
     try:
         return msgspec.Raw(msgspec.json.encode(result))
     except (TypeError, ValueError, OverflowError, RecursionError) as error:
-        raise Misuse(f"the result cannot be serialized as JSON: {error}") from error
+        raise Misuse(f"the result cannot be serialized as JSON: {error}", code=None) from error
 
 
 class _Shape:

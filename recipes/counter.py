@@ -21,7 +21,7 @@ from attrs import frozen
 from coord.client import ops
 from coord.client.concurrency.callbacks import check_callback
 from coord.client.ops import Text
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.process import forks as process
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply, Txn, TxnReply
@@ -165,7 +165,7 @@ class Counter:
             Misuse: `by` is not a whole number.
         """
         if type(by) is not int:
-            raise Misuse(f"{by!r} is not a whole number", ErrorCode.INVALID_OPTION)
+            raise Misuse(f"{by!r} is not a whole number")
         loop = asyncio.get_running_loop()
         trip_s = 0.0
         async with self._turns.here:

@@ -77,8 +77,7 @@ class DelayQueue(Queue):
         if min(delay_ms, at_unix_ms) < 0 or (first + (delay_ms > 0) + (at_unix_ms > 0)) > 1:
             raise Misuse(
                 f"pass at most one of first, delay ({delay}) and at_unix_ms "
-                f"({at_unix_ms}); times must not be negative",
-                ErrorCode.INVALID_OPTION,
+                f"({at_unix_ms}); times must not be negative"
             )
         now = self.timer.now_unix_ms()
         due = min(at_unix_ms or now + delay_ms, _TIME_MAX)

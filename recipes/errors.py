@@ -30,6 +30,9 @@ class StillHeld(Unavailable):
 class NeverOpens(Misuse):
     """A gate with this condition could never open; nothing was changed."""
 
+    def __init__(self, message: str = "", code: ErrorCode | None = None) -> None:
+        super().__init__(message, code)
+
 
 class GateDiffers(Refused):
     """A gate of this name was declared with another condition; nothing was changed."""

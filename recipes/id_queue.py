@@ -130,8 +130,7 @@ class IdQueue(Queue):
     def _index(self, name: str) -> bytes:
         if not name or "/" in name or len(name.encode()) > NAME_BYTES_MAX:
             raise Misuse(
-                f"item name {name[:80]!r} must have 1 to {NAME_BYTES_MAX} bytes and no slash",
-                ErrorCode.INVALID_OPTION,
+                f"item name {name[:80]!r} must have 1 to {NAME_BYTES_MAX} bytes and no slash"
             )
         return self.prefix + b"name/" + name.encode() + b"/"
 

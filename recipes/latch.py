@@ -18,7 +18,7 @@ from coord.client import ops
 from coord.client.concurrency.callbacks import check_callback
 from coord.client.concurrency.tasks import first_of
 from coord.client.ops import Text
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.process import forks as process
 from coord.recipes.election import Election, Leadership
 from coord.recipes.errors import SessionLost
@@ -105,9 +105,7 @@ class Latch(View):
 
     async def __aenter__(self) -> Self:
         if self._task is not None:
-            raise Misuse(
-                "the latch is open already; enter it only once at a time", ErrorCode.INVALID_OPTION
-            )
+            raise Misuse("the latch is open already; enter it only once at a time")
         self._fatal = None
         self._mirror._assume({})
         self._start(None)
@@ -173,7 +171,7 @@ class Latch(View):
             self._leadership = None
             if self._stops_on_error:
                 self._fatal = error
-                raise Misuse(f"a callback has failed: {error!r}") from error
+                raise Misuse(f"a callback has failed: {error!r}", code=None) from error
             log.exception(
                 "a callback of %s has failed; the latch rejoins the election", self._label
             )

@@ -17,7 +17,7 @@ from typing import Self
 from coord.aliases import Duration, refuses_bare_ms, to_ms
 from coord.client import ops
 from coord.client.ops import Text
-from coord.errors import ErrorCode, Misuse, NotDone
+from coord.errors import Misuse, NotDone
 from coord.protocol.requests import Compare
 from coord.recipes.lock import Lock
 from coord.recipes.parts.hold import Hold
@@ -96,10 +96,10 @@ class MultiLock:
         threads_share: bool = False,
     ) -> None:
         if isinstance(names, str | bytes):
-            raise Misuse(f"names must be a list, not {names!r:.100}", ErrorCode.INVALID_OPTION)
+            raise Misuse(f"names must be a list, not {names!r:.100}")
         ordered = sorted({ops.key_bytes(name) for name in names})
         if not ordered:
-            raise Misuse("no names given; pass at least one lock name", ErrorCode.INVALID_OPTION)
+            raise Misuse("no names given; pass at least one lock name")
         self._locks = [Lock(client, name, value, threads_share=threads_share) for name in ordered]
 
     @refuses_bare_ms("timeout")

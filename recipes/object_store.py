@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, suppress
 from typing import Any, BinaryIO
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 
 _DELETES_MAX = 1_000  # in one request to S3
 _PASSWORD = re.compile(r"://[^/:]*:(.+)@")
@@ -42,7 +42,7 @@ class ObjectStore:
                 f"{url}: {error}; URLs need fsspec, and s3:// needs the extra `s3`: pip install "
                 "s3fs"
             )
-            raise Misuse(hide_credentials(detail, url), ErrorCode.INVALID_OPTION) from None
+            raise Misuse(hide_credentials(detail, url)) from None
 
     def _open_file_system(self) -> None:
         import fsspec.core

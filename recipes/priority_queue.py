@@ -7,7 +7,7 @@ Cost: as for the queue. An ID has one more digit in front: 9 minus the priority.
 
 from coord.client import ops
 from coord.client.ops import Text
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.protocol.requests import Put
 from coord.recipes.queue import FIRST, Queue
 
@@ -27,7 +27,7 @@ class PriorityQueue(Queue):
         """
         if type(priority) is not int or not 0 <= priority <= PRIORITY_MAX:
             detail = f"priority {priority!r:.100} must be a whole number from 0 to {PRIORITY_MAX}"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
         rank = f"{PRIORITY_MAX - priority}".encode()
         return ops.put(self.ready + (FIRST if first else b"") + rank, body, sequence=True)
 

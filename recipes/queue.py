@@ -107,14 +107,10 @@ class QueueSettings(_QueueSettingsAliases):
     def __attrs_post_init__(self) -> None:
         if self.done_ttl_ms is not None and self.done_ttl_ms < DONE_TTL_MS_MIN:
             raise Misuse(
-                f"done_ttl_ms must be at least {DONE_TTL_MS_MIN}, or None; got {self.done_ttl_ms}",
-                ErrorCode.INVALID_OPTION,
+                f"done_ttl_ms must be at least {DONE_TTL_MS_MIN}, or None; got {self.done_ttl_ms}"
             )
         if not 1 <= self.attempts_max <= ATTEMPTS_MAX:
-            raise Misuse(
-                f"max_attempts must be from 1 to {ATTEMPTS_MAX}, got {self.attempts_max}",
-                ErrorCode.INVALID_OPTION,
-            )
+            raise Misuse(f"max_attempts must be from 1 to {ATTEMPTS_MAX}, got {self.attempts_max}")
 
 
 @frozen
@@ -194,7 +190,7 @@ class Queue:
     async def put_all(self, bodies: Iterable[Text]) -> list[str]:
         """Append up to 1024 items atomically, in one revision. Return their IDs."""
         if isinstance(bodies, str | bytes):
-            raise Misuse(f"bodies must be a list, not {bodies!r:.100}", ErrorCode.INVALID_OPTION)
+            raise Misuse(f"bodies must be a list, not {bodies!r:.100}")
         reply = await self.client.txn(success=[self.putting(body) for body in bodies])
         puts = [answer for answer in reply.replies if isinstance(answer, PutReply)]
         return [put.key.removeprefix(self.ready).decode() for put in puts]

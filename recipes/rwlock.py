@@ -13,7 +13,7 @@ from collections.abc import Callable
 from coord.aliases import Duration, refuses_bare_ms, to_ms
 from coord.client import ops
 from coord.client.ops import Text
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply
 from coord.recipes.parts.hold import Hold, Holds
@@ -157,6 +157,5 @@ class RWLock:
         if reading.kvs:
             raise Misuse(
                 "this session already holds the read lock, so it would wait for itself; release "
-                "it first",
-                ErrorCode.INVALID_OPTION,
+                "it first"
             )

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from coord.aliases import Duration, refuses_bare_ms, to_ms
 from coord.client import ops
 from coord.client.ops import Text
-from coord.errors import ErrorCode, MaybeDone, Misuse
+from coord.errors import MaybeDone, Misuse
 from coord.protocol.model import Event, EventKind, KeyValue
 from coord.protocol.requests import RangeReply, Reply, SortOrder, SortTarget, TxnOp
 from coord.recipes.errors import LimitMismatch, SessionLost, session_lost
@@ -46,9 +46,7 @@ class Semaphore:
 
     def __init__(self, client: KeyStore, name: Text, limit: int) -> None:
         if not 1 <= limit <= LIMIT_MAX:
-            raise Misuse(
-                f"limit must be from 1 to {LIMIT_MAX}, got {limit}", ErrorCode.INVALID_OPTION
-            )
+            raise Misuse(f"limit must be from 1 to {LIMIT_MAX}, got {limit}")
         self._client = client
         self.limit = limit
         folder = line_of(name)

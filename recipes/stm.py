@@ -140,8 +140,7 @@ class Transaction:
     def _check_open(self) -> None:
         if self._over:
             raise Misuse(
-                "this transaction has ended; use it only inside the function that received it",
-                ErrorCode.INVALID_OPTION,
+                "this transaction has ended; use it only inside the function that received it"
             )
 
 
@@ -170,7 +169,7 @@ async def transact(
     """
     tries_max = TRIES_MAX if max_attempts is None else max_attempts
     if tries_max < 1:
-        raise Misuse(f"max_attempts {tries_max} must be at least 1", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"max_attempts {tries_max} must be at least 1")
     known: dict[bytes, _Read] = {}
     revision = 0
     for _ in range(tries_max):

@@ -112,8 +112,7 @@ class View:
             if self._task is None or self._task_pid != process.pid:
                 raise Misuse(
                     f"{self._label} is not open in this process; use it inside its `with` or "
-                    "`async with` block",
-                    ErrorCode.INVALID_OPTION,
+                    "`async with` block"
                 )
             if self._task.done():
                 self._task.result()
@@ -300,7 +299,7 @@ class View:
         if self._pid in (process.pid, 0):
             return
         if (portal := self._find_portal()) is None:
-            self._pid, self._end = process.pid, Misuse(_FORKED, ErrorCode.INVALID_OPTION)
+            self._pid, self._end = process.pid, Misuse(_FORKED)
             log.warning("%s may be out of date: %s", self._label, _FORKED)
         elif portal.is_running_here:  # in a callback, which cannot wait
             self._begin_use()

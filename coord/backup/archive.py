@@ -67,14 +67,14 @@ class Archive:
         try:
             self._cipher = None if key is None else Encryption({1: key})
         except Misuse:
-            raise _misuse(
+            raise Misuse(
                 "the key must be 32 bytes in base64; create one with `openssl rand -base64 32`"
             ) from None
 
     def set_up(self) -> None:
         """Create the folder if it is missing, but not its parents, and mark it for writing."""
         if self.folder is not None and os.path.exists(self.folder / IDENTITY_NAME):
-            raise _misuse(f"{self.place} is the data folder of a member; use another disk")
+            raise Misuse(f"{self.place} is the data folder of a member; use another disk")
         if self.folder is not None and not os.path.exists(self.folder):
             try:
                 self.folder.mkdir(mode=0o700, exist_ok=True)
@@ -225,19 +225,19 @@ class Archive:
         is_encrypted = data[9]
         body = data[10:]
         if version != _VERSION:
-            raise _misuse(
+            raise Misuse(
                 f"{where} has format {version}; this version of coord reads only format {_VERSION}"
             )
         if self._cipher is None:
             if is_encrypted:
-                raise _misuse(f"{where} is encrypted; pass its key with --encryption-key-file")
+                raise Misuse(f"{where} is encrypted; pass its key with --encryption-key-file")
             return zlib.decompress(body)
         if not is_encrypted:
-            raise _misuse(f"{where} is not encrypted; omit the key, or use a new folder")
+            raise Misuse(f"{where} is not encrypted; omit the key, or use a new folder")
         try:
             return zlib.decompress(self._cipher.decode(body, str(name).encode()))
         except Undecodable:
-            raise _misuse(
+            raise Misuse(
                 f"{where} was encrypted with another key; pass that key with --encryption-key-file"
             ) from None
 
@@ -263,7 +263,3 @@ def _is_draft(text: str) -> bool:
 
 def _digest(name: ObjectName, data: bytes) -> bytes:
     return hashlib.sha256(str(name).encode() + data).digest()
-
-
-def _misuse(text: str) -> Misuse:
-    return Misuse(text, ErrorCode.INVALID_OPTION)

@@ -13,7 +13,7 @@ from coord.backup.catalog import ObjectName, Span, spans_of, time_text
 from coord.backup.description import Listing
 from coord.backup.entries import Chain
 from coord.backup.scratch import ScratchStore
-from coord.errors import Corruption, ErrorCode, Misuse, NotDone, ProtocolError
+from coord.errors import Corruption, Misuse, NotDone, ProtocolError
 from coord.protocol.codec import decode_batch
 from coord.protocol.frames import Batch
 from coord.protocol.requests import Range, Txn
@@ -84,7 +84,7 @@ def restore(
         text = (
             f"several clusters have written to this backup concurrently; {_CHOOSE}:{_lines(spans)}"
         )
-        raise Misuse(text, ErrorCode.INVALID_OPTION)
+        raise Misuse(text)
     if revision is not None:
         matching_spans = [
             candidate
@@ -174,10 +174,10 @@ def _only(matching_spans: list[Span], spans: list[Span], point: str) -> Span:
         raise NotDone(f"the backup does not contain {point}. It covers:{_lines(spans)}")
     if len({span.end.cluster for span in matching_spans}) > 1:
         text = f"{point} is in several clusters; {_CHOOSE}:{_lines(matching_spans)}"
-        raise Misuse(text, ErrorCode.INVALID_OPTION)
+        raise Misuse(text)
     if len(matching_spans) > 1:
         text = f"{point} is on both sides of a gap; choose another point:{_lines(matching_spans)}"
-        raise Misuse(text, ErrorCode.INVALID_OPTION)
+        raise Misuse(text)
     return matching_spans[0]
 
 

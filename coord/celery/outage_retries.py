@@ -29,7 +29,7 @@ from typing import Any, TypeVar
 
 from coord.client.client import Client
 from coord.client.retrying import RETRY_S, until_answered
-from coord.errors import CoordError, ErrorCode, Misuse
+from coord.errors import CoordError, Misuse
 from coord.protocol.limits import WRITER_TTL_MS
 
 OPTION = "outage_seconds"
@@ -77,10 +77,7 @@ def outage_s(options: Any) -> float:
     except (TypeError, ValueError):
         seconds = math.nan
     if not seconds >= 0:
-        raise Misuse(
-            f"{OPTION} must be a number of seconds, 0 or more; got {value!r:.100}",
-            ErrorCode.INVALID_OPTION,
-        )
+        raise Misuse(f"{OPTION} must be a number of seconds, 0 or more; got {value!r:.100}")
     return seconds
 
 

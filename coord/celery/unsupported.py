@@ -11,7 +11,7 @@ from fnmatch import fnmatchcase
 from functools import cache
 from typing import Any
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 
 EXCHANGE_TYPES = frozenset({"direct", "topic", "fanout"})
 _NO_LIMIT = "queues have no individual size limit"
@@ -93,7 +93,7 @@ def check_options(options: Mapping[str, Any], space: str) -> None:
 
 def _refusal(what: str, advice: str) -> Misuse:
     why = f"coord does not support {what}, so nothing was done; {advice}"
-    return Misuse(why, ErrorCode.INVALID_OPTION)
+    return Misuse(why)
 
 
 @cache

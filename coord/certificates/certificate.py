@@ -10,7 +10,7 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 
 
 class Kind(StrEnum):
@@ -53,7 +53,7 @@ def read_certificate(pem: bytes) -> Certificate:
             ends=certificate.not_valid_after_utc,
         )
     except ValueError:
-        raise Misuse("no certificate in PEM format", ErrorCode.INVALID_OPTION) from None
+        raise Misuse("no certificate in PEM format") from None
 
 
 def fingerprint(pem: bytes) -> str:

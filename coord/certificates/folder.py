@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from coord.certificates.issuer import Pair
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.process.file_sync import sync_file
 
 AUTHORITY = "ca"
@@ -55,7 +55,7 @@ class CertificateFolder:
             path for path in (self.key_file(name), self.certificate_file(name)) if path.exists()
         ]
         if taken and not replace:
-            raise _misuse(f"{taken[0]} already exists; --force replaces it")
+            raise Misuse(f"{taken[0]} already exists; --force replaces it")
         self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
         _write(self.key_file(name), pair.key, 0o600)
         _write(self.certificate_file(name), pair.certificate, 0o644)
@@ -75,9 +75,9 @@ def read_pem(path: Path) -> bytes:
         with path.open("rb") as file:
             data = file.read(_BYTES_MAX + 1)
     except OSError as error:
-        raise _misuse(f"{path}: {error.strerror}") from None
+        raise Misuse(f"{path}: {error.strerror}") from None
     if len(data) > _BYTES_MAX:
-        raise _misuse(f"{path}: too large for a certificate or key")
+        raise Misuse(f"{path}: too large for a certificate or key")
     return data
 
 
@@ -88,7 +88,7 @@ def check_name(name: str) -> None:
         Misuse: it cannot.
     """
     if not name or name.startswith((".", "-")) or "/" in name or not name.isprintable():
-        raise _misuse(
+        raise Misuse(
             f"name {name!r} is used for files, so it must not contain '/' or control "
             "characters, or start with '.' or '-'"
         )
@@ -108,7 +108,3 @@ def _write(path: Path, data: bytes, mode: int) -> None:
     except BaseException:
         fresh.unlink(missing_ok=True)
         raise
-
-
-def _misuse(message: str) -> Misuse:
-    return Misuse(message, ErrorCode.INVALID_OPTION)

@@ -5,7 +5,7 @@ import re
 
 from cryptography import x509
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 
 _SCHEME = re.compile(r"[a-z]+://", re.IGNORECASE)
 _PORT = re.compile(r":\d+/?$")
@@ -31,10 +31,7 @@ def plain_host(typed: str) -> str:
     else:
         if not address.is_unspecified:
             return str(address)
-    raise Misuse(
-        f"host {typed!r} is not a name or IP address that other machines can connect to",
-        ErrorCode.INVALID_OPTION,
-    )
+    raise Misuse(f"host {typed!r} is not a name or IP address that other machines can connect to")
 
 
 def as_san(host: str) -> x509.GeneralName:

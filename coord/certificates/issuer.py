@@ -20,7 +20,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from coord.certificates.certificate import Kind, read_certificate
 from coord.certificates.hosts import as_san
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.transport.tls_identity import SERVER_TITLE
 
 BACKDATED = timedelta(hours=1)
@@ -213,7 +213,7 @@ def _load(authority: Pair) -> tuple[x509.Certificate, EllipticCurvePrivateKey]:
     """
     certificate = x509.load_pem_x509_certificate(authority.certificate)
     if read_certificate(authority.certificate).kind is not Kind.AUTHORITY:
-        raise _misuse("the signing certificate is not a CA certificate")
+        raise Misuse("the signing certificate is not a CA certificate")
     return certificate, _load_key(authority)
 
 
@@ -222,12 +222,12 @@ def _load_key(pair: Pair) -> EllipticCurvePrivateKey:
         key = serialization.load_pem_private_key(pair.key, password=None)
     except (ValueError, TypeError):
         # Without the library's message, which might contain the key.
-        raise _misuse("the private key cannot be read, or has a password") from None
+        raise Misuse("the private key cannot be read, or has a password") from None
     certificate = x509.load_pem_x509_certificate(pair.certificate)
     if not isinstance(key, EllipticCurvePrivateKey):
-        raise _misuse("the private key must be an elliptic curve key, as created by `coord cert`")
+        raise Misuse("the private key must be an elliptic curve key, as created by `coord cert`")
     if key.public_key() != certificate.public_key():
-        raise _misuse("the private key does not match the certificate")
+        raise Misuse("the private key does not match the certificate")
     return key
 
 
@@ -235,7 +235,7 @@ def _cap_at_authority_end(authority: Pair, now: datetime, ends: datetime) -> dat
     """Return `ends`, or the authority's end where that is sooner."""
     certificate = read_certificate(authority.certificate)
     if certificate.ends <= now:
-        raise _misuse(
+        raise Misuse(
             f"{certificate.name} expired at {certificate.ends.isoformat()}: renew it first"
         )
     return min(ends, certificate.ends)
@@ -249,7 +249,7 @@ def _name(*parts: tuple[x509.ObjectIdentifier, str]) -> x509.Name:
     """
     for _, text in parts:
         if not 0 < len(text) <= NAME_CHARACTERS_MAX:
-            raise _misuse(
+            raise Misuse(
                 f"name {text!r}: a certificate name must have 1 to {NAME_CHARACTERS_MAX} characters"
             )
     own = x509.NameAttribute(NameOID.ORGANIZATION_NAME, _ORGANIZATION)
@@ -268,7 +268,3 @@ def _key_usage(*, signs_certificates: bool) -> x509.KeyUsage:
         encipher_only=False,
         decipher_only=False,
     )
-
-
-def _misuse(message: str) -> Misuse:
-    return Misuse(message, ErrorCode.INVALID_OPTION)

@@ -18,7 +18,7 @@ def serving_context(tls: PortTls, on_fault: Callable[[str], None]) -> ssl.SSLCon
         Misuse: options are missing, or the files cannot be used.
     """
     if faults := list(tls.faults("--", {})):
-        raise Misuse("; ".join(faults))
+        raise Misuse("; ".join(faults), code=None)
     # Imported here, because servers without TLS do not need the library.
     from coord.transport.tls_context import TlsContext
 

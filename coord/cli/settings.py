@@ -17,7 +17,7 @@ import click
 from coord.cli.option_help import CommonFirstCommand
 from coord.cli.settings_file import option_name, read_settings
 from coord.client.config.settings import ENDPOINTS_VARIABLE, names_cluster
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 
 _SOURCES = f"{__name__}.sources"
 _SERVICE_LINK = re.compile(r"_SERVICE_(HOST|PORT\w*)=|_PORT_\d+_(TCP|UDP|SCTP)\w*=|_PORT=\w+://")
@@ -193,8 +193,7 @@ class ConfigurableCommand(CommonFirstCommand):
         ]:
             raise Misuse(
                 f"{file}: unknown option for {self.table}: {', '.join(unknown)}; valid "
-                f"options are {', '.join(sorted(known))}",
-                ErrorCode.INVALID_OPTION,
+                f"options are {', '.join(sorted(known))}"
             )
         for name, value in file_settings.items():
             yield Setting(known[name], value, f"{name!r} in {file}")
@@ -212,8 +211,7 @@ class ConfigurableCommand(CommonFirstCommand):
         if unknown:
             raise Misuse(
                 f"unknown option for {self.table}: {', '.join(unknown)}; correct or unset the "
-                "environment variable",
-                ErrorCode.INVALID_OPTION,
+                "environment variable"
             )
 
 

@@ -7,7 +7,7 @@ import tomllib
 from collections.abc import Mapping
 from typing import Any
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.process.text_files import read_text_file
 
 TABLES = ("serve", "up", "worker")
@@ -31,7 +31,7 @@ def read_settings(path: str, table: str) -> dict[str, Any]:
     unknown = sorted(tables.keys() - TABLES)
     if unknown:
         allowed = ", ".join(f"[{name}]" for name in TABLES)
-        raise _misuse(f"{path}: unknown table [{unknown[0]}]; valid tables are {allowed}")
+        raise Misuse(f"{path}: unknown table [{unknown[0]}]; valid tables are {allowed}")
     return values | _by_name(tables.get(table, {}), f"{path} [{table}]")
 
 
@@ -45,7 +45,7 @@ def _by_name(table: Mapping[str, Any], place: str) -> dict[str, Any]:
     for typed, value in table.items():
         name = option_name(typed)
         if name in named:
-            raise _misuse(f"{place}: {name!r} is given twice, once as {typed!r}")
+            raise Misuse(f"{place}: {name!r} is given twice, once as {typed!r}")
         named[name] = value
     return named
 
@@ -55,13 +55,9 @@ def _parse(path: str) -> dict[str, Any]:
     try:
         return tomllib.loads(text)
     except RecursionError:
-        raise _misuse(f"{path}: lists or tables are nested too deeply") from None
+        raise Misuse(f"{path}: lists or tables are nested too deeply") from None
     except tomllib.TOMLDecodeError as error:
-        raise _misuse(f'{path}: {error}; the file must be TOML, as in: name = "n1"') from None
+        raise Misuse(f'{path}: {error}; the file must be TOML, as in: name = "n1"') from None
     except ValueError:
         # Python limits the number of digits it converts.
-        raise _misuse(f"{path}: a number has too many digits") from None
-
-
-def _misuse(message: str) -> Misuse:
-    return Misuse(message, ErrorCode.INVALID_OPTION)
+        raise Misuse(f"{path}: a number has too many digits") from None

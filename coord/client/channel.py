@@ -2,7 +2,7 @@
 
 from typing import Protocol
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.protocol import limits
 from coord.transport.base import ClientChannel, TransportError
 from coord.transport.choice import open_dialer
@@ -68,7 +68,7 @@ def new_dialer(tls: TlsFiles | None = None) -> LoopDialer:
     try:
         return open_dialer(_link_settings(tls))
     except TransportError as error:
-        raise Misuse(str(error), ErrorCode.INVALID_OPTION) from error
+        raise Misuse(str(error)) from error
 
 
 def allow_many_connections() -> None:

@@ -154,13 +154,12 @@ class Driver:
             self._check_process()
             raise Misuse(
                 "a client belongs to the event loop on which it was first used; create "
-                "one for each asyncio.run",
-                ErrorCode.INVALID_OPTION,
+                "one for each asyncio.run"
             )
 
     def _check_process(self) -> None:
         if self._is_forked():
-            raise Misuse(FORKED, ErrorCode.INVALID_OPTION)
+            raise Misuse(FORKED)
 
     def _is_forked(self) -> bool:
         """Whether this process is a fork of the one that connected; then all requests end.
@@ -172,7 +171,7 @@ class Driver:
             return False
         if self.is_running:
             self.phase = Phase.FORKED
-            self._core.watches.close(Misuse(FORKED, ErrorCode.INVALID_OPTION))
+            self._core.watches.close(Misuse(FORKED))
             self._core.close()
         return True
 
@@ -434,7 +433,7 @@ class Driver:
         except TransportError as error:
             # Addresses reported by other members may not be valid on this machine.
             if address in self._settings.endpoints:
-                raise Misuse(str(error), ErrorCode.INVALID_OPTION) from error
+                raise Misuse(str(error)) from error
 
     def close_channel(self, address: str) -> None:
         """Drop a connection."""

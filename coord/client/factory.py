@@ -19,7 +19,7 @@ from coord.client.config.settings import (
     check_timeout,
     endpoints_to_connect,
 )
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 
 
 def connect(
@@ -63,9 +63,7 @@ def connect(
         raise TypeError(f"connect() got an unexpected keyword argument {min(unknown)!r}")
     if read_from not in get_args(ReadFrom):
         allowed = " or ".join(get_args(ReadFrom))
-        raise Misuse(
-            f"invalid read_from {read_from!r}; allowed: {allowed}", ErrorCode.INVALID_OPTION
-        )
+        raise Misuse(f"invalid read_from {read_from!r}; allowed: {allowed}")
     check_timeout(timeout_ms)
     check_blocked(blocked_ms_max)
     endpoints, access = unpack_connection(endpoints, access, os.environ)

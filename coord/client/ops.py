@@ -82,10 +82,10 @@ def text_bytes(text: Text) -> bytes:
             return text.encode()
         except UnicodeEncodeError:
             detail = f"{text!r:.200} cannot be encoded as UTF-8; pass bytes instead"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION) from None
+            raise Misuse(detail) from None
     if isinstance(text, (bytes, bytearray, memoryview)):
         return bytes(text)
-    raise Misuse(f"expected str or bytes, got {type(text).__name__}", ErrorCode.INVALID_OPTION)
+    raise Misuse(f"expected str or bytes, got {type(text).__name__}")
 
 
 def prefix_end(prefix: bytes) -> bytes:
@@ -451,7 +451,4 @@ def natural(**numbers: object) -> None:
 
 
 def _wrong_kind(place: str, argument: object) -> Misuse:
-    return Misuse(
-        f"{type(argument).__name__} is not a {place} of a transaction; use coord.ops",
-        ErrorCode.INVALID_OPTION,
-    )
+    return Misuse(f"{type(argument).__name__} is not a {place} of a transaction; use coord.ops")

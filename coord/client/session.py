@@ -108,7 +108,7 @@ class Session:
         patient: bool = False,
     ) -> None:
         if resume and lease <= 0:
-            raise Misuse("to resume a session, give its lease", ErrorCode.INVALID_OPTION)
+            raise Misuse("to resume a session, give its lease")
         check_callback("on_lost", on_lost)
         self._client = client
         self._on_lost = on_lost

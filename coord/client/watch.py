@@ -147,7 +147,7 @@ class Watch:
         if self._feed.ended:
             return
         if self._feed.request_progress is None:
-            raise Misuse("await the watch before asking for progress", ErrorCode.INVALID_OPTION)
+            raise Misuse("await the watch before asking for progress")
         self._feed.request_progress(revision)
 
     async def cancel(self) -> None:

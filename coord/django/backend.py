@@ -390,7 +390,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         try:
             for address in self.app.endpoints:
                 if fault := address_fault("endpoint", address, reachable=True):
-                    raise Misuse(fault)
+                    raise Misuse(fault, code=None)
             if self.outbox_databases:
                 self._check_own_space()
             check_schedules(self.options)
@@ -501,7 +501,8 @@ def _check_queue(name: str) -> None:
     if len(check_name("queue", name)) > QUEUE_CHARS_MAX:
         raise Misuse(
             f"queue {name!r} must have at most {QUEUE_CHARS_MAX} characters to fit in "
-            "Django's task IDs"
+            "Django's task IDs",
+            code=None,
         )
 
 

@@ -11,7 +11,7 @@ from django.db import connections, transaction
 from coord.aliases import Duration, to_seconds
 from coord.django.commits import enqueue_at_commit, is_forbidden, open_transaction
 from coord.django.shortcut import take_shortcut
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.app.app import App
 from coord.workers.app.job_lookup import resolve_id
 from coord.workers.functions.call import Call
@@ -115,8 +115,7 @@ class DeferredHandle(AsyncJobHandle[R]):
             if self._is_uncommitted:
                 raise Misuse(
                     f"job {self.id} is enqueued only when its transaction commits; use its handle "
-                    "after the `atomic` block, or in transaction.on_commit",
-                    ErrorCode.INVALID_OPTION,
+                    "after the `atomic` block, or in transaction.on_commit"
                 )
             self.id = await resolve_id(self._app, self.id, needs_job=True)
         return await super()._get_store()

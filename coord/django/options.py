@@ -12,7 +12,7 @@ from django.utils import timezone
 from coord.aliases import Duration, aliased
 from coord.django.framework import MAIN, Framework, is_task
 from coord.django.signatures import arguments_for_keys, positional_names
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.functions.hints import signature_of
 from coord.workers.functions.task_arguments import PACKED, AllArguments
 from coord.workers.jobs.calls.option_types import OptionChanges
@@ -110,7 +110,7 @@ def job_options(
 
     def note(function: F) -> F:
         if is_task(function):
-            raise Misuse("write @job_options below @task")
+            raise Misuse("write @job_options below @task", code=None)
         noted = vars(function)
         noted["job_options"] = noted.get("job_options", {}) | resolve_options(options)
         noted.update({option: value for option, value in own.items() if value is not None})
@@ -124,7 +124,7 @@ def refuse_task_fields(options: Iterable[str]) -> None:
     for name in options:
         if field := {"queue": "queue_name", "priority": "priority"}.get(name):
             detail = f"a task cannot have the job option {name}; use @task({field}=...)"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
 
 
 def options_of(task: Any, defaults: JobOptions) -> JobOptions:

@@ -110,7 +110,7 @@ class TaskApp(App):
         if known is not None and known.module_path == task.module_path:
             del self._jobs[name]
         elif name in self._jobs:
-            raise Misuse(f"its name {name!r} is already that of {self._origins[name]}")
+            raise Misuse(f"its name {name!r} is already that of {self._origins[name]}", code=None)
         vars(run)["declared_task"] = task, options
         self.job(name=name, **own)(run)
         self._tasks[name] = task

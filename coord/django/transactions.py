@@ -12,7 +12,7 @@ from coord.django.backend import Backend, coord_backends
 from coord.django.deferred_jobs import has_order
 from coord.django.rollbacks import unless_undone
 from coord.django.shortcut import take_shortcut
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.app.app import App
 from coord.workers.functions.call import Call
 from coord.workers.functions.function import JobType
@@ -102,7 +102,7 @@ def _check_task(task: object, method: str) -> None:
     if not isinstance(task, JobType) and not hasattr(task, "get_backend"):
         name = task.name if isinstance(task, Call) else "function"
         detail = f"{method} takes a task or a job function, not a {type(task).__name__}"
-        raise Misuse(f"{detail}; write {method}({name}, *arguments)", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"{detail}; write {method}({name}, *arguments)")
 
 
 def create_outbox(table: str = TABLE) -> Any:

@@ -240,7 +240,7 @@ class _Process:
                 self._end_failed(node, self._failure)
         self._report("stopped", {"applied_index": node.applied_index})
         if reason := node.departure or self._refusal:
-            raise Misuse(reason, ErrorCode.INVALID_OPTION)
+            raise Misuse(reason)
         return 0
 
     # --- starting ---------------------------------------------------------------------------
@@ -266,7 +266,7 @@ class _Process:
         bootstrap = Bootstrap(newcomer, origin, transport.peers, clock, self._draw, self._report)
         while bootstrap.origin is None and not self._stop.asked:
             if bootstrap.refusal:
-                raise Misuse(bootstrap.refusal, ErrorCode.INVALID_OPTION)
+                raise Misuse(bootstrap.refusal)
             transport.poller.wait(bootstrap.next_wake_ms() - clock.now_ms())
             bootstrap.turn()
             self._turn_away()
@@ -448,8 +448,7 @@ def _take_folder(config: NodeConfig, disk: RealDisk) -> Folder:
         if not folder.belongs and not config.initial_cluster and not config.join:
             raise Misuse(
                 f"the data folder of {config.name} is new: use --initial-cluster to "
-                "create a cluster, or --join to join a running one",
-                ErrorCode.INVALID_OPTION,
+                "create a cluster, or --join to join a running one"
             )
     except BaseException:
         disk.close()

@@ -8,7 +8,7 @@ import codecs
 import os
 import sys
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.transport.secret_paths import HIDDEN_PATH, is_evidently_path
 
 STDIN = "standard input"
@@ -45,9 +45,9 @@ def read_text_file(path: str, bytes_max: int, *, is_secret: bool = False) -> str
     except (OSError, ValueError) as error:
         reason = error.strerror if isinstance(error, OSError) else error
         shown = HIDDEN_PATH if is_secret and not is_evidently_path(str(path)) else path
-        raise _misuse(f"{shown}: {reason}") from None
+        raise Misuse(f"{shown}: {reason}") from None
     if len(data) > bytes_max:
-        raise _misuse(f"{path}: more than {bytes_max} bytes")
+        raise Misuse(f"{path}: more than {bytes_max} bytes")
     return decode_text(data, path, is_secret=is_secret)
 
 
@@ -92,7 +92,7 @@ def decode_text(data: bytes, source: str, *, is_secret: bool = False) -> str:
         preceding = before.rpartition("\n")[2][-20:]
         place = "" if is_secret else f" (byte 0x{whole[error.start]:02x} after {preceding!r})"
         name = encoding.upper().removesuffix("-SIG")
-        raise _misuse(
+        raise Misuse(
             f"{source}, line {line}: not in {name}{place}; save the file as UTF-8"
         ) from None
 
@@ -108,7 +108,3 @@ def marked_encoding(data: bytes) -> str | None:
 def with_plain_ends(text: str) -> str:
     r"""Return the text with all line endings converted to \n."""
     return text.replace("\r\n", "\n").replace("\r", "\n")
-
-
-def _misuse(message: str) -> Misuse:
-    return Misuse(message, ErrorCode.INVALID_OPTION)

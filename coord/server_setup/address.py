@@ -9,7 +9,7 @@ from coord.certificates.certificate import is_signed_by, read_certificate
 from coord.certificates.folder import AUTHORITY, CertificateFolder
 from coord.certificates.hosts import plain_host
 from coord.certificates.issuer import renew
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.server_setup.layout import Machine
 from coord.server_setup.plan import CERTIFICATE_DAYS, Entry, bracketed, listen_host_of
 
@@ -43,7 +43,7 @@ def wider_certificates(machine: Machine, hosts: Iterable[str]) -> list[Entry]:
                 f"{file} has another issuer, and is not valid for {', '.join(lacking)}; get a "
                 "certificate that includes these hosts from that issuer"
             )
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
     return entries
 
 

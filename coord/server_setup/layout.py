@@ -6,7 +6,7 @@ from pathlib import Path
 import attrs
 
 from coord.client.config.credentials import read_password
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 
 MEMBER_ACCOUNT = "coord"
 WORKER_ACCOUNT = "coord-worker"
@@ -125,7 +125,7 @@ class Machine:
         names = [file.stem for file in files if not file.name.startswith("worker-")]
         if len(names) > 1:
             detail = f"{self.etc} has the settings of several members: {', '.join(names)}"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
         return names[0] if names else None
 
     def passwords(self) -> dict[str, str]:

@@ -14,7 +14,7 @@ import attrs
 
 from coord.certificates.issuer import Pair, issue_member, issue_server
 from coord.client.config.url import file_text
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.server_setup.layout import (
     ALERTS,
     CONSOLE_ACCOUNT,
@@ -141,7 +141,7 @@ def plan(machine: Machine, server: Server) -> list[Entry]:
         Misuse: a name or path is invalid in a unit, or the authority cannot sign.
     """
     if not re.fullmatch(r"(?!worker-)\w[\w.-]*", server.name, re.ASCII):
-        raise _misuse(
+        raise Misuse(
             f"name {server.name!r}: it is used in file names, so it allows only letters, digits "
             "and . _ -, and must not begin with worker-"
         )
@@ -315,7 +315,7 @@ def _program(machine: Machine) -> str:
     python = Path(sys.executable)
     for path in (python, python.resolve(), Path(__file__)):
         if machine.is_real and path.parts[1] in ("home", "root"):
-            raise _misuse(
+            raise Misuse(
                 f"services cannot run {path}, which is in a home folder; install coord with the "
                 "system's Python: python3 -m venv /opt/coord"
             )
@@ -327,7 +327,7 @@ def _check_unquoted(value: object) -> str:
     """Return a value for a unit or a file of variables, where it stands without quotes."""
     if not re.fullmatch(r"[^\s%$'\"\\;#]*", text := str(value)):
         shown = "the URL" if "://" in text else repr(text)  # a URL may contain a password
-        raise _misuse(
+        raise Misuse(
             f"{shown} is invalid in a systemd unit: it has a space, a quote or one of % $ \\ ; #"
         )
     return text
@@ -347,7 +347,3 @@ def _toml(table: str, values: Mapping[str, object]) -> bytes:
 
 def _host_port(host: str, port: int) -> str:
     return f"{bracketed(host)}:{port}"
-
-
-def _misuse(detail: str) -> Misuse:
-    return Misuse(detail, ErrorCode.INVALID_OPTION)

@@ -89,5 +89,6 @@ def check_identity(found: Identity, wanted: Identity) -> None:
         raise Misuse(
             f"this data directory belongs to node {found.node:x} of cluster {found.cluster:x}, "
             f"not to node {wanted.node:x} of cluster {wanted.cluster:x}; check --data-dir, "
-            "--name and --cluster-token"
+            "--name and --cluster-token",
+            code=None,
         )

@@ -28,7 +28,7 @@ from coord.client.concurrency.shield import outlasting
 from coord.client.concurrency.tasks import first_of, first_result
 from coord.client.ops import Text
 from coord.client.retrying import OnError, until_answered
-from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse
+from coord.errors import CoordError, MaybeDone, Misuse
 from coord.process import forks as process
 from coord.recipes.builds.publications import Content, Publication
 from coord.recipes.builds.status import Attempt
@@ -158,9 +158,7 @@ class Builder:
             raise NotDue(newest.revision)
         if after > newest.revision:  # no version that is published now would be new enough
             detail = f"after {after} is in the future: the cluster is at revision {newest.revision}"
-            raise Misuse(
-                f"{detail}; pass the result of `Build.revision()`", ErrorCode.INVALID_OPTION
-            )
+            raise Misuse(f"{detail}; pass the result of `Build.revision()`")
         candidacy.token = leadership.token
         attempt = newest.status.next_attempt(
             display_name(candidacy.name), versions.timer.now_unix_ms()
@@ -283,4 +281,4 @@ def _checked_result(output: object) -> bytes | Path:
     if isinstance(output, str | bytes | bytearray | memoryview):
         return ops.text_bytes(cast("Text", output))
     detail = f"compute returned {type(output).__name__}; a result is text, bytes or a Path"
-    raise Misuse(detail, ErrorCode.INVALID_OPTION)
+    raise Misuse(detail)

@@ -15,7 +15,7 @@ import tarfile
 from collections.abc import Container, Iterator
 from pathlib import Path, PurePosixPath
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.process.file_sync import sync_file
 from coord.recipes.blobs import CHUNK_BYTES
 from coord.recipes.errors import Undecodable
@@ -56,13 +56,12 @@ def _entries(folder: Path, within: PurePosixPath, without: Container[Path]) -> I
                 if file.tell() != entry.size:
                     raise Misuse(
                         f"{path} changed while it was read; finish writing all files before the "
-                        "build function returns",
-                        ErrorCode.INVALID_OPTION,
+                        "build function returns"
                     )
             yield bytes(-entry.size % tarfile.BLOCKSIZE)
         else:
             detail = f"{path} is a link to a folder or a special file, which cannot be sent"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
 
 
 def unpack(chunks: Iterator[bytes | memoryview], folder: Path, mode: int | None) -> None:

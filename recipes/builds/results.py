@@ -137,7 +137,7 @@ class BuildResults:
     def _store(self) -> BlobStore:
         if self._blobs is None:
             detail = "the result of this build is in a blob store; pass it to Build as blobs"
-            raise NoBlobStore(detail, ErrorCode.INVALID_OPTION)
+            raise NoBlobStore(detail)
         return self._blobs
 
 
@@ -201,7 +201,7 @@ def _checkpoint(path: Path) -> None:
         is_busy = True
     if is_busy:
         detail = f"a part of {path} is still in {wal.name}; commit and close the database first"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
 
 
 def has_result(path: Path, result: bytes | Blob, is_folder: bool) -> bool:

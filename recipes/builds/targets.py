@@ -18,7 +18,7 @@ from contextlib import suppress
 from os import PathLike
 from pathlib import Path
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 
 IN_VOLUME = "current"
 
@@ -37,11 +37,11 @@ def checked_target(into: str | PathLike[str]) -> Path:
             f"into {path} contains the current folder, and would be replaced as a whole; choose a "
             "separate folder"
         )
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     if _is_mount_point(path):
         if not is_folder:
             detail = f"into {path} is a mounted file, which cannot be replaced; mount its folder"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
         path /= IN_VOLUME
     try:
         tempfile.TemporaryFile(dir=os.path.dirname(os.path.abspath(path))).close()

@@ -300,7 +300,7 @@ class Versions:
         if old and content.digest in old.stamp.withdrawn and not content.is_like(old.content):
             await self.discard(content)
             key = shlex.quote((self.prefix + PUBLISHED).decode(errors="backslashreplace"))
-            raise ResultWithdrawn(_WITHDRAWN % key, ErrorCode.INVALID_OPTION)
+            raise ResultWithdrawn(_WITHDRAWN % key)
         return content
 
     async def replace(

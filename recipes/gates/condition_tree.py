@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 
 T = TypeVar("T")
 DEPTH_MAX = 8  # combinations inside each other
@@ -82,6 +82,6 @@ def refuse_namesakes(value: object, package: str) -> None:
                 name = kind.__name__
                 right = f"from {package} import {name}" if name in _NAMESAKES else f"see {package}"
                 detail = f"{name} from {other} does not work here: {right}"
-                raise Misuse(detail, ErrorCode.INVALID_OPTION)
+                raise Misuse(detail)
         parts: list[object] = [node.of for node in level if isinstance(node, Combination)]
         level = [part for of in parts if isinstance(of, Sequence) for part in of]

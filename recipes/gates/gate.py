@@ -24,7 +24,7 @@ import msgspec
 
 from coord.client import ops
 from coord.client.ops import Text
-from coord.errors import ErrorCode, MaybeDone, Misuse
+from coord.errors import MaybeDone, Misuse
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Claim, Compare, Txn, TxnOp
 from coord.recipes.errors import GateDiffers, NeverOpens, NotLeader
@@ -420,4 +420,4 @@ def text_of(name: Text) -> str:
     try:
         return ops.key_bytes(name).decode()
     except UnicodeDecodeError as error:
-        raise Misuse(f"{name!r} is not UTF-8", ErrorCode.INVALID_OPTION) from error
+        raise Misuse(f"{name!r} is not UTF-8") from error

@@ -63,7 +63,7 @@ def folder_of(name: Text) -> bytes:
     """
     folder = ops.key_bytes(name) + b"/"
     if folder.endswith(b"//"):
-        raise Misuse(f"name {name!r} ends with a slash", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"name {name!r} ends with a slash")
     ops.key_bytes(folder + b"permits/" + 2 * ID_DIGITS * b"0" + b"/")
     return folder
 

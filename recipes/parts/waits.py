@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 from coord.client.concurrency.tasks import first_of as first_of
 from coord.client.retrying import until_answered
-from coord.errors import ErrorCode, Misuse, Unavailable
+from coord.errors import Misuse, Unavailable
 from coord.protocol.model import EventKind
 from coord.recipes.errors import StillHeld, session_lost
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch, only
@@ -117,10 +117,10 @@ def given_up(error: TimeoutError) -> Unavailable:
 def check_timeout(timeout_ms: float | None) -> None:
     """Raise Misuse if the timeout is not positive."""
     if timeout_ms is not None and not timeout_ms > 0:
-        raise Misuse(f"timeout {timeout_ms / 1000:g} must be more than 0", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"timeout {timeout_ms / 1000:g} must be more than 0")
 
 
 def check_wait(timeout_ms: float | None) -> None:
     """Raise Misuse if the longest wait for a lock is negative."""
     if timeout_ms is not None and not timeout_ms >= 0:
-        raise Misuse(f"timeout {timeout_ms / 1000:g} must be 0 or more", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"timeout {timeout_ms / 1000:g} must be 0 or more")

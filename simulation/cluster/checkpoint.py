@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 
 import coord
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from simulation.cluster.campaign import Outcome
 
 
@@ -30,12 +30,12 @@ class Checkpoint:
         with path.open("r+b") as file:
             if file.read(len(header)) != header:
                 problem = f"{path} is not a checkpoint of this code and this kind of runs"
-                raise Misuse(f"{problem}; name a new file", ErrorCode.INVALID_OPTION)
+                raise Misuse(f"{problem}; name a new file")
             *lines, torn = file.read().split(b"\n")
             try:
                 outcomes = [msgspec.json.decode(line, type=Outcome) for line in lines]
             except msgspec.DecodeError as error:
-                raise Misuse(f"{path} is damaged: {error}", ErrorCode.INVALID_OPTION) from error
+                raise Misuse(f"{path} is damaged: {error}") from error
             file.truncate(file.tell() - len(torn))
         self.outcomes = {outcome.seed: outcome for outcome in outcomes}
         """Those that the file had when it was opened, by seed."""

@@ -43,7 +43,7 @@ from coord.client.config.settings import (
     endpoints_to_connect,
 )
 from coord.client.ops import Text, key_bytes
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.app.body_guard import GuardedStore
 from coord.workers.app.connections import Connect, Connections
@@ -151,7 +151,7 @@ class AppBase:
         self._hooks = checked_hooks(hooks)
         codec_chain = tuple(codecs)
         if not isinstance(strict, bool):
-            raise Misuse(f"strict {strict!r:.100}: must be True or False", ErrorCode.INVALID_OPTION)
+            raise Misuse(f"strict {strict!r:.100}: must be True or False")
         self.strict = strict
         self.codecs = Codecs(codec_chain, strict=strict) if codec_chain else None
         self._further_queues = _parse_bind_queues(strict if bind_queues is None else bind_queues)
@@ -426,20 +426,20 @@ def _check_connection(endpoints: object, access: Iterable[str]) -> None:
                 f"{endpoints!r:.100} is not an address such as tcp://host:7412; to set a "
                 "name, write"
             )
-            raise Misuse(f"{detail} App(name=...)", ErrorCode.INVALID_OPTION)
+            raise Misuse(f"{detail} App(name=...)")
         if endpoints.startswith(("redis", "amqp")) and "://" in endpoints.partition(",")[0]:
             detail = (
                 "coord needs no broker; omit the broker URL, or pass a coord address such as"
                 " tcp://host:7412"
             )
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
 
 
 def _parse_module_names(include: Iterable[str]) -> tuple[str, ...]:
     names: tuple[object, ...] = (include,) if isinstance(include, str) else tuple(include)
     valid_names = tuple(name for name in names if isinstance(name, str) and name)
     if len(valid_names) < len(names):
-        raise Misuse(f"include {include!r:.100}: must be module names", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"include {include!r:.100}: must be module names")
     return valid_names
 
 
@@ -452,7 +452,7 @@ def _parse_bind_queues(bind_queues: object) -> dict[str, tuple[str, ...]] | None
             f"bind_queues {bind_queues!r:.100} must be a bool, or a dict that maps function "
             "names to additional queues"
         )
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     return {name: _parse_queues(queues) for name, queues in bind_queues.items()}
 
 

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Unpack, cast
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.app.base import _is_django_testing
 from coord.workers.app.registry import Registry
 from coord.workers.functions.context import Context, NoRetry, refuse_in_body
@@ -207,8 +207,8 @@ def _check_compute(compute: Compute) -> None:
     name = getattr(compute, "__name__", "build")
     detail = f"write the build {name} as `def {name}(ctx: Context, folder: Path) -> Path`"
     if inspect.iscoroutinefunction(compute) or isinstance(compute, JobType):
-        raise Misuse(f"{detail}, without async and without @app.job", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"{detail}, without async and without @app.job")
     try:
         signature_of(compute).bind(None, None)
     except TypeError:
-        raise Misuse(detail, ErrorCode.INVALID_OPTION) from None
+        raise Misuse(detail) from None

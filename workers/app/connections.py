@@ -28,7 +28,7 @@ from attrs import frozen
 
 from coord.client.concurrency.portal import Portal
 from coord.client.concurrency.shield import outlasting
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.process import under_test
 from coord.recipes.parts.timer import Timer
 from coord.workers.functions.context import body_here
@@ -149,7 +149,7 @@ class Connections:
                 "an event loop is already connected; call configure() before connecting, or await"
                 " app.aclose() first"
             )
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
         self._places = places
 
     def _forget_closed(self) -> None:

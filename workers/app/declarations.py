@@ -13,7 +13,7 @@ from zoneinfo import ZoneInfo
 
 from attrs import evolve, frozen
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.app import limit_names, unmatched_names
 from coord.workers.app.project import find_calling_modules
 from coord.workers.app.schedules import (
@@ -115,7 +115,7 @@ class Declarations(Schedules):
                 detail = (
                     f"app.periodic: {target!r:.100} is not a job; put @app.job below @app.periodic"
                 )
-                raise Misuse(detail, ErrorCode.INVALID_OPTION)
+                raise Misuse(detail)
             call_or_pipeline = call_or_pipeline_of(target)
             schedule_name = name or call_or_pipeline.name
             if isinstance(call_or_pipeline, Pipeline):
@@ -237,7 +237,7 @@ class Declarations(Schedules):
         self._check_always_imported()
         if self._declared.setdefault((kind, name), value) != value:
             detail = f"the {kind} {name!r} is already declared; give this one another name"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
 
     def _check_always_imported(self) -> None:
         """Reject a declaration in a module that workers may not import; they would remove it."""
@@ -252,7 +252,7 @@ class Declarations(Schedules):
                 f"workers would not import {modules[0]}, which has this declaration; write"
                 " App(include="
             )
-            raise Misuse(f'{detail}["{modules[0]}"])', ErrorCode.INVALID_OPTION)
+            raise Misuse(f'{detail}["{modules[0]}"])')
 
     @property
     def _release(self) -> tuple[str, str]:

@@ -27,7 +27,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.app.base import AppBase
 from coord.workers.app.mysql_writes import record_new_connections, recorder_of
 from coord.workers.functions.context import Context
@@ -213,7 +213,7 @@ def _refuse_in_atomic(initial_depths: Mapping[str, int]) -> None:
             " back"
         )
         detail += ", which happens at every wait and retry; put the transaction into the step"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
 
 
 @contextmanager
@@ -243,7 +243,7 @@ def _raise_if_left_open(block_kind: str, open_aliases: list[str]) -> None:
         detail = f"the {block_kind} has left a transaction of the database {open_aliases[0]!r} open"
         detail += ", which is now rolled back. Its writes were discarded; use "
         detail += "`with transaction.atomic():` so that the transaction always ends"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
 
 
 def _roll_back(connection: Any, depth: int) -> bool:

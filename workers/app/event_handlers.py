@@ -7,7 +7,7 @@ import msgspec
 from attrs import evolve
 
 from coord.aliases import Duration, alias_of, seconds
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.app.registry import Registry
 from coord.workers.events.subscription import Subscription, event_types
 from coord.workers.functions.call import new_job
@@ -64,7 +64,7 @@ class EventHandlers(Registry):
         subscribed_types = event_types(types)
         names = (only,) if isinstance(only, str) else tuple(only)
         if not names or not all(isinstance(pattern, str) for pattern in names):
-            raise Misuse(f"only {only!r:.100}: must be names or patterns", ErrorCode.INVALID_OPTION)
+            raise Misuse(f"only {only!r:.100}: must be names or patterns")
         refuse_field_names(options)
         resolved = resolve_options(options)
         if not resolved.get("retry_for_ms"):
@@ -74,10 +74,7 @@ class EventHandlers(Registry):
         if unsupported := [
             alias_of(option) or option for option in resolved if option not in _SUPPORTED_OPTIONS
         ]:
-            raise Misuse(
-                f"an event handler cannot have the option {unsupported[0]}",
-                ErrorCode.INVALID_OPTION,
-            )
+            raise Misuse(f"an event handler cannot have the option {unsupported[0]}")
 
         def declare(function: Callable[..., Any]) -> JobType[..., Any]:
             handler: JobType[..., Any] = self.job(name=name, run_in=run_in, **options)(function)
@@ -131,7 +128,7 @@ class EventHandlers(Registry):
 
         if name in self._jobs:
             detail = f"a job named {name!r} already exists; give this webhook another name="
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
         receiver = Webhook(url, secret, http_headers or {}, seconds("timeout", timeout))
 
         def post(event: LifecycleEvent) -> None:
@@ -150,5 +147,5 @@ def _get_event_parameter(handler: JobType[..., Any]) -> str:
     parameters = handler.signature.parameters
     if [parameter.annotation for parameter in parameters] != [LifecycleEvent]:
         detail = f"event handler {handler.name} must take one argument, `event: LifecycleEvent`"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     return parameters[0].name

@@ -5,7 +5,6 @@ import pkgutil
 from collections.abc import Callable
 from types import ModuleType
 
-from coord.errors import ErrorCode
 from coord.workers.errors import AppNotFound
 
 
@@ -39,4 +38,4 @@ def import_or_raise(path: str, name: str) -> ModuleType:
 
 def make_not_found_error(reason: str) -> AppNotFound:
     """Return the error for an application or a module that cannot be loaded."""
-    return AppNotFound(reason, ErrorCode.INVALID_OPTION)
+    return AppNotFound(reason)

@@ -65,7 +65,7 @@ def _check_call(call: object, has_extra_args: bool = False) -> None:
     if has_extra_args or not isinstance(call, Call):
         name = getattr(call, "__name__", "function")
         detail = f"app.enqueue takes one call; write {name}.enqueue(...), or {name}.call(...)"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
 
 
 def _takes_a_call(method: F) -> F:
@@ -223,10 +223,10 @@ class Producer(AppBase):
         refuse_in_body("signal_or_start")
         if not isinstance(cast("object", call), Call):
             detail = f"signal_or_start({call!r:.100}): expected a call, such as digest.call('ann')"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
         if (runnable := self._runnables.get(call.name)) and not runnable.version:
             detail = f"job {call.name} cannot receive signals: its first parameter is not a Flow"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
         if warning := self._find_signal_name_warning(call.name, name):
             warnings.warn(warning, stacklevel=3)
 
@@ -530,7 +530,7 @@ class Producer(AppBase):
         body = body_here.get()
         if body is not None and body.app is not self:
             detail = f"{body.name} can use the jobs of another application only in a step"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
         return body
 
     def _make_handle(

@@ -14,7 +14,7 @@ import sys
 from pathlib import Path
 from types import FrameType
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.jobs.keys import SPACE_DEFAULT
 
 _ROOT_MARKS = (".git", "pyproject.toml", "setup.py", "manage.py")
@@ -96,5 +96,5 @@ def claim_space(space: bytes, file: str, *, may_share: bool = False) -> str:
         f" {home / OWNER_FILE}"
     )
     if not (may_share or os.environ.get("COORD_HOME")):
-        raise Misuse(conflict, ErrorCode.INVALID_OPTION)
+        raise Misuse(conflict)
     return conflict

@@ -22,7 +22,7 @@ from typing import (
 from attrs import evolve
 
 from coord.aliases import Duration, milliseconds
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.app.importing import import_all, import_or_raise
 from coord.workers.app.producer import Producer
 from coord.workers.errors import UnknownFunction
@@ -202,7 +202,7 @@ class Registry(Producer):
             detail = (
                 f'app.job({function!r:.100}): pass options by keyword, as in @app.job(queue="mail")'
             )
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
         refuse_field_names(options)
         job_options = JobOptions().changed(options)
         no_retry_types = _parse_error_types(no_retry_for)
@@ -220,7 +220,7 @@ class Registry(Producer):
             if (suspend_types or undo_types is not None) and not flow_version:
                 option = "suspend_for" if suspend_types else "undo_for"
                 detail = f"job {job_name}: only a durable function takes {option}"
-                raise Misuse(detail, ErrorCode.INVALID_OPTION)
+                raise Misuse(detail)
             module = getattr(function, "__module__", "")
             declaration = Declaration(
                 app=self,
@@ -391,9 +391,7 @@ class Registry(Producer):
         job = self._jobs.get(name)
         if job is None:
             known_names = ", ".join(self.names) or "none"
-            raise UnknownFunction(
-                f"no job named {name!r}; known jobs: {known_names}", ErrorCode.INVALID_OPTION
-            )
+            raise UnknownFunction(f"no job named {name!r}; known jobs: {known_names}")
         return job
 
     def _find(self, name: str) -> Runnable | None:
@@ -413,7 +411,7 @@ class Registry(Producer):
                 f"a job named {name!r} already exists: {self._origins[name]}; give it or"
                 f" {Origin.of(function)} another name with @app.job(name=...)"
             )
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
         return name
 
     def _register_job(
@@ -461,7 +459,7 @@ def _parse_progress_timeout_ms(timeout: Duration | None) -> int:
     timeout_ms = 0 if timeout is None else milliseconds("progress_timeout", timeout)
     if not 0 <= timeout_ms <= TIME_MS_MAX:
         detail = f"progress_timeout {timeout!r}: must be from 0 to {TIME_MS_MAX // 1000} seconds"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     return timeout_ms
 
 
@@ -474,5 +472,5 @@ def _parse_error_types(
         for error_type in error_types
     ):
         detail = f"{option} {given!r:.100}: must be exception types, such as [ValueError]"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     return error_types

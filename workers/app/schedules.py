@@ -9,7 +9,7 @@ from zoneinfo import ZoneInfo
 
 from attrs import evolve
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.app.stores import Stores
 from coord.workers.functions.call import Call, apply_enqueue_hooks, refuse_non_calls
 from coord.workers.functions.context import refuse_in_body
@@ -276,7 +276,7 @@ def apply_declared_settings(
             f"schedule {schedule.name}: {min(duplicates)} is already set by `when` or `call`; "
             "pass it only once"
         )
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     return with_settings(schedule.name, schedule, with_default_overlap(stated), catalog), stated
 
 

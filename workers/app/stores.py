@@ -18,7 +18,7 @@ from typing import (
 )
 
 from coord.client.concurrency.event_loop import refuse_to_stop_loop
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.app.base import AppBase
 from coord.workers.app.body_guard import changing_methods
 from coord.workers.functions.context import refuse_in_body
@@ -188,10 +188,7 @@ def _define_guarded_proxy(store: type) -> "type[BlockingProxy]":
                 f"this {kind} was created before the test kit started, and would use the "
                 "real cluster"
             )
-            raise Misuse(
-                f"{detail}; get it from the application again inside the kit",
-                ErrorCode.INVALID_OPTION,
-            )
+            raise Misuse(f"{detail}; get it from the application again inside the kit")
         return super(proxy_class, self)._portal
 
     changes = {name: guard_change(name) for name in changing_methods(store)}

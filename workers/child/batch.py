@@ -19,7 +19,7 @@ from typing import Any, NoReturn, cast
 
 from attrs import define
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.child.attempt import Execution, NotRunnable, begin, is_coroutine
 from coord.workers.child.job_context import CancelFlag, JobContext, Send
 from coord.workers.child.job_functions import Functions, batch_of
@@ -104,7 +104,7 @@ class _CallContext(JobContext):
         detail = (
             f"{feature} belongs to one job of a batch; make Context the first field of the item"
         )
-        raise Misuse(f"{self.name}: {detail}", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"{self.name}: {detail}")
 
 
 @define(eq=False)

@@ -11,7 +11,7 @@ from typing import TypeVar
 
 import msgspec
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.recipes.blobs import BlobStore
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.codecs.codec import Codec, Undecodable
@@ -62,10 +62,7 @@ class Codecs:
         """
         self._codecs = tuple(codecs)
         if not all(isinstance(codec, Codec) for codec in self._codecs):
-            raise Misuse(
-                f"codecs {self._codecs!r:.200}: must be a list of Codec objects",
-                ErrorCode.INVALID_OPTION,
-            )
+            raise Misuse(f"codecs {self._codecs!r:.200}: must be a list of Codec objects")
         _check_order(self._codecs)
         decoders = [pair for codec in self._codecs for pair in codec.decoders.items()]
         self._decoders = dict(decoders)
@@ -75,7 +72,7 @@ class Codecs:
             detail = (
                 f"codecs {self.names}: each codec needs a unique name made of letters and digits"
             )
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
         encrypting_codecs = [codec for codec in self._codecs if codec.name.startswith(ENCRYPTED)]
         self.encrypts = bool(encrypting_codecs)
         enforced_codecs = encrypting_codecs if strict else []
@@ -300,7 +297,7 @@ def _check_order(codecs: Iterable[Codec]) -> None:
     for codec in codecs:
         if follows_blob_store and not isinstance(codec, Compression):
             detail = f"large values would be stored without {type(codec).__name__}"
-            raise Misuse(f"codecs: {detail}; put LargeValues last", ErrorCode.INVALID_OPTION)
+            raise Misuse(f"codecs: {detail}; put LargeValues last")
         follows_blob_store |= isinstance(codec, BlobStore)
 
 

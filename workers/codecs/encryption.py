@@ -9,7 +9,7 @@ from functools import partial
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.protocol.base64_text import decode_base64
 from coord.workers.codecs.codec import Codec, Decode, Undecodable
 from coord.workers.jobs.calls.checks import check_whole
@@ -56,18 +56,14 @@ class Encryption(Codec):
         """
         if any(isinstance(version, str | bytes) for version in (*keys, current)):
             # The value is not quoted, because it may be a key.
-            raise Misuse(
-                "the version of a key must be a whole number, as in Encryption({1: key})",
-                ErrorCode.INVALID_OPTION,
-            )
+            raise Misuse("the version of a key must be a whole number, as in Encryption({1: key})")
         for version in keys:
             check_whole("the version of a key", version, 1, 1_000_000)
         current = max(keys, default=1) if current is None else current
         if current not in keys:
             raise Misuse(
                 f"there is no encryption key with version {current}; add it to `keys`, or set "
-                "`current` to a version in `keys`",
-                ErrorCode.INVALID_OPTION,
+                "`current` to a version in `keys`"
             )
         secrets = {version: _parse_key(f"key {version}", key) for version, key in keys.items()}
         hashing_secret = (
@@ -127,5 +123,5 @@ def _parse_key(label: str, raw_key: object) -> bytes:
             f"{label} must be {_KEY_BYTES} random bytes; generate them with `openssl rand "
             "-base64 32`"
         )
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     return key

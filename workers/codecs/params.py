@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.codec import Undecodable
 from coord.workers.jobs.fields.encoded import ENCODED, is_encoded
@@ -31,7 +31,7 @@ def encode_run_params(
         return dict(given)
     if any(map(is_encoded, before.values())) and not all(map(is_encoded, given.values())):
         detail = "the parameters are encrypted; to change them, specify the application with -A"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     return dict(given)
 
 

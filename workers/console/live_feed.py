@@ -98,9 +98,7 @@ class LiveFeed:
             Unavailable: there are too many listeners.
         """
         if name not in TOPICS:
-            raise Misuse(
-                f"topic {name!r:.100} is not one of {', '.join(TOPICS)}", ErrorCode.INVALID_OPTION
-            )
+            raise Misuse(f"topic {name!r:.100} is not one of {', '.join(TOPICS)}")
         if sum(len(topic.listeners) for topic in self._topics.values()) >= LISTENERS_MAX:
             raise Unavailable(
                 f"at most {LISTENERS_MAX} pages can be open", ErrorCode.TOO_MANY_REQUESTS

@@ -108,7 +108,7 @@ async def decode_body(request: Request, decode: Callable[[bytes], T]) -> T:
     request.state.body = body = await read_bytes(request)
     try:
         if _is_too_deep(body):
-            raise Misuse(f"the body is invalid: {TOO_DEEP}", ErrorCode.INVALID_OPTION)
+            raise Misuse(f"the body is invalid: {TOO_DEEP}")
         return decode(body)
     except (msgspec.MsgspecError, UnicodeError) as error:
         cause = str(error)
@@ -119,7 +119,7 @@ async def decode_body(request: Request, decode: Callable[[bytes], T]) -> T:
             " half of a surrogate pair, which can happen when a string is cut in the middle of"
             " an emoji"
         )
-    raise Misuse(f"the body is invalid: {cause}", ErrorCode.INVALID_OPTION)
+    raise Misuse(f"the body is invalid: {cause}")
 
 
 def _is_too_deep(body: bytes) -> bool:

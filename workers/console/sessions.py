@@ -133,7 +133,7 @@ class Sessions:
             Unavailable: there are too many sessions, or the cluster does not answer.
         """
         if not user or not password:
-            raise Misuse("user and password are required", ErrorCode.INVALID_OPTION)
+            raise Misuse("user and password are required")
         token = await self._admit_login(user, password)
         try:
             token = await self._share_session(token)

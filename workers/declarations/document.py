@@ -9,7 +9,7 @@ from attrs import frozen
 
 from coord.aliases import alias_of, from_data, resolved_names, unit_of
 from coord.durations import exact_text
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.declarations.store import ManifestStore
 from coord.workers.functions.pipeline_data import pipeline_as_data, without_remarks
 from coord.workers.gates.gate import Gate, check_gate
@@ -37,7 +37,7 @@ class InvalidEntry(Misuse):
     """An error in a manifest. `path` locates the entry in the data, and `subject` names it."""
 
     def __init__(self, message: str, path: DataPath, subject: str = "") -> None:
-        super().__init__(subject + message, ErrorCode.INVALID_OPTION)
+        super().__init__(subject + message)
         self.path = path
         self.subject = subject
 
@@ -66,7 +66,7 @@ def parse_manifest(
     with locate_errors(()):
         sections = resolved_names(_parse_mapping(data), ("source", *SECTIONS))
         if not sections.keys() & SECTIONS:  # a truncated file must not remove everything
-            raise _make_invalid_error(
+            raise Misuse(
                 "there are no schedules, gates or limits; if that is intended, write schedules: {}"
             )
     with locate_errors(("source",)):
@@ -80,7 +80,7 @@ def parse_manifest(
                     section, name, _parse_mapping(entry, section), store, find_pipeline
                 )
                 if definitions[path].name in names:
-                    raise _make_invalid_error("its name is given twice")
+                    raise Misuse("its name is given twice")
                 names.add(definitions[path].name)
     return Manifest(source, definitions)
 
@@ -137,7 +137,7 @@ def _parse_definition(
         return store.quotas.definition(name, from_data(entry, Quota))
     if section == "gates":
         if entry.setdefault("name", name) != name:
-            raise _make_invalid_error("its `name` field differs from the key of the entry")
+            raise Misuse("its `name` field differs from the key of the entry")
         gate = from_data(entry, Gate)
         check_gate(gate)
         return Definition(store.gates, name, gate)
@@ -147,7 +147,7 @@ def _parse_definition(
     schedule = with_settings(name, None, with_default_overlap(settings), store.schedules.catalog)
     if RETRY_FOR in entry:
         if "attempts_max" in settings:
-            raise _make_invalid_error(
+            raise Misuse(
                 f"{RETRY_FOR} and max_attempts are mutually exclusive; give only one of them"
             )
         schedule = with_retry_for(schedule, entry[RETRY_FOR], store.schedules.catalog)
@@ -170,7 +170,7 @@ def _iter_entries(section: str, entries: object) -> Iterator[tuple[DataPath, str
             entry = _parse_mapping(raw_entry, section)
             key = next((key for key in entry if str(key).lower() == "name"), None)
             if key is None:
-                raise _make_invalid_error(f"an entry in a list of {section} needs a name")
+                raise Misuse(f"an entry in a list of {section} needs a name")
         yield (section, number), str(entry.pop(key)), entry
 
 
@@ -178,9 +178,7 @@ def _parse_mapping(data: object, section: str = "") -> dict[str, Any]:
     """Return `data` without its remark fields. Raises Misuse if it is not a mapping."""
     mapping = without_remarks(data, has_description=section == "schedules")
     if not isinstance(mapping, dict):
-        raise _make_invalid_error(
-            "it is empty" if data is None else f"expected settings, got {data!r:.40}"
-        )
+        raise Misuse("it is empty" if data is None else f"expected settings, got {data!r:.40}")
     return mapping
 
 
@@ -196,7 +194,3 @@ def _standardize_spelling(plain: object) -> Any:
             value = exact_text(value) if unit_of(name) == "ms" else _standardize_spelling(value)
         standardized[alias_of(name) or name] = value
     return standardized
-
-
-def _make_invalid_error(detail: str) -> Misuse:
-    return Misuse(detail, ErrorCode.INVALID_OPTION)

@@ -23,7 +23,7 @@ import msgspec
 from attrs import frozen
 
 from coord.client import ops
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.recipes.lock import Lock
 from coord.recipes.mirror import read_all
 from coord.workers.declarations.owners import Owner, decode_owner
@@ -77,7 +77,7 @@ class Release:
                 "If it replaces the other one, run `coord apply -A MODULE --source "
                 f"{self.source}` once"
             )
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
         with if_permitted():
             if not self.digest:
                 return bool(

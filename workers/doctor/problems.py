@@ -7,7 +7,7 @@ import msgspec
 from coord.aliases import Duration, milliseconds
 from coord.client import ops
 from coord.doctor.finding import Finding, Severity
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.process.user import this_person
 from coord.protocol.requests import TxnOp
 from coord.workers.doctor.acknowledgements import (
@@ -83,13 +83,13 @@ class ProblemStore:
         """
         given_ms = None if duration is None else milliseconds("duration", duration)
         if given_ms is not None and not 0 < given_ms <= ACKNOWLEDGED_MS_MAX:
-            raise _invalid("the duration must be positive, and at most a year")
+            raise Misuse("the duration must be positive, and at most a year")
         if len(reason) > DETAIL_CHARS_MAX:
-            raise _invalid(
+            raise Misuse(
                 f"the reason has {len(reason)} characters; the maximum is {DETAIL_CHARS_MAX}"
             )
         if unnamed := [finding.about for finding in problems if not finding.problem]:
-            raise _invalid(f"the problem of {unnamed[0]} cannot be acknowledged; it must be fixed")
+            raise Misuse(f"the problem of {unnamed[0]} cannot be acknowledged; it must be fixed")
         job_space = self._jobs.job_space
         by = by or await user_of(self._jobs.client) or this_person()
 
@@ -153,7 +153,3 @@ def _select_problems(all_findings: Sequence[Finding]) -> tuple[Finding, ...]:
         for finding in all_findings
         if finding.severity is not Severity.NOTE or finding.acknowledged_by
     )
-
-
-def _invalid(detail: str) -> Misuse:
-    return Misuse(detail, ErrorCode.INVALID_OPTION)

@@ -76,7 +76,7 @@ def event_types(patterns: Iterable[object]) -> tuple[str, ...]:
         ]
         if not matching:
             detail = f"no event type {pattern!r:.100}; use '*' or any of {', '.join(all_types)}"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
         selected_types.update(matching)
     return tuple(sorted(selected_types))
 

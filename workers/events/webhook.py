@@ -12,7 +12,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.version import VERSION
 from coord.workers.jobs.lifecycle.events import LifecycleEvent
 
@@ -39,7 +39,7 @@ class Webhook:
         has_login = "@" in parts.netloc or re.search(r":(?![0-9]*$)[^\]]*$", parts.netloc)
         if parts.scheme not in ("http", "https") or not parts.hostname or has_login:
             detail = "a webhook needs a URL like https://host/path; credentials go in http_headers"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
         self._host = parts.netloc
         self._key = None if secret is None else _parse_signing_key(secret.strip())
         self._headers = {name: value.strip() for name, value in headers.items()}
@@ -98,7 +98,7 @@ def _parse_signing_key(secret: str) -> bytes:
             key = base64.b64decode(digits + "=" * (-len(digits) % 4), validate=True)
         except ValueError:
             detail = f"the secret of a webhook must be base64 after {_SECRET_PREFIX}"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION) from None
+            raise Misuse(detail) from None
     if not key:
-        raise Misuse("the secret of a webhook is empty", ErrorCode.INVALID_OPTION)
+        raise Misuse("the secret of a webhook is empty")
     return key

@@ -16,9 +16,10 @@ from typing import Any
 
 from attrs import frozen
 
+from coord.errors import Misuse
 from coord.process.private_apis import foreign
 from coord.workers.flows.base import current_task_calls
-from coord.workers.flows.errors import Cancelled, Suspended, misuse
+from coord.workers.flows.errors import Cancelled, Suspended
 from coord.workers.flows.records import Kind
 from coord.workers.flows.replay.effects import Alarm, Effects
 from coord.workers.flows.scheduler import Scheduler
@@ -157,7 +158,7 @@ def _create_timer(
     caller = sys._getframe(1)
     run = body.scheduler.replay.run
     if _get_package_name(caller) == "anyio":  # it asks the clock again when the timer fires
-        raise misuse("the deadlines of anyio are not durable; use asyncio.timeout")
+        raise Misuse("the deadlines of anyio are not durable; use asyncio.timeout")
     requested_delay_s = time_s - clock() if clock else time_s
     delay_s = min(max(requested_delay_s, 0), TIME_MS_MAX / 1000)
     alarm = Alarm(delay_s, caller.f_code is asyncio.sleep.__code__)

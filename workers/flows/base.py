@@ -13,10 +13,10 @@ from typing import Any, Generic, ParamSpec, Protocol, TypeVar, cast
 from attrs import evolve
 
 from coord.aliases import Duration, to_seconds
+from coord.errors import Misuse
 from coord.workers.child_protocol import step_log
 from coord.workers.errors import UnknownJob
 from coord.workers.flows import deadlines
-from coord.workers.flows.errors import misuse
 from coord.workers.flows.messages import Answer, Limit, Question, Request, encode
 from coord.workers.flows.records import Kind, short_name
 from coord.workers.flows.replay.arguments import with_first_arguments
@@ -119,7 +119,7 @@ class FlowBase(DurableContext, Generic[Done, Won]):
             Misuse: no step is running.
         """
         if (step := _step_here.get()) is None:
-            raise misuse("flow.key is only available inside a step; read it in the step's function")
+            raise Misuse("flow.key is only available inside a step; read it in the step's function")
         step.step.note_key_read()
         return self._replay.run.key(step.name)
 
@@ -312,7 +312,7 @@ class FlowBase(DurableContext, Generic[Done, Won]):
             Misuse: a choice is invalid.
         """
         if not 0 < len(choices) <= CHOICES_MAX:
-            raise misuse(f"flow.first takes 1 to {CHOICES_MAX} choices, each with a keyword")
+            raise Misuse(f"flow.first takes 1 to {CHOICES_MAX} choices, each with a keyword")
         signals = {}
         jobs = {}
         times = {}
@@ -327,7 +327,7 @@ class FlowBase(DurableContext, Generic[Done, Won]):
                 times[name] = deadlines.at(choice)
             else:
                 allowed = "flow.on_signal(NAME), the handle of a job, a timedelta or a datetime"
-                raise misuse(f"flow.first({name}={choice!r:.100}): {allowed}")
+                raise Misuse(f"flow.first({name}={choice!r:.100}): {allowed}")
         first = self._replay.first
         task_calls = self._task_calls()
         events = Choices(signals, jobs, times)
@@ -397,7 +397,7 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         This is not allowed in a step, or in a round of a loop.
         """
         if _step_here.get() is not None:
-            raise misuse(
+            raise Misuse(
                 "a replay would lose a job spawned in a step; spawn in the body, or enqueue"
             )
         if body_here.get() is self:
@@ -438,9 +438,9 @@ class FlowBase(DurableContext, Generic[Done, Won]):
             NoRetry: the streams of this job have reached 64 MiB.
         """
         if (step := _step_here.get()) is None:
-            raise misuse("flow.emit only works inside a step; use flow.step(flow.emit, value)")
+            raise Misuse("flow.emit only works inside a step; use flow.step(flow.emit, value)")
         if not self._link.job.result_ttl_ms:
-            raise misuse("flow.emit needs a result_ttl above 0, because streams expire with it")
+            raise Misuse("flow.emit needs a result_ttl above 0, because streams expire with it")
         with self._emit_lock:
             index = step.emitted.get(stream, 0)
             self._replay.publisher.emit(stream, value, self._replay.run.key(step.name), index)
@@ -568,7 +568,7 @@ class FlowBase(DurableContext, Generic[Done, Won]):
     def _task_calls(self) -> TaskCalls:
         """Return the `TaskCalls` of the caller, which must be the body of the function."""
         if body_here.get() is not self:
-            raise misuse("make this call in the function's body, not in a step or another thread")
+            raise Misuse("make this call in the function's body, not in a step or another thread")
         self._replay.run.check()
         return current_task_calls.get()
 
@@ -610,7 +610,7 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         bounded = []
         for call in calls:
             if not isinstance(call, JobCall) or call.options.order is not None:
-                raise misuse("flow.fan_out takes calls such as job.call(1), without an order key")
+                raise Misuse("flow.fan_out takes calls such as job.call(1), without an order key")
             bounded.append(evolve(call, options=evolve(call.options, order=order)))
         return bounded
 

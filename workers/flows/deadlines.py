@@ -13,7 +13,7 @@ from datetime import datetime, timedelta
 
 from coord import aliases
 from coord.aliases import Duration
-from coord.workers.flows.errors import misuse
+from coord.errors import Misuse
 from coord.workers.jobs.calls.checks import TIME_MS_MAX, UNIX_MS_MAX
 
 TimeLimit = Duration | datetime | None
@@ -42,7 +42,7 @@ def length_ms(duration: Duration | None, parts: Parts) -> int:
     except (TypeError, OverflowError):
         total_ms = math.nan
     if not -math.inf < total_ms <= TIME_MS_MAX:
-        raise misuse("a duration must be a number of days, hours, etc., up to ten years")
+        raise Misuse("a duration must be a number of days, hours, etc., up to ten years")
     return math.ceil(total_ms)
 
 
@@ -53,7 +53,7 @@ def at(when: object) -> int:
         Misuse: `when` is not a datetime with a time zone.
     """
     if not isinstance(when, datetime) or when.tzinfo is None:
-        raise misuse(f"time {when!r:.100} must be a datetime with a time zone")
+        raise Misuse(f"time {when!r:.100} must be a datetime with a time zone")
     return min(max(math.ceil(when.timestamp() * 1000), 1), UNIX_MS_MAX)
 
 

@@ -8,7 +8,7 @@ contains the method and the URL.
 
 from typing import Any
 
-from coord.errors import ErrorCode, Misuse, Refused
+from coord.errors import Misuse, Refused
 from coord.workers.errors import Cancelled as Cancelled
 
 
@@ -51,17 +51,9 @@ class Suspended(BaseException):
 class Unkeepable(Misuse):
     """A state cannot be stored. Like a mistake in the code, that suspends the function."""
 
-    def __init__(self, detail: str, code: ErrorCode | None = ErrorCode.INVALID_OPTION) -> None:
-        super().__init__(detail, code)
-
 
 class JournalNotEditable(Refused):
     """The journal of a job cannot be changed as requested; the message says why."""
-
-
-def misuse(detail: str) -> Misuse:
-    """Return the error for a wrong call."""
-    return Misuse(detail, ErrorCode.INVALID_OPTION)
 
 
 def wait_timeout(message: str) -> TimeoutError:

@@ -9,9 +9,10 @@ from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, Unpack, 
 
 from attrs import frozen
 
+from coord.errors import Misuse
 from coord.workers.flows.base import PLAIN, FlowBase, current_task_calls, inspector_here
 from coord.workers.flows.deadlines import TimeLimit
-from coord.workers.flows.errors import Suspended, misuse
+from coord.workers.flows.errors import Suspended
 from coord.workers.flows.loop import Loop
 from coord.workers.flows.messages import Answer, decode_answer
 from coord.workers.flows.repeat import Done, Rounds
@@ -228,7 +229,7 @@ class Flow(FlowBase[None, Winner]):
     def _task_calls(self) -> TaskCalls:
         """Return the caller's strand; raise Misuse outside the body and its thread."""
         if threading.get_ident() != self._thread:
-            raise misuse("only one thread can use a flow; enqueue child jobs to work in parallel")
+            raise Misuse("only one thread can use a flow; enqueue child jobs to work in parallel")
         return super()._task_calls()
 
     def _call(self, effects: Effects[R]) -> R:

@@ -20,8 +20,9 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import Any, Generic, NoReturn, TypeVar
 
+from coord.errors import Misuse
 from coord.workers.flows.digests import digest_of
-from coord.workers.flows.errors import Unkeepable, misuse
+from coord.workers.flows.errors import Unkeepable
 from coord.workers.flows.identity import Hasher
 from coord.workers.flows.loop_syntax import carried_variables, lines_of, loops_around, read_after
 from coord.workers.flows.ordered_sets import in_stable_order
@@ -48,7 +49,7 @@ class _Rounds(Generic[T]):
         kind: Any,
     ) -> None:
         if not isinstance(items, Iterable | None):
-            raise misuse(f"flow.loop({items!r:.100}): give it items, such as range(12), or nothing")
+            raise Misuse(f"flow.loop({items!r:.100}): give it items, such as range(12), or nothing")
         self.state = state
         self._loops = loops
         self._task_calls = task_calls
@@ -60,7 +61,7 @@ class _Rounds(Generic[T]):
     def _begin(self) -> Effects[tuple[OpenLoop, Iterator[T]]]:
         """Return the loop, and the items of the rounds that are not finished."""
         if self._is_used:
-            raise misuse("a flow.loop can be iterated only once; call flow.loop again")
+            raise Misuse("a flow.loop can be iterated only once; call flow.loop again")
         self._is_used = True
         self._refuse_carried_variables()
         self._outer = self._watch_variables()
@@ -127,7 +128,7 @@ class _Rounds(Generic[T]):
         for statement in loops_around(code, frame.f_lineno)[-1:]:
             for name, number in carried_variables(code, statement).items():
                 if name in code.co_varnames + code.co_cellvars:
-                    raise misuse(
+                    raise Misuse(
                         f"a replay skips the finished rounds of flow.loop, and would lose what "
                         f"{line_text(code.co_filename, number)} leaves in `{name}`. Use "
                         "flow.repeat, or keep it in `loop.state` and change it only by that name"
@@ -163,7 +164,7 @@ class AsyncLoop(_Rounds[T]):
     _begun: tuple[OpenLoop, Iterator[T]] | None
 
     def __iter__(self) -> NoReturn:
-        raise misuse("in an async def, write `async for` with flow.loop")
+        raise Misuse("in an async def, write `async for` with flow.loop")
 
     def __aiter__(self) -> AsyncIterator[T]:
         self._begun = None

@@ -10,9 +10,8 @@ user's permissions.
 
 from collections.abc import Iterable, Iterator
 
-from coord.errors import ErrorCode, error_from
+from coord.errors import ErrorCode, Misuse, error_from
 from coord.workers.codecs.chain import Codecs
-from coord.workers.flows.errors import misuse
 from coord.workers.functions.catalog import Catalog, read_catalog
 from coord.workers.jobs.fields.encoded import ENCRYPTED, MARK
 from coord.workers.jobs.fleet.functions import Parameters
@@ -48,7 +47,7 @@ async def refuse_plaintext(
         declarations = [parameters for parameters in published if parameters.version]
     # A function that requires encryption would drop even a signal that has no value.
     if any(parameters.requires_seal for parameters in declarations):
-        raise misuse(f"job {job} requires encryption; specify its application with -A")
+        raise Misuse(f"job {job} requires encryption; specify its application with -A")
     args = status.job.args if status and status.job else ()
     codec_names = [arg.removeprefix(MARK) for arg in args if arg.startswith(MARK)]
     codec_names += [name for parameters in declarations for name in parameters.codecs]
@@ -61,7 +60,7 @@ async def refuse_plaintext(
             f"it with {override}",
         )
     if value is not None and _has_encryption(codec_names):
-        raise misuse(
+        raise Misuse(
             f"job {job} is encrypted, and this value would not be: specify its application "
             f"with -A, or allow that with {override}"
         )

@@ -7,7 +7,8 @@ from typing import Any, Generic, TypeVar
 
 from attrs import frozen
 
-from coord.workers.flows.errors import Unkeepable, misuse
+from coord.errors import Misuse
+from coord.workers.flows.errors import Unkeepable
 from coord.workers.flows.identity import READ
 from coord.workers.flows.plain_values import BadValue, pack_value
 from coord.workers.flows.replay.calls import TaskCalls
@@ -76,7 +77,7 @@ class Rounds:
         kwargs: dict[str, Any],
     ) -> None:
         if not callable(function):
-            raise misuse("flow.repeat needs a function: write flow.repeat(f, state), not f(...)")
+            raise Misuse("flow.repeat needs a function: write flow.repeat(f, state), not f(...)")
         self._loops = replay.loops
         self._body = replay.run.body
         self._task_calls = task_calls

@@ -5,11 +5,11 @@ from typing import Any
 
 from attrs import frozen
 
+from coord.errors import Misuse
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.paging import read_keys
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.sealing import unseal
-from coord.workers.flows.errors import misuse
 from coord.workers.flows.history import plain
 from coord.workers.flows.plain_values import BadValue, decode_value, encode_value
 from coord.workers.jobs.calls.checks import check_whole
@@ -94,7 +94,7 @@ async def first_matching(
             for name, state_value in state.items()
         }
     except BadValue as error:
-        raise misuse(f"no state can have this value: {error}") from None
+        raise Misuse(f"no state can have this value: {error}") from None
     possible_states = (State.LATER,) if waits_for and check_signal_name(waits_for) else _UNFINISHED
 
     def may_match(status: JobStatus) -> bool:

@@ -6,7 +6,7 @@ from typing import Any, TypedDict
 import attrs
 
 from coord.aliases import Aliases, Duration, alias_of
-from coord.workers.flows.errors import misuse
+from coord.errors import Misuse
 from coord.workers.jobs.calls.checks import (
     ATTEMPTS_MAX,
     check_backoff,
@@ -33,7 +33,7 @@ class StepChanges(TypedDict, total=False):
 def _to_exception_classes(given: Any) -> tuple[type[BaseException], ...]:
     classes = tuple(given) if isinstance(given, Iterable) else (given,)
     if not all(isinstance(cls, type) and issubclass(cls, BaseException) for cls in classes):
-        raise misuse(f"no_retry_for {given!r:.100} must be exception types")
+        raise Misuse(f"no_retry_for {given!r:.100} must be exception types")
     return classes
 
 
@@ -66,7 +66,7 @@ class StepOptions:
 
     def __attrs_post_init__(self) -> None:
         if self.key != "" and check_name("key", self.key).startswith("@"):
-            raise misuse(f"key {self.key!r}: it must not start with @")
+            raise Misuse(f"key {self.key!r}: it must not start with @")
         if self.attempts_max is not None:
             check_whole("max_attempts", self.attempts_max, 1, ATTEMPTS_MAX)
         if self.backoff is not None:
@@ -88,7 +88,7 @@ def step_options(given: StepChanges) -> StepOptions:
         valid_options = ", ".join(
             alias_of(option) or option for option in attrs.fields_dict(StepOptions)
         )
-        raise misuse(f"a step has no option {name!r}; valid options: {valid_options}")
+        raise Misuse(f"a step has no option {name!r}; valid options: {valid_options}")
     return StepOptions(**_ALIASES.resolve(given))
 
 

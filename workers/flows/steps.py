@@ -9,7 +9,7 @@ from typing import Any
 
 import attrs
 
-from coord.workers.flows.errors import misuse
+from coord.errors import Misuse
 from coord.workers.flows.identity import READ
 from coord.workers.flows.source import callers, calling_frame
 from coord.workers.flows.step_options import StepOptions
@@ -65,11 +65,11 @@ class Step:
         if not callable(function):
             type_name = type(function).__name__
             detail = f"a step needs a function, not a {type_name}: write flow.step(f, x), not f(x)"
-            raise misuse(detail)
+            raise Misuse(detail)
         name: str = self.options.key or getattr(_unwrap_partial(self.function), "__name__", "<")
         if name.startswith("<"):
             detail = f"{self.function!r:.200} has no name; give it one: flow.options(key=...)"
-            raise misuse(detail)
+            raise Misuse(detail)
         return name
 
     @property

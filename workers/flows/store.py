@@ -8,6 +8,7 @@ import msgspec
 from attrs import Factory, field, frozen
 
 from coord.client import ops
+from coord.errors import Misuse
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
 from coord.recipes.errors import Contended
@@ -18,7 +19,7 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.sealing import seal
 from coord.workers.errors import UnknownJob
-from coord.workers.flows.errors import JournalNotEditable, misuse
+from coord.workers.flows.errors import JournalNotEditable
 from coord.workers.flows.history import HistoryEntry, entry_of
 from coord.workers.flows.plain_values import BadValue, decode_value, encode_value
 from coord.workers.flows.records import (
@@ -270,7 +271,7 @@ class FlowStore:
                 latest_record.value, kind, b"" if kind is Any else latest_record.types
             )
         except BadValue as error:
-            raise misuse(f"the position of {job_id}: {error}") from None
+            raise Misuse(f"the position of {job_id}: {error}") from None
 
     async def ids(self, limit: int) -> AsyncIterator[JobId]:
         """Iterate over up to `limit` jobs that have a journal, and have not finished."""
@@ -403,7 +404,7 @@ class FlowStore:
         try:
             packed = encode_value(value)
         except BadValue as error:
-            raise misuse(f"the answer cannot be stored: {error}") from None
+            raise Misuse(f"the answer cannot be stored: {error}") from None
         for _ in range(TRIES_MAX):
             view = await self._read_editable_view(job_id)
             name = view.find(step, last=True)

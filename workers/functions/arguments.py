@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.errors import BadArguments
 from coord.workers.functions.allowed_classes import allowed_by, class_name
 from coord.workers.functions.call import Defaults, SetArguments
@@ -501,7 +501,7 @@ class Signature:
         elif self._hints.flow(parameter.name):
             detail = f"{parameter.name}: a Flow must be the first parameter"
         if detail:
-            raise Misuse(f"job {self._name}: {detail}", ErrorCode.INVALID_OPTION)
+            raise Misuse(f"job {self._name}: {detail}")
 
 
 def replace_arguments(

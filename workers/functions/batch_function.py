@@ -16,7 +16,7 @@ from typing import Any, NoReturn, ParamSpec, Protocol, TypeVar, overload
 
 from attrs import frozen
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.recipes.parts.timer import Timer
 from coord.workers.functions.arguments import Signature
 from coord.workers.functions.context import Context, Running, part_of
@@ -177,7 +177,7 @@ def checked_batching(size: int, wait_ms: int, order: Order | None) -> Batching:
     if order is not None and "{" not in order.key and size > 1:
         detail = "jobs with one order key run one at a time, so they never share a call"
         advice = "use a template such as 'account.{id}'"
-        raise Misuse(f"order {order.key!r:.100}: {detail}; {advice}", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"order {order.key!r:.100}: {detail}; {advice}")
     return Batching(size, wait_ms)
 
 
@@ -228,7 +228,7 @@ def batch_function(
 
 
 def _raise_misuse(name: str, detail: str) -> NoReturn:
-    raise Misuse(f"job {name}: {detail}", ErrorCode.INVALID_OPTION) from None
+    raise Misuse(f"job {name}: {detail}") from None
 
 
 class _OutcomeHints(Hints):

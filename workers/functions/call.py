@@ -310,7 +310,7 @@ def checked_call(call: object) -> Call[Any]:
             f"expected a call, such as job.call(...), but got {call!r:.100}. For a Django "
             "task, write call_of(task, ...), because task.call(...) runs it"
         )
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     return call
 
 

@@ -19,7 +19,7 @@ import msgspec
 from attrs import frozen
 
 from coord.aliases import Duration, milliseconds, refuses_bare_ms, to_ms
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.recipes.parts.timer import Timer
 from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import BadArguments, Cancelled, WorkerStopping
@@ -676,7 +676,7 @@ def refuse_in_body(operation: str) -> None:
     """Raise Misuse if called from the body of a durable function, outside a step."""
     if body_here.get() is not None:
         detail = f"each replay would repeat {operation}; do it in a step"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
 
 
 class DurableContext(Context):
@@ -731,10 +731,7 @@ class DurableContext(Context):
 
     def _build_sync_mismatch_error(self) -> Misuse:
         kind = "the methods that end in _async" if self._is_async else "the blocking methods"
-        return Misuse(
-            f"{self.name} must use {kind}, or make this call inside a step",
-            ErrorCode.INVALID_OPTION,
-        )
+        return Misuse(f"{self.name} must use {kind}, or make this call inside a step")
 
 
 body_here: contextvars.ContextVar[DurableContext | None] = contextvars.ContextVar(

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Any, ParamSpec, Protocol, TypeVar, cast
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.functions.function import JobType
 
 P = ParamSpec("P")
@@ -32,5 +32,5 @@ def job_type_of(job: object) -> JobType[..., Any]:
     """
     if not is_job_function(job):
         detail = f"{job!r:.100} is not a job function, or a task of coord's Django backend"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     return job if isinstance(job, JobType) else cast("Any", job)._as_job_type()

@@ -19,7 +19,7 @@ from typing import (
 
 from attrs import frozen
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.codecs.chain import Codecs
 from coord.workers.functions.arguments import Signature
 from coord.workers.functions.call import (
@@ -178,7 +178,7 @@ class JobType(Generic[P, R]):
     def _check_queue(self, queue: str) -> None:
         """Raise Misuse if `bind_queues` does not allow this function in a queue."""
         if problem := explain_forbidden_queue(self.name, self._queues, queue):
-            raise Misuse(problem, ErrorCode.INVALID_OPTION)
+            raise Misuse(problem)
 
     def call(self, *args: P.args, **kwargs: P.kwargs) -> Call[R]:
         """Validate the arguments and return a `Call`, for `enqueue_many` or `ctx.spawn`.
@@ -263,7 +263,7 @@ class JobType(Generic[P, R]):
         codecs = self._app.codecs
         if options.unique is None:
             detail = f"job {self.name} has no unique key; declare one: Unique(key='{{order}}')"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
         try:
             uses_all_arguments = options.unique.key == ARGS
             args = (
@@ -330,7 +330,7 @@ def name_of(function: object, given: str | None) -> str:
     name = given or getattr(function, "__name__", _NAMELESS)
     if name == _NAMELESS:
         detail = f"{function!r:.200} has no name; give it one: app.job(name=...)"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     return check_name("job", name)
 
 
@@ -342,7 +342,7 @@ def check_function(name: str, function: Callable[..., Any]) -> None:
     """
     detail = _explain_invalid_function(function)
     if detail:
-        raise Misuse(f"job {name}: {detail}", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"job {name}: {detail}")
 
 
 def version_of(
@@ -362,7 +362,7 @@ def version_of(
             "the function async or sync"
         )
     if detail:
-        raise Misuse(f"job {name}: {detail}", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"job {name}: {detail}")
     if given is not None:
         check_whole("version", given, 1, 1_000_000)
     return 0 if signature.flow is None else given or 1
@@ -383,14 +383,14 @@ def place_of(name: str, function: Callable[..., Any], run_in: RunIn | None) -> R
         # child.
         return "thread" if inspect.iscoroutinefunction(inspect.unwrap(function)) else "child"
     if run_in not in get_args(RunIn):
-        raise Misuse(f"run_in {run_in!r}: must be child, thread or loop", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"run_in {run_in!r}: must be child, thread or loop")
     if is_async is not (run_in == "loop"):
         reason = (
             "an async function must run in the event loop"
             if is_async
             else "a synchronous function would block the loop"
         )
-        raise Misuse(f"job {name}: run_in {run_in!r}; {reason}", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"job {name}: run_in {run_in!r}; {reason}")
     return run_in
 
 

@@ -20,7 +20,7 @@ from attrs import frozen
 
 from coord.aliases import Duration, to_seconds
 from coord.client.concurrency.event_loop import refuse_to_stop_loop
-from coord.errors import CoordError, ErrorCode, Misuse, Refused
+from coord.errors import CoordError, Misuse, Refused
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import only
 from coord.workers.codecs.chain import RESULT, Codecs, run_without_blocking
@@ -346,7 +346,7 @@ class AsyncJobHandle(Generic[R]):
         try:
             return from_plain(msgspec.msgpack.decode(packed), kind)
         except (msgspec.ValidationError, TypeError) as error:
-            raise Misuse(f"{name} of job {self.id}: {error}", ErrorCode.INVALID_OPTION) from None
+            raise Misuse(f"{name} of job {self.id}: {error}") from None
 
     async def _get_store(self) -> "JobStore":
         """Return the job store, connecting first if necessary."""
@@ -372,7 +372,7 @@ def plain_signal(name: str, value: object, codecs: Codecs | None) -> object:
             else plain
         )
     except (TypeError, ValueError, OverflowError, RecursionError) as error:
-        raise Misuse(f"signal {name} cannot be stored: {error}", ErrorCode.INVALID_OPTION) from None
+        raise Misuse(f"signal {name} cannot be stored: {error}") from None
 
 
 class JobHandle(Generic[R]):
@@ -466,10 +466,7 @@ class JobHandle(Generic[R]):
         """
         if (body := body_here.get()) is not None:
             if body._is_async:
-                raise Misuse(
-                    "each replay would cancel it again; await the async handle's cancel()",
-                    ErrorCode.INVALID_OPTION,
-                )
+                raise Misuse("each replay would cancel it again; await the async handle's cancel()")
             return cast(
                 "State", body._once(f"cancel.{self.id.item}", partial(self.cancel, reason, now=now))
             )

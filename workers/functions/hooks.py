@@ -33,7 +33,7 @@ from typing import Any
 
 from attrs import frozen
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.functions.call import Call, Sending
 from coord.workers.functions.context import Context
 from coord.workers.jobs.job import Job, JobId
@@ -332,5 +332,5 @@ def checked_hooks(hooks: Iterable[Hooks]) -> tuple[Hooks, ...]:
         for method in ("before_enqueue", "after_outcome"):
             if inspect.iscoroutinefunction(getattr(hook, method, None)):
                 detail = f"{type(hook).__name__}.{method} cannot be async"
-                raise Misuse(detail, ErrorCode.INVALID_OPTION)
+                raise Misuse(detail)
     return all_hooks

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 
 
 def _index_hints_by_name(names_by_hint: Mapping[str, str]) -> dict[str, str]:
@@ -94,10 +94,10 @@ def refuse_foreign_options(given: Mapping[str, object]) -> None:
     """Raise Misuse for an option of another library."""
     if isinstance(given.get("retry_for"), type | list | tuple | set):
         detail = f'retry_for takes a duration such as "6h"; {_OPTIONS["autoretry_for"]}'
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     for name in given:
         if name in _OPTIONS:
-            raise Misuse(f"no option {name!r}; {_OPTIONS[name]}", ErrorCode.INVALID_OPTION)
+            raise Misuse(f"no option {name!r}; {_OPTIONS[name]}")
 
 
 def refuse_unknown_settings(given: Iterable[str], known: Collection[str]) -> None:
@@ -113,4 +113,4 @@ def refuse_unknown_settings(given: Iterable[str], known: Collection[str]) -> Non
                 else f"valid arguments: {', '.join(known)}"
             )
             detail = f"App has no argument {name!r}; {_SETTINGS.get(name, fallback_hint)}"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Generic, Literal, ParamSpec, TypedDict, TypeVar, Unpack, cast
 
 from coord.aliases import Duration, milliseconds
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.errors import BadArguments
 from coord.workers.functions.call import Call, refuse_non_calls
 from coord.workers.functions.foreign_tasks import ForeignTask, job_type_of
@@ -50,7 +50,7 @@ class Output(Generic[R_co]):
         return f"Output(name={self.name!r})"
 
     def __str__(self) -> str:
-        raise _build_misuse(f"{self.name} is a stage, not a string; use `.name` for its name")
+        raise Misuse(f"{self.name} is a stage, not a string; use `.name` for its name")
 
     def result(self) -> R_co:
         """Return a placeholder for the result of the stage's only job; None if it was skipped."""
@@ -163,9 +163,7 @@ class PipelineBuilder:
         """
         for name in self._declared:
             if name not in self._stages:
-                raise _build_misuse(
-                    f"stage {name!r} was never given its arguments: write stage(...)()"
-                )
+                raise Misuse(f"stage {name!r} was never given its arguments: write stage(...)()")
         stages = tuple(self._stages.values())
         pipeline = Pipeline(
             self._name, stages, keep_ms=self._keep_ms, fail_fast=False, timeout=self._timeout
@@ -176,13 +174,11 @@ class PipelineBuilder:
     def _add_stage(self, name: str, sources: dict[str, Any], options: StageOptions) -> Output[Any]:
         """Add a stage, or raise Misuse if its name is taken or an option is unknown."""
         if name in self._stages:
-            raise _build_misuse(f"two stages are named {name!r}; rename one with name=...")
+            raise Misuse(f"two stages are named {name!r}; rename one with name=...")
         fields: dict[str, Any] = dict(options)
         for option in sorted(fields.keys() - StageOptions.__annotations__.keys()):
             valid_options = ", ".join(StageOptions.__annotations__)
-            raise _build_misuse(
-                f"stage {name!r}: no option {option!r}; valid options: {valid_options}"
-            )
+            raise Misuse(f"stage {name!r}: no option {option!r}; valid options: {valid_options}")
         for option in fields.keys() & {"after", "removes"}:
             outputs = fields[option]
             fields[option] = tuple(
@@ -216,9 +212,7 @@ class PipelineBuilder:
             if kind in ("result", "results"):
                 inputs[arg] = source if kind == "result" else (source,)
             elif sources:
-                raise _build_misuse(
-                    f"{job.name}: use at most one of each(), each_result() and failures()"
-                )
+                raise Misuse(f"{job.name}: use at most one of each(), each_result() and failures()")
             elif kind == "failures":
                 sources["collect"] = Collect((source,), call, failures_arg=arg)
             else:
@@ -228,7 +222,7 @@ class PipelineBuilder:
     def _get_stage_name(self, output: object) -> str:
         """Return the name of an `Output`; raise Misuse unless this builder created it."""
         if not isinstance(output, Output) or output._builder is not self:
-            raise _build_misuse(f"{output!r} is not a stage of pipeline {self._name!r}")
+            raise Misuse(f"{output!r} is not a stage of pipeline {self._name!r}")
         return output.name
 
 
@@ -244,7 +238,3 @@ def _bind_by_name(
         dict(zip((parameter.name for parameter in job.signature.parameters), args, strict=False))
         | kwargs
     )
-
-
-def _build_misuse(detail: str) -> Misuse:
-    return Misuse(detail, ErrorCode.INVALID_OPTION)

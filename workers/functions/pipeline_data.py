@@ -7,7 +7,7 @@ import attrs
 import msgspec
 
 from coord.aliases import resolved_data
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.functions.catalog import Catalog
 from coord.workers.functions.stages import (
     needs_unique_warning,
@@ -49,7 +49,7 @@ def pipeline_from(data: object, catalog: Catalog) -> Pipeline:
         plain = resolved_data(data, Pipeline)
         pipeline = msgspec.convert(plain, Pipeline)
     except msgspec.ValidationError as error:
-        raise Misuse(str(error), ErrorCode.INVALID_OPTION) from None
+        raise Misuse(str(error)) from None
     written_calls = _iterate_call_data(plain)
 
     def complete_call(call: JobTemplate, stage: Stage) -> JobTemplate:
@@ -66,7 +66,7 @@ def pipeline_from(data: object, catalog: Catalog) -> Pipeline:
                 call, checked_call.options, has_own_time="retry_for_ms" in changes
             )
         except Misuse as error:
-            raise Misuse(f"{error} - at `{path}`", ErrorCode.INVALID_OPTION) from None
+            raise Misuse(f"{error} - at `{path}`") from None
 
     return encoded_pipeline(map_calls(pipeline, complete_call), catalog)
 

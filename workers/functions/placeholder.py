@@ -6,7 +6,7 @@ from typing import Literal, NoReturn
 import attrs
 import msgspec
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.errors import BadArguments
 
 # `repr` must not raise, so this prefix is used to detect strings that were built with it.
@@ -37,9 +37,7 @@ class Placeholder:
         return f"{_MARK}{self._text}>"
 
     def __bool__(self) -> bool:
-        raise _build_misuse(
-            f"{self._text} has no value yet; to branch, pass it to a job that raises Skip"
-        )
+        raise Misuse(f"{self._text} has no value yet; to branch, pass it to a job that raises Skip")
 
     def __getattr__(self, name: str) -> NoReturn:
         if name.startswith("_"):  # libraries probe such names to detect an object's type
@@ -47,7 +45,7 @@ class Placeholder:
         self._refuse()
 
     def _refuse(self, *_: object) -> NoReturn:
-        raise _build_misuse(f"{self._text} has no value yet; {_ADVICE}")
+        raise Misuse(f"{self._text} has no value yet; {_ADVICE}")
 
     __str__ = __format__ = __fspath__ = __int__ = __float__ = __len__ = _refuse
     __iter__ = __getitem__ = __contains__ = __eq__ = __lt__ = __le__ = __gt__ = __ge__ = _refuse
@@ -84,7 +82,3 @@ def _list_parts(value: object) -> Iterable[object]:
     kind = type(value)
     names = getattr(kind, "__dataclass_fields__", None) or getattr(kind, "__pydantic_fields__", ())
     return [getattr(value, name, None) for name in names]
-
-
-def _build_misuse(detail: str) -> Misuse:
-    return Misuse(detail, ErrorCode.INVALID_OPTION)

@@ -15,7 +15,7 @@ import msgspec
 from attrs import evolve
 from msgspec.structs import replace
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.type_notes import seal_note
 from coord.workers.functions.call import Call as AppCall
@@ -136,7 +136,7 @@ def arrival_of(call: AppCall[Any]) -> Arrived:
             f"{call.name} has no unique key to wait for; Arrived(queue, function) waits for any"
             " call of the function"
         )
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     args = for_keys(call.args) if type(call.args) is PackedArguments else call.args
     args = without_defaults(unique, args, call.defaults)
     return Arrived(queue, call.name, unique_hash(call.name, queue, unique, args, call.codecs))
@@ -178,7 +178,7 @@ def with_codecs(pipeline: Pipeline, codecs: Codecs, plain_results: Container[str
                     " stage"
                 )
                 detail += ", so they must not be encoded; declare that job with plain_result=True"
-                raise Misuse(detail, ErrorCode.INVALID_OPTION)
+                raise Misuse(detail)
     return map_calls(pipeline, partial(_encode_template, codecs=codecs))
 
 
@@ -199,7 +199,7 @@ def _encode_template(call: JobTemplate, stage: Stage, codecs: Codecs) -> JobTemp
             f"stage {stage.name!r}: the name of {subject} cannot use both an encoded argument"
             " and one"
         )
-        raise Misuse(f"{detail} that the pipeline adds", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"{detail} that the pipeline adds")
     notes = notes_in_headers(call.headers)
     sealed_notes = {name: seal_note(codecs, call.name, name, notes[name]) for name in notes}
     call = with_notes(call, sealed_notes)
@@ -237,7 +237,7 @@ def stage_call(
             f"{name}: a job in a pipeline cannot have its own delay or start time; give its stage "
             "a gate instead"
         )
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     job = replace(
         options.job_template, name=name, args=dict(args), limits=(), latest_wins=options.latest_wins
     )

@@ -146,7 +146,7 @@ class Backoff(Rewritten, msgspec.Struct, metaclass=AliasedMeta, frozen=True, omi
             detail = (
                 f"base {base} is read as seconds, which exceeds the maximum of {max_ms / 1000:g}"
             )
-            raise Misuse(f"{detail}; write {base}ms, or increase max", ErrorCode.INVALID_OPTION)
+            raise Misuse(f"{detail}; write {base}ms, or increase max")
 
 
 def wait_ms(backoff: Backoff, attempt: int, draw: Callable[[], float]) -> int:

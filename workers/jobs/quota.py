@@ -6,7 +6,7 @@ from collections.abc import Mapping
 import msgspec
 from attrs import frozen
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.calls.checks import check_whole
 from coord.workers.jobs.fields.names import check_name
@@ -95,14 +95,14 @@ def check_quota_name(name: object) -> str:
         return SPACE
     if not (isinstance(name, str) and name.startswith(QUEUE_PREFIX)):
         detail = f"quota {name!r:.100}: use 'queue.NAME' for one queue, or 'space' for all queues"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     return QUEUE_PREFIX + check_name("queue", name.removeprefix(QUEUE_PREFIX))
 
 
 def check_quota(quota: object) -> Quota:
     """Return a quota; raise Misuse if it bounds nothing, or a number is out of range."""
     if not isinstance(quota, Quota) or not (quota.max_jobs or quota.max_bytes):
-        raise Misuse("a Quota needs max_jobs or max_bytes above 0", ErrorCode.INVALID_OPTION)
+        raise Misuse("a Quota needs max_jobs or max_bytes above 0")
     check_whole("max_jobs", quota.max_jobs, 0, _NUMBER_MAX)
     check_whole("max_bytes", quota.max_bytes, 0, _NUMBER_MAX)
     return quota
@@ -121,8 +121,7 @@ def parse_size(text: str) -> int:
     match = _SIZE.fullmatch(text.strip().lower())
     if match is None:
         raise Misuse(
-            f"size {text!r:.100}: expected a number of bytes, or a size such as 500MB or 2GiB",
-            ErrorCode.INVALID_OPTION,
+            f"size {text!r:.100}: expected a number of bytes, or a size such as 500MB or 2GiB"
         )
     number, prefix, binary = match.groups()
     base = 1024 if binary else 1000

@@ -80,7 +80,7 @@ class Period(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         """
         if self.first_day != self.last_day:
             detail = f"the period {self} has several dates; use days, first_day or last_day"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
         return self.first_day
 
     def overlaps(self, other: "Period") -> bool:
@@ -130,8 +130,7 @@ class RunInfo(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         if self.covered is None:
             raise Misuse(
                 f'the run of {self} has no period. Add covers="previous day" or similar to its '
-                "schedule, and start a new run with `coord schedule run --due DAY --again`",
-                ErrorCode.INVALID_OPTION,
+                "schedule, and start a new run with `coord schedule run --due DAY --again`"
             )
         return self.covered
 
@@ -159,7 +158,7 @@ class RunInfo(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
         try:
             return msgspec.convert(self.params, kind)
         except msgspec.ValidationError as error:
-            raise Misuse(f"params of the run: {error}", ErrorCode.INVALID_OPTION) from None
+            raise Misuse(f"params of the run: {error}") from None
 
     def __str__(self) -> str:
         return due_text(self.due)
@@ -249,7 +248,7 @@ def plain_params(params: object) -> dict[str, Any]:
         plain = msgspec.json.decode(encoded, type=dict[str, Any])
     except (msgspec.MsgspecError, TypeError, ValueError, RecursionError) as error:
         detail = f"params must be a dict of JSON values: {error}"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION) from None
+        raise Misuse(detail) from None
     if len(encoded) > PARAMS_BYTES_MAX:
         detail = f"params take {len(encoded)} bytes; the maximum is {PARAMS_BYTES_MAX}"
         raise Misuse(detail, ErrorCode.VALUE_TOO_LARGE)

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import SplitResult, parse_qsl, unquote, urlsplit
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 
 SQLITE_WAIT_S = 30.0
 _MYSQL = ("mysql", "mariadb")
@@ -60,8 +60,7 @@ def parse_database_url(scheme: str, rest: str) -> Any:
         path = Path(unquote(rest.removeprefix("///").partition("?")[0])).absolute()
         if not path.is_file():  # it would be created, and the relay would wait at the wrong one
             raise Misuse(
-                f"there is no database {path}; check the path, or create the SQLite file first",
-                ErrorCode.INVALID_OPTION,
+                f"there is no database {path}; check the path, or create the SQLite file first"
             )
         return partial(import_module("sqlite3").connect, path, timeout=SQLITE_WAIT_S)
     if scheme in ("postgres", "postgresql"):
@@ -79,7 +78,7 @@ def parse_database_url(scheme: str, rest: str) -> Any:
         options = {"connect_args": _UNPREPARED.get(dialect.driver, {})}
         return create_engine(f"{scheme}:{rest}", poolclass=sqlalchemy.NullPool, **options)
     except sqlalchemy.exc.ArgumentError:  # its text may have the password
-        raise Misuse(f"{scheme}: not a valid database URL", ErrorCode.INVALID_OPTION) from None
+        raise Misuse(f"{scheme}: not a valid database URL") from None
 
 
 def _connect_psycopg(psycopg: Any, url: str) -> Any:
@@ -106,7 +105,7 @@ def _make_pymysql_connector(url: SplitResult) -> Callable[[], Any]:
     options |= {"user": user, "password": password}
     for name, text in parse_qsl(url.query):
         if name not in inspect.signature(connect).parameters:
-            raise Misuse(f"PyMySQL has no option {name!r:.100}", ErrorCode.INVALID_OPTION)
+            raise Misuse(f"PyMySQL has no option {name!r:.100}")
         flag = {"true": True, "false": False, "1": True, "0": False}.get(text.lower())
         is_text = flag is None or "password" in name
         if name.endswith(_INTEGER_OPTIONS):

@@ -11,7 +11,7 @@ from functools import cache, partial
 from typing import Any
 
 from coord.client.concurrency.portal import Portal
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.process.private_apis import foreign
 from coord.workers.outbox.database_urls import SQLITE_WAIT_S, parse_database_url
 from coord.workers.outbox.rows import Table
@@ -95,10 +95,7 @@ def library_of(connection: Any) -> str:
             if library in (*_DRIVERS, "django", "sqlalchemy"):
                 return library
     detail = f"{name} is not a PostgreSQL, MySQL or SQLite connection or session"
-    raise Misuse(
-        f"{detail}; pass the connection or session whose transaction you commit",
-        ErrorCode.INVALID_OPTION,
-    )
+    raise Misuse(f"{detail}; pass the connection or session whose transaction you commit")
 
 
 def dialect_of(connection: Any) -> str:
@@ -116,9 +113,7 @@ def dialect_of(connection: Any) -> str:
         vendor = library
     dialect = str(_DRIVERS.get(vendor, vendor))
     if dialect not in DIALECTS:
-        raise Misuse(
-            f"{dialect} is not supported; use PostgreSQL, MySQL or SQLite", ErrorCode.INVALID_OPTION
-        )
+        raise Misuse(f"{dialect} is not supported; use PostgreSQL, MySQL or SQLite")
     return dialect
 
 
@@ -170,7 +165,7 @@ def _choose_bind_arguments(session: Any, table: str) -> dict[str, Any]:
     candidates = table_binds or set(binds.values())
     if len(candidates) > 1:
         advice = "add outbox.define_table(metadata) to its binds, or give one of its connections"
-        raise Misuse(f"the session has several databases: {advice}", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"the session has several databases: {advice}")
     return {"bind": candidates.pop()}
 
 
@@ -317,7 +312,7 @@ def connector(database: Any) -> Connect:
     scheme, colon, rest = str(database).strip().partition(":")
     if not isinstance(database, str) or not colon or not re.fullmatch(r"[\w+.-]+", scheme):
         detail = "the database must be a URL, an engine, or a function that returns a connection"
-        raise Misuse(f"{detail}, for example sqlite:///shop.db", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"{detail}, for example sqlite:///shop.db")
     try:
         return connector(parse_database_url(scheme.lower(), rest))
     except Misuse:
@@ -326,7 +321,7 @@ def connector(database: Any) -> Connect:
         detail = f"{scheme}: needs the package {error.name}; install it"
     except ValueError:  # its text may have the password
         detail = f"{scheme}: invalid database URL; in a password, write / as %2F and @ as %40"
-    raise Misuse(detail, ErrorCode.INVALID_OPTION)
+    raise Misuse(detail)
 
 
 def database_name(database: Any) -> str:

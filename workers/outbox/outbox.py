@@ -19,7 +19,7 @@ from typing import Any, Generic, TypeVar
 from attrs import evolve, field, frozen
 
 from coord.client.concurrency.tasks import unless
-from coord.errors import ErrorCode, Misuse, Unavailable
+from coord.errors import Misuse, Unavailable
 from coord.workers.app.app import App
 from coord.workers.codecs.chain import run_without_blocking
 from coord.workers.functions.call import Call, Sending
@@ -141,7 +141,7 @@ class Pending(Generic[R]):
         """Return the database from which to read the row; None if it cannot or need not be read."""
         if order_limit(self._new.job):
             detail = "only the relay can enqueue a row with an order key; call relay.wake() instead"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
         return (self._database if database is None else database) if read_row else None
 
     def _read_row(self, database: Any) -> Row | None:
@@ -182,7 +182,7 @@ class Pending(Generic[R]):
             detail = (
                 job_id_or_reason or f"the row {self.id} was rolled back, or is not committed yet"
             )
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
         return self._make_handle(store, job_id_or_reason)
 
     def _make_handle(self, store: JobStore, job_id: JobId) -> AsyncJobHandle[R]:
@@ -412,7 +412,5 @@ def _check_connection_kind(connection: Any, method: str) -> Any:
         correct_call = (
             f"await {method}_async" if is_async(connection) else method.removesuffix("_async")
         )
-        raise Misuse(
-            f"{type(connection).__name__} needs {correct_call}()", ErrorCode.INVALID_OPTION
-        )
+        raise Misuse(f"{type(connection).__name__} needs {correct_call}()")
     return connection

@@ -110,7 +110,7 @@ class Relay:
         receipts_ms = to_ms("receipts", receipts, DAY_MS)
         self._timeout_s: float = to_seconds("timeout", timeout, TIMEOUT_S)
         if not 0 < self._timeout_s <= DAY_MS / 1000:
-            raise Misuse("timeout must be more than 0, and at most a day", ErrorCode.INVALID_OPTION)
+            raise Misuse("timeout must be more than 0, and at most a day")
         self.relayed = 0
         self._app = outbox.app
         self._table = outbox.table

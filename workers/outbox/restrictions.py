@@ -5,7 +5,7 @@ from itertools import chain, islice, product
 
 from msgspec.structs import replace
 
-from coord.errors import CoordError, ErrorCode, Misuse
+from coord.errors import CoordError, Misuse
 from coord.workers.app.app import App
 from coord.workers.functions.call import unique_hash
 from coord.workers.functions.plain import to_plain
@@ -33,13 +33,11 @@ def check_and_encode_row(app: App, row: str, new: NewJob) -> str:
     """
     check_job(new.job)
     if not is_row_id(row):
-        raise Misuse(
-            f"row_id {row!r:.100}: must be 32 hexadecimal digits", ErrorCode.INVALID_OPTION
-        )
+        raise Misuse(f"row_id {row!r:.100}: must be 32 hexadecimal digits")
     text = encode_row(new, app.places.space)
     as_relayed = (decode_row(text) if keys_of(new) else None) or new
     if reason := refusal(app, row, as_relayed):
-        raise Misuse(f"job {new.job.name}: {reason}", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"job {new.job.name}: {reason}")
     return text
 
 

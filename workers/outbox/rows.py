@@ -18,7 +18,7 @@ import msgspec
 from attrs import field, frozen
 from msgspec.structs import replace
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.calls.order import order_limit
@@ -47,7 +47,7 @@ _POSTGRES_NOW_US = "CAST(EXTRACT(EPOCH FROM clock_timestamp()) * 1000000 AS BIGI
 def _check_table_name(name: str) -> str:
     if not _NAME.fullmatch(name):  # it becomes part of statements
         detail = f"table {name!r:.100}: use only letters, digits and _, optionally as schema.table"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     return name
 
 

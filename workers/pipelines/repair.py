@@ -6,7 +6,7 @@ from collections.abc import Iterable
 import msgspec
 
 from coord.client import ops
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import Pages, read_keys
 from coord.workers.errors import NotEnded
@@ -183,9 +183,7 @@ async def format_decision(job_space: JobSpace, action: str, reason: str, by: str
         Misuse: the reason is empty or too long.
     """
     if not 0 < len(reason.strip()) <= ERROR_CHARS_MAX:
-        raise Misuse(
-            f"give a reason of 1 to {ERROR_CHARS_MAX} characters", ErrorCode.INVALID_OPTION
-        )
+        raise Misuse(f"give a reason of 1 to {ERROR_CHARS_MAX} characters")
     user = by or await user_of(job_space.client)
     return f"{action}{f' by {user}' if user else ''}: {reason.strip()}"
 

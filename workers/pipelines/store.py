@@ -14,7 +14,7 @@ from attrs import evolve
 from coord.aliases import Duration, to_seconds
 from coord.client import ops
 from coord.client.reserve import using_reserve
-from coord.errors import CoordError, ErrorCode, Misuse
+from coord.errors import CoordError, Misuse
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Put, SortOrder
 from coord.recipes.errors import Contended
@@ -308,7 +308,7 @@ class PipelineStore:
             detail = (
                 f"no gate waits for the signal {name!r}; there are: {', '.join(names) or 'none'}"
             )
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
         user = await user_of(self.job_space.client)
         record = SignalRecord(self.job_space.timer.now_unix_ms(), by, message, user)
         if name in spec.approvals or if_retries is not None or allow_outdated:

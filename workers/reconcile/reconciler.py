@@ -19,7 +19,7 @@ import msgspec
 from attrs import Factory, define, evolve, frozen
 
 from coord.client import ops
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.protocol.model import KeyValue
 from coord.recipes.errors import Contended
 from coord.recipes.mirror import read_all
@@ -130,7 +130,7 @@ class Reconciler:
             ):
                 if definition.name in names:
                     detail = f"{source} declares {kind.name} {definition.name!r} twice"
-                    raise Misuse(detail, ErrorCode.INVALID_OPTION)
+                    raise Misuse(detail)
                 names.add(definition.name)
                 declared.append(evolve(definition, kind=kind).with_defaults(**settings))
             removals[:0] = [
@@ -271,7 +271,7 @@ def source_name(given: str) -> str:
         Misuse: it is empty.
     """
     if not (name := unicodedata.normalize("NFKC", given).strip().casefold()):
-        raise Misuse("a source needs a name", ErrorCode.INVALID_OPTION)
+        raise Misuse("a source needs a name")
     return name
 
 
@@ -315,7 +315,7 @@ def _check_takeover(definition: Definition[T], source: str, record: LastDeclared
         f"the {kind.name} {definition.name!r} belongs to the source {record.source!r}, and runs "
         "another job. Give this one another name, or replace it with --overwrite (overwrite=True)"
     )
-    raise Misuse(detail, ErrorCode.INVALID_OPTION)
+    raise Misuse(detail)
 
 
 async def _infer_record(definition: Definition[T], stored: T | None) -> LastDeclared | None:

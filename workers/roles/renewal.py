@@ -185,7 +185,7 @@ def _permissions_for(recipe: RoleRecipe) -> tuple[Permission, ...]:
         Misuse: the recipe is invalid.
     """
     if (build_permissions := _load_role_builder(recipe.kind)) is None:
-        raise Misuse(f"no built-in role {recipe.kind!r}")
+        raise Misuse(f"no built-in role {recipe.kind!r}", code=None)
     restrictions = {"schedules": recipe.schedules, "isolated": recipe.isolated}
     return build_permissions(
         recipe.space,

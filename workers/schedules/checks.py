@@ -157,15 +157,13 @@ def _check_recompute(schedule: Schedule) -> None:
     if not RECOMPUTE_MS_MIN <= schedule.recompute_ms <= KEPT_MS:
         raise Misuse(
             f"recompute is {schedule.recompute_ms / 1000:.0f} seconds, but must be from 10 minutes "
-            f'to {KEPT_MS // DAY_MS} days. Write it with a unit, such as "35d"',
-            ErrorCode.INVALID_OPTION,
+            f'to {KEPT_MS // DAY_MS} days. Write it with a unit, such as "35d"'
         )
     pipeline = schedule.pipeline
     if pipeline is None or not any(map(can_be_outdated, pipeline.stages)):
         raise Misuse(
             "recompute needs a pipeline with a gate that waits for partitions, RunDone or a "
-            "Signal. Other runs never become outdated",
-            ErrorCode.INVALID_OPTION,
+            "Signal. Other runs never become outdated"
         )
     for stage in pipeline.stages:
         awaited = {leaf.queue for leaf in partition_leaves(stage.gate)}
@@ -175,8 +173,7 @@ def _check_recompute(schedule: Schedule) -> None:
             ):
                 raise Misuse(
                     f"with recompute, each run would outdate itself: stage {later} adds partitions "
-                    f"to a queue that stage {stage.name} waits for. Give its jobs another queue",
-                    ErrorCode.INVALID_OPTION,
+                    f"to a queue that stage {stage.name} waits for. Give its jobs another queue"
                 )
 
 
@@ -193,8 +190,7 @@ def _check_covers(schedule: Schedule) -> None:
             continue
         raise Misuse(
             f'stage {stage.name} has {option}, but covers="{schedule.covers}" already decides '
-            f"which input it waits for. Remove {option}",
-            ErrorCode.INVALID_OPTION,
+            f"which input it waits for. Remove {option}"
         )
 
 
@@ -381,7 +377,7 @@ def _resolve_machine_zone(zone: str) -> str:
     _, is_link, name = str(_MACHINE_ZONE.resolve()).rpartition("/zoneinfo/")
     if not is_link or name in _MACHINE_ZONE_NAMES:
         detail = f"zone {zone!r} differs between machines; use a name such as Europe/Berlin"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     find_zone(name)
     return name
 

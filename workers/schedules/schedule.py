@@ -78,7 +78,7 @@ def rule_of(when: object, zone: str = "UTC") -> Rule:
         case timedelta():
             return Every(interval_ms=when // timedelta(milliseconds=1), zone=zone)
         case datetime(tzinfo=None):
-            raise Misuse(f"at {when}: the time zone is missing", ErrorCode.INVALID_OPTION)
+            raise Misuse(f"at {when}: the time zone is missing")
         case datetime():
             return Once(round(when.timestamp() * 1000), zone)
         case Cron() | Every() | Once() | Recurring():
@@ -87,11 +87,10 @@ def rule_of(when: object, zone: str = "UTC") -> Rule:
             if when.zone == "UTC":
                 return msgspec.structs.replace(when, zone=zone)
             raise Misuse(
-                f"zone {zone}: the rule has {when.zone}; set the time zone in only one place",
-                ErrorCode.INVALID_OPTION,
+                f"zone {zone}: the rule has {when.zone}; set the time zone in only one place"
             )
     detail = f"when {when!r:.100}: expected a cron line, a timedelta, a datetime or a rule"
-    raise Misuse(detail, ErrorCode.INVALID_OPTION)
+    raise Misuse(detail)
 
 
 # --- schedules ------------------------------------------------------------------------------------
@@ -308,7 +307,7 @@ def _resolve_field_names(name: str, given_settings: dict[str, Any]) -> dict[str,
         if field not in Schedule.__struct_fields__:
             field_names = ", ".join(Schedule.__struct_fields__)
             detail = f"schedule {name}: no field {field!r}; the fields are {field_names}"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
     return settings
 
 

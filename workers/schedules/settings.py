@@ -14,7 +14,7 @@ from msgspec.structs import asdict, replace
 
 from coord.aliases import alias_of, from_data, milliseconds, resolved_names
 from coord.durations import exact_text, parse_ms
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.codecs.params import encode_run_params
 from coord.workers.functions.catalog import Catalog
 from coord.workers.functions.pipeline_data import pipeline_from
@@ -120,7 +120,7 @@ def checked_settings(given: Mapping[str, object]) -> dict[str, Any]:
 def check_fixed_interval(every: object) -> None:
     """Raise Misuse with a pointer to `repeat` if `every` is a text such as "2 weeks"."""
     if isinstance(every, str) and parse_ms(every) is None and parse_step(every):
-        raise _invalid_option_error(
+        raise Misuse(
             f"every is for fixed durations such as 90m; for {every!r}, use repeat, "
             "and give the date and time of the first run as start"
         )
@@ -148,9 +148,7 @@ def with_entries(old: Schedule, settings: dict[str, Any], unset: Collection[str]
         name, key = (name, key) if key and name in MAPPINGS else ("args", path)
         entries = merged.setdefault(name, dict(old_settings.get(name, {})))
         if key not in entries:
-            raise _invalid_option_error(
-                f"cannot unset {path!r}; {name} has: {', '.join(entries) or 'nothing'}"
-            )
+            raise Misuse(f"cannot unset {path!r}; {name} has: {', '.join(entries) or 'nothing'}")
         del entries[key]
     return settings | merged
 
@@ -201,7 +199,7 @@ def with_settings(
     pipeline = settings.get("pipeline", None if "job" in settings else updated.pipeline)
     if pipeline is None:
         if not job_settings.get("job", updated.job.name):
-            raise _invalid_option_error("a new schedule needs a job or a pipeline")
+            raise Misuse("a new schedule needs a job or a pipeline")
         return (
             with_job(replace(updated, pipeline=None), job_settings, catalog)
             if job_settings
@@ -213,9 +211,7 @@ def with_settings(
         for setting in job_settings
         if job_settings[setting] != defaults[setting]
     ]:
-        raise _invalid_option_error(
-            f"{misplaced[0]} of a schedule for a pipeline: set it on the pipeline's jobs"
-        )
+        raise Misuse(f"{misplaced[0]} of a schedule for a pipeline: set it on the pipeline's jobs")
     if not isinstance(pipeline, Pipeline):
         try:
             pipeline = pipeline_from(pipeline, catalog)
@@ -328,9 +324,9 @@ def _build_rule(old: Schedule | None, settings: Mapping[str, Any]) -> Rule:
     """Return the rule of `old` with the timing settings applied, or raise Misuse."""
     kinds = [setting for setting in RULE_KINDS if setting in settings]
     if len(kinds) > 1:
-        raise _invalid_option_error("repeat, cron, every and at are mutually exclusive")
+        raise Misuse("repeat, cron, every and at are mutually exclusive")
     if old is None and not kinds:
-        raise _invalid_option_error("a new schedule needs one of cron, every and at, or repeat")
+        raise Misuse("a new schedule needs one of cron, every and at, or repeat")
     old_rule = (old or _BLANK).rule
     zone = zone_name(settings["zone"]) if "zone" in settings else old_rule.zone
     if "cron" in settings:
@@ -347,11 +343,11 @@ def _build_rule(old: Schedule | None, settings: Mapping[str, Any]) -> Rule:
         new_rule = Once(parse_time(settings["at"], zone)) if kinds else old_rule
     if "start" in settings:
         if not isinstance(new_rule, Recurring):
-            raise _invalid_option_error("start needs repeat, such as '2 weeks'")
+            raise Misuse("start needs repeat, such as '2 weeks'")
         new_rule = Recurring(new_rule.interval, new_rule.unit, settings["start"])
     if (anchor := settings.get("anchor")) is not None:
         if not isinstance(new_rule, Every):
-            raise _invalid_option_error(
+            raise Misuse(
                 "anchor needs every: it sets the time from which a fixed interval is counted"
             )
         new_rule = replace(new_rule, anchor_unix_ms=parse_time(anchor, zone) if anchor else 0)
@@ -370,15 +366,13 @@ def _build_recurring_rule(settings: Mapping[str, Any], old: Rule) -> Recurring:
     """Return the rule for `repeat`; `start` defaults to that of a recurring `old` rule."""
     step = parse_step(settings["repeat"])
     if step is None:
-        raise _invalid_option_error(
+        raise Misuse(
             f"repeat {settings['repeat']!r:.100}: write a whole number and its unit, "
             "such as 14 days, 2 weeks or 1 month"
         )
     start = settings.get("start", old.start if isinstance(old, Recurring) else "")
     if not start:
-        raise _invalid_option_error(
-            "repeat needs start, the time of the first run, such as 2027-03-02T18:00"
-        )
+        raise Misuse("repeat needs start, the time of the first run, such as 2027-03-02T18:00")
     return Recurring(*step, start)
 
 
@@ -386,8 +380,4 @@ def _setting_error(setting: str, error: Exception) -> Misuse:
     """Return a validation error as Misuse, with the setting's name at the start of its path."""
     cause, _, place = str(error).partition(" - at `$")
     cause = cause.replace("RFC3339 encoded date", "date; write it like 2027-12-24")
-    return _invalid_option_error(f"{cause} - at `$.{alias_of(setting) or setting}{place or '`'}")
-
-
-def _invalid_option_error(detail: str) -> Misuse:
-    return Misuse(detail, ErrorCode.INVALID_OPTION)
+    return Misuse(f"{cause} - at `$.{alias_of(setting) or setting}{place or '`'}")

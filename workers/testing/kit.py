@@ -29,7 +29,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
 
 from coord.aliases import Duration, milliseconds, to_seconds
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.process import under_test
 from coord.recipes.blocking_proxy import BlockingProxy, wrap
 from coord.recipes.parts.timer import Timer
@@ -98,7 +98,7 @@ class _Common:
         given_start: object = start  # most tests are not type-checked
         if not isinstance(given_start, str | datetime):
             detail = f"start={start!r}: pass a datetime, or text such as {START!r}"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
         self._app = app
         self._start = start if isinstance(start, str) else start.isoformat()
         self._patience_s = to_seconds("patience", patience, PATIENCE_S)

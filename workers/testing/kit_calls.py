@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 
 import attrs
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.child.attempt import Execution, is_coroutine
 from coord.workers.testing.kit_reach import CLOSED, refuse_in_a_loop
 
@@ -79,7 +79,7 @@ class Driver:
         try:
             refuse_in_a_loop()
             if self._loop.is_closed():
-                raise Misuse(CLOSED, ErrorCode.INVALID_OPTION)
+                raise Misuse(CLOSED)
         except Misuse:
             work.close()
             raise

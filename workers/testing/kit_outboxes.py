@@ -17,7 +17,7 @@ from typing import Any
 
 from attrs import Factory, define
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.app.app import App
 from coord.workers.jobs.store import JobStore
 from coord.workers.outbox.connection import TimedConnection
@@ -204,7 +204,7 @@ class _KitRelay(Relay):
         limits = (self._timeout_s, self._stopping)
         if self._written.is_wrapped:
             if is_async(self._written.connection):
-                raise Misuse(_WRAPPED, ErrorCode.INVALID_OPTION)
+                raise Misuse(_WRAPPED)
             return _BorrowedConnection(lambda: self._written.connection, *limits, in_place=True)
         if django is None:
             return TimedConnection(self._connect, *limits, in_place=True)

@@ -5,7 +5,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
 from coord.client.concurrency.portal import Portal
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.app.connections import Connections
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.kit_outboxes import KitOutboxes
@@ -46,7 +46,7 @@ class KitPortal(Portal):
         """
         if not self._open:
             work.close()
-            raise Misuse(CLOSED, ErrorCode.INVALID_OPTION)
+            raise Misuse(CLOSED)
         try:
             refuse_in_a_loop()
             answer: R = self._wait(work)
@@ -100,7 +100,7 @@ def refuse_in_a_loop() -> None:
     except RuntimeError:
         return
     detail = "this would block the event loop; in coroutines use the methods that end in _async"
-    raise Misuse(f"{detail}, and AsyncKit", ErrorCode.INVALID_OPTION)
+    raise Misuse(f"{detail}, and AsyncKit")
 
 
 def waiting_in(loop: asyncio.AbstractEventLoop) -> Wait:

@@ -5,7 +5,7 @@ from contextlib import AbstractContextManager, nullcontext
 
 from attrs import define
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.functions.context import Context
 from coord.workers.functions.hooks import Hooks, RunningStep
 
@@ -38,13 +38,13 @@ class StepFailures(Hooks):
         given_error: object = error
         if not isinstance(given_name, str):
             detail = f"fail_step({name!r}): pass the name of the step's function, or its key"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
         if not isinstance(given_error, Exception):
             detail = f"error={error!r}: pass an instance of Exception, such as OSError('down')"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
         if times is not None and (type(times) is not int or times < 0):
             detail = f"times={times!r}: pass a number of attempts, or None for all attempts"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
         self._planned[name] = _PlannedFailure(error, times)
         if times != 0:
             self._unused_names.add(name)

@@ -11,7 +11,7 @@ from contextvars import Context, ContextVar, copy_context
 from typing import Any, TypeVar
 
 from coord.client import ops
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.protocol.requests import ReadOp, WriteOp
 from coord.recipes.parts.threads import running_threads
 from coord.testing.local import LocalClient, LocalCluster
@@ -135,7 +135,7 @@ class KitWorld:
     async def advance(self, by_ms: int) -> None:
         """Let time pass; see `Kit.advance`."""
         if by_ms < 0:
-            raise Misuse("the clock cannot move backwards", ErrorCode.INVALID_OPTION)
+            raise Misuse("the clock cannot move backwards")
         depth = self.nested
         self._test_activity.set()
         async with self._run_worker():
@@ -411,6 +411,6 @@ class _CountingClient(LocalClient):
 
     def _count(self) -> None:
         if self.is_closed:
-            raise Misuse(CLOSED, ErrorCode.INVALID_OPTION)
+            raise Misuse(CLOSED)
         self.asked += 1
         self.request_seen.set()

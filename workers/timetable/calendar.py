@@ -13,7 +13,7 @@ from typing import Literal, Self
 
 import msgspec
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.jobs.fields.unknown_fields import Rewritten
 
 EXCLUDED_MAX = 1_000
@@ -117,11 +117,11 @@ def check_calendar(calendar: Calendar) -> None:
     """Raise Misuse if a calendar is invalid."""
     calendar = _with_dates(calendar)
     if calendar.first_day and calendar.last_day and calendar.first_day > calendar.last_day:
-        raise _build_error(f"last_day {calendar.last_day} is before first_day {calendar.first_day}")
+        raise Misuse(f"last_day {calendar.last_day} is before first_day {calendar.first_day}")
     if len(calendar.exclude) > EXCLUDED_MAX:
-        raise _build_error(f"exclude has {len(calendar.exclude)} days; {EXCLUDED_MAX} are allowed")
+        raise Misuse(f"exclude has {len(calendar.exclude)} days; {EXCLUDED_MAX} are allowed")
     if len(calendar.gaps) > GAPS_MAX:
-        raise _build_error("too many due times are skipped or moved; pause or edit the schedule")
+        raise Misuse("too many due times are skipped or moved; pause or edit the schedule")
     if calendar.holidays:
         _decode_bitmap(calendar.days_off or _look_up(calendar.holidays, calendar.working_days))
 
@@ -164,7 +164,7 @@ def _look_up(region: str, working_days: bool) -> str:
     try:
         import holidays
     except ImportError:
-        raise _build_error(f"holidays {region!r} needs a package: pip install holidays") from None
+        raise Misuse(f"holidays {region!r} needs a package: pip install holidays") from None
     country, _, part = region.strip().upper().partition("-")
     days = (_FIRST_DAY + timedelta(number) for number in range(_DAYS))
     # The package warns about each distant year whose holidays are not all fixed yet.
@@ -177,7 +177,7 @@ def _look_up(region: str, working_days: bool) -> str:
             region_holidays = holidays.country_holidays(country, subdivision or None, HOLIDAY_YEARS)
         except (NotImplementedError, TypeError):
             detail = "use the code of a country, a part of one or a market: US, DE-BY, NYSE"
-            raise _build_error(f"holidays {region!r}: unknown; {detail}") from None
+            raise Misuse(f"holidays {region!r}: unknown; {detail}") from None
         off_flags = [
             not region_holidays.is_working_day(day) if working_days else day in region_holidays
             for day in days
@@ -198,8 +198,4 @@ def _decode_bitmap(days_off: str) -> int:
         packed = base64.b64decode(days_off.partition(":")[2])
         return int.from_bytes(zlib.decompressobj().decompress(packed, _DAYS))
     except (ValueError, zlib.error):
-        raise _build_error("days_off of a calendar is unreadable; leave it empty") from None
-
-
-def _build_error(detail: str) -> Misuse:
-    return Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse("days_off of a calendar is unreadable; leave it empty") from None

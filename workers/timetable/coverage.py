@@ -8,7 +8,7 @@ from functools import lru_cache
 from attrs import frozen
 from msgspec.structs import replace
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.jobs.run_info import Period, local_time
 from coord.workers.timetable.rules import Rule
 from coord.workers.timetable.timeline import RuleVersion
@@ -75,15 +75,13 @@ def parse_covers(text: str) -> Coverage:
     if match is None:
         raise Misuse(
             f'invalid covers {text!r:.100}: write "same day", "previous day" or "previous 7 days". '
-            "The units are hour, day, week and month",
-            ErrorCode.INVALID_OPTION,
+            "The units are hour, day, week and month"
         )
     direction, digits, unit = match.groups()
     count = int(digits or 1)
     if not 1 <= count <= _COUNTS_MAX[unit]:
         raise Misuse(
-            f"invalid covers {text!r}: the number of {unit}s must be from 1 to {_COUNTS_MAX[unit]}",
-            ErrorCode.INVALID_OPTION,
+            f"invalid covers {text!r}: the number of {unit}s must be from 1 to {_COUNTS_MAX[unit]}"
         )
     return Coverage(unit, 0, 1) if direction == "same" else Coverage(unit, -count, 0)
 

@@ -8,7 +8,7 @@ from functools import lru_cache
 from itertools import islice, pairwise
 from typing import Any, NamedTuple
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.timetable.rules import Rule
 from coord.workers.timetable.times import dues, iso, parse_time
 
@@ -45,7 +45,7 @@ def date_of(text: str, zone: str, now_unix_ms: int) -> date:
     detail = (
         f"{text!r:.100} is not a date in the years {YEARS[0]} to {YEARS[-1]}, such as 2027-03-01"
     )
-    raise Misuse(detail, ErrorCode.INVALID_OPTION)
+    raise Misuse(detail)
 
 
 def days_from(first: date, count: int, zone: str) -> list[Day]:

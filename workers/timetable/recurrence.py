@@ -11,7 +11,7 @@ from contextlib import suppress
 from datetime import datetime, timedelta
 from itertools import count
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.timetable.rules import CalendarUnit, Recurring
 
 _STEP = re.compile(r"(?:every )?([0-9]{1,6})? ?([a-z]+)")
@@ -66,8 +66,7 @@ def check_start(text: str) -> None:
             return
     raise Misuse(
         f"start {text!r:.100}: write a local date and time after 1970, such as 2027-03-02T18:00, "
-        "and give the time zone separately",
-        ErrorCode.INVALID_OPTION,
+        "and give the time zone separately"
     )
 
 

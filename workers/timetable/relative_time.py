@@ -8,7 +8,7 @@ import re
 from datetime import datetime, time, timedelta
 
 from coord.durations import exact_text, parse_ms
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.jobs.calls.checks import YEAR_MS
 from coord.workers.jobs.run_info import local_time
 
@@ -27,7 +27,7 @@ def relative_text(value: str | time | timedelta | float) -> str:
         hour, minute = divmod(round(value * 100), 100)
         clock = f'"{hour:02}:{minute:02}"' if minute < _MINUTES else 'one such as "07:30"'
         detail = f"time {value}: for a time of day write {clock}, and for seconds {value:g}s"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     if isinstance(value, int | float):
         return f"{value}s"
     if isinstance(value, timedelta):
@@ -47,8 +47,7 @@ def parse_relative(what: str, text: str) -> time | int:
         return after_ms
     raise Misuse(
         f"{what} {text!r:.100}: write a time of day, such as 07:00, or a duration of up to a year "
-        "after the due time, such as 90m or 2h",
-        ErrorCode.INVALID_OPTION,
+        "after the due time, such as 90m or 2h"
     )
 
 

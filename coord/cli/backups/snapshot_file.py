@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import BinaryIO
 
-from coord.errors import CoordError, ErrorCode, Misuse, NotDone, ProtocolError
+from coord.errors import CoordError, Misuse, NotDone, ProtocolError
 from coord.gateway.rpc.snapshot_pages import content_bytes
 from coord.process.directory_sync import sync_directory_at
 from coord.process.file_sync import SyncingWriter, sync_file
@@ -95,15 +95,14 @@ def open_backup(path: Path, scratch: Path | None = None) -> Iterator[BinaryIO]:
             file = sys.stdin.buffer if is_standard else stack.enter_context(path.open("rb"))
             if file.isatty():
                 raise Misuse(
-                    "cannot read a snapshot from a terminal: pass a file name, or use a pipe",
-                    ErrorCode.INVALID_OPTION,
+                    "cannot read a snapshot from a terminal: pass a file name, or use a pipe"
                 )
             if not file.seekable():
                 pipe, file = file, stack.enter_context(tempfile.TemporaryFile(dir=scratch))
                 shutil.copyfileobj(pipe, SyncingWriter(file))
                 file.seek(0)
             if file.read(20)[16:] == _BOLT_MAGIC:
-                raise Misuse(f"{path} {_OF_ETCD}", ErrorCode.INVALID_OPTION)
+                raise Misuse(f"{path} {_OF_ETCD}")
             yield file
     except OSError as error:
         raise CoordError(f"{path}: {error}") from error

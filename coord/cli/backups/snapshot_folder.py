@@ -10,7 +10,7 @@ import click
 from coord.auth.places import STAMP
 from coord.auth.records import stamps
 from coord.cli.output import Format, print_json, print_table
-from coord.errors import Corruption, ErrorCode, Misuse
+from coord.errors import Corruption, Misuse
 from coord.protocol.model import KeyValue
 from coord.protocol.parts import DamagedPart
 from coord.store.snapshots.blocks import KeyRows
@@ -95,8 +95,7 @@ def check_alone(found: "OfflineMember", folder: Path) -> None:
     raise Misuse(
         f"{folder} belongs to a cluster of {who}. If a majority of them can still be "
         "started, start them: nothing is lost then. If they are lost permanently, confirm "
-        "it with --majority-lost",
-        ErrorCode.INVALID_OPTION,
+        "it with --majority-lost"
     )
 
 

@@ -26,7 +26,7 @@ from coord.cli.keys.delete import delete, delete_op
 from coord.cli.keys.get import get, get_op
 from coord.cli.keys.put import put, put_op
 from coord.client.ops import Relation
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.protocol.requests import Compare, TxnOp
 
 _QUOTED = r'"(?:[^"\\]|\\.)*"'
@@ -175,4 +175,4 @@ def _character(number: int) -> bytes:
 
 
 def _fault(what: str) -> Misuse:
-    return Misuse(f"transaction: {what}", ErrorCode.INVALID_OPTION)
+    return Misuse(f"transaction: {what}")

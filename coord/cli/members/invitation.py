@@ -116,7 +116,7 @@ def parse(text: str) -> Invitation:
         if _check(packed := data[:-_CHECK_BYTES]) == data[-_CHECK_BYTES:]:
             return msgspec.msgpack.decode(packed, type=Invitation)
     why = "was cut off or mistyped" if separator else f"must begin with {PREFIX}"
-    raise Misuse(f"an invitation from `coord member invite` {why}", ErrorCode.INVALID_OPTION)
+    raise Misuse(f"an invitation from `coord member invite` {why}")
 
 
 def deposit(

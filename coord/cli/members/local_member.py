@@ -20,7 +20,7 @@ from coord.certificates.hosts import plain_host
 from coord.certificates.port import PortTls
 from coord.cli.settings_file import BYTES_MAX, option_name, read_settings
 from coord.config import NodeConfig
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.process.directory_sync import sync_directory_at
 from coord.process.text_files import read_text_file
 from coord.server_setup import writer
@@ -86,7 +86,7 @@ class LocalMember:
         wanted = (*_PORTS, "cluster-token", "learner", *tls, *(f"peer-{option}" for option in tls))
         settings = {**self.settings(), **(changes or {})}
         if not all(settings.get(option) for option in _PORTS[:2]):
-            raise _misuse(f"{self.file} must set both listen-peer and listen-client")
+            raise Misuse(f"{self.file} must set both listen-peer and listen-client")
         given = {
             option.replace("-", "_"): settings[option] for option in wanted if settings.get(option)
         }
@@ -208,7 +208,7 @@ def edit_settings(text: str, changes: Settings) -> str:
     try:
         tomllib.loads(result)
     except tomllib.TOMLDecodeError:
-        raise _misuse(
+        raise Misuse(
             "cannot update the settings file; first put each of these settings on one line: "
             f"{', '.join(changes)}"
         ) from None
@@ -270,7 +270,3 @@ def _split_address(address: str) -> tuple[str, str, int]:
 def _contents(folder: Path) -> list[Path]:
     paths = folder.iterdir() if folder.is_dir() else ()
     return [path for path in paths if path.name not in _FILE_SYSTEM_FOLDERS]
-
-
-def _misuse(detail: str) -> Misuse:
-    return Misuse(detail, ErrorCode.INVALID_OPTION)

@@ -14,7 +14,7 @@ from coord.cli.nodes.gateway_process import gateway_beside
 from coord.cli.nodes.node_options import tls_options, tuning_options
 from coord.cli.settings import ConfigurableCommand, sources
 from coord.config import NodeConfig, parse_initial_cluster
-from coord.errors import CoordError, Corruption, ErrorCode, Misuse, Refused
+from coord.errors import CoordError, Corruption, Misuse, Refused
 from coord.process.echo import end_if_unread
 from coord.process.parent_death import die_with_parent
 from coord.transport.base import TransportError
@@ -142,8 +142,7 @@ def _refuse_misspelt_name(config: NodeConfig, members: Mapping[str, str]) -> Non
         if config.peer_tls.reached(address) == config.advertise_peer:
             detail = f"name {config.name!r} is not in the initial cluster ({', '.join(members)})"
             raise Misuse(
-                f"{detail}, but has the address of {name}; check --name and --initial-cluster",
-                ErrorCode.INVALID_OPTION,
+                f"{detail}, but has the address of {name}; check --name and --initial-cluster"
             )
 
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from coord.cli.output import Format, print_json, print_table, write_out
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 
 if TYPE_CHECKING:
     from coord.certificates.certificate import Certificate
@@ -142,15 +142,13 @@ def issue(
 
     check_name(name)
     if name == AUTHORITY:
-        raise _misuse(
+        raise Misuse(
             f"{AUTHORITY!r} is reserved for the certificate authority; choose another name"
         )
     if client and hosts:
-        raise _misuse(
-            "--client and --host are mutually exclusive: a client certificate has no host"
-        )
+        raise Misuse("--client and --host are mutually exclusive: a client certificate has no host")
     if client and server:
-        raise _misuse("--client and --server are mutually exclusive: a certificate has one purpose")
+        raise Misuse("--client and --server are mutually exclusive: a certificate has one purpose")
     folder = CertificateFolder(path)
     authority = _authority(folder)
     if client:
@@ -192,7 +190,7 @@ def renew(names: tuple[str, ...], path: Path, days: int | None) -> None:
     folder = CertificateFolder(path)
     now = _now()
     if not folder.key_file(AUTHORITY).exists():
-        raise _misuse(
+        raise Misuse(
             f"{path} has no certificate authority: {folder.key_file(AUTHORITY)} is missing. Run "
             "this command where the certificates were issued, and name their folder with --dir"
         )
@@ -226,7 +224,7 @@ def show(names: tuple[str, ...], path: Path, form: Format) -> None:
 
     folder = CertificateFolder(path)
     if not names and not path.is_dir():
-        raise _misuse(f"{path}: no such folder; `coord cert init` creates one")
+        raise Misuse(f"{path}: no such folder; `coord cert init` creates one")
     files = [folder.certificate_file(name) for name in folder.names()]
     if names:
         files = [_file_of(name, folder) for name in names]
@@ -236,7 +234,7 @@ def show(names: tuple[str, ...], path: Path, form: Format) -> None:
         try:
             certificates.append((file, read_certificate(pem)))
         except Misuse as error:
-            raise _misuse(f"{file}: {error}") from None
+            raise Misuse(f"{file}: {error}") from None
     _print(certificates, form)
 
 
@@ -308,7 +306,7 @@ def _authority(folder: "CertificateFolder") -> Any:
     from coord.certificates.folder import AUTHORITY
 
     if not folder.certificate_file(AUTHORITY).exists():
-        raise _misuse(f"{folder.path} has no certificate authority; `coord cert init` creates one")
+        raise Misuse(f"{folder.path} has no certificate authority; `coord cert init` creates one")
     return folder.read(AUTHORITY)
 
 
@@ -324,7 +322,7 @@ def _plain(hosts: Iterable[str]) -> list[str]:
         except Misuse as error:
             faults.append(str(error))
     if faults:
-        raise _misuse("; ".join(faults))
+        raise Misuse("; ".join(faults))
     return [*plain, *LOOPBACK]
 
 
@@ -350,7 +348,3 @@ def _day(when: datetime) -> str:
 
 def _now() -> datetime:
     return datetime.now(UTC).replace(microsecond=0)
-
-
-def _misuse(message: str) -> Misuse:
-    return Misuse(message, ErrorCode.INVALID_OPTION)

@@ -3,7 +3,7 @@
 import inspect
 from collections.abc import Callable
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 
 
 def is_async(function: Callable[..., object]) -> bool:
@@ -27,4 +27,4 @@ def check_callback(name: str, function: object, *, may_be_async: bool = False) -
         problem = "must be a plain function, not an async def"
     else:
         return
-    raise Misuse(f"{name} {problem}", ErrorCode.INVALID_OPTION)
+    raise Misuse(f"{name} {problem}")

@@ -10,7 +10,7 @@ import sys
 from collections.abc import Coroutine
 from typing import Any, TypeVar
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 
 R = TypeVar("R")
 _STANDARD_ERROR = 2
@@ -54,7 +54,7 @@ def refuse_to_stop_loop(call: str, instead: str) -> None:
     """
     if asyncio._get_running_loop() is not None and not hasattr(sys, "ps1"):
         detail = f"{call} would block the event loop that runs in this thread; use {instead}"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
 
 
 def run(work: Coroutine[Any, Any, R]) -> R:

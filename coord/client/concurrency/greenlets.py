@@ -16,7 +16,7 @@ from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, Protocol
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.transport.unpatched import start_daemon, unpatched
 
 SLICE_S = 0.5
@@ -46,8 +46,7 @@ def refuse_eventlet() -> None:
     if patcher is not None and patcher.is_monkey_patched("thread"):
         raise Misuse(
             "eventlet has monkey-patched threading, but the blocking client needs a real "
-            "thread: patch with eventlet.monkey_patch(thread=False), or use gevent",
-            ErrorCode.INVALID_OPTION,
+            "thread: patch with eventlet.monkey_patch(thread=False), or use gevent"
         )
 
 

@@ -138,15 +138,14 @@ class Portal:
             why = (
                 "object belongs to the parent process" if self.is_inherited else "client is closed"
             )
-            raise Misuse(f"this {why}; create a new one", ErrorCode.INVALID_OPTION)
+            raise Misuse(f"this {why}; create a new one")
         running = asyncio._get_running_loop()
         # The loop's thread would wait for work that only it can do.
         if running is self._loop:
             work.close()
             raise Misuse(
                 "a callback of the client must not call the client, which would deadlock; "
-                "hand the work to another thread",
-                ErrorCode.INVALID_OPTION,
+                "hand the work to another thread"
             )
         try:
             call = _PortalTask(work, self._loop)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, TypedDict
 import attrs
 
 from coord.auth.names import normal_name
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.process.text_files import lasting_path, read_text_file
 from coord.transport.settings import TlsFiles
 
@@ -127,7 +127,7 @@ def credentials_from(access: Access, environment: Mapping[str, str]) -> Credenti
         if not password and (file := file or environment.get(PASSWORD_FILE)):
             return Credentials(user, read_password(file), password_file=lasting_path(file))
     if not _is_text(password):
-        raise _misuse("the password is not valid UTF-8")
+        raise Misuse("the password is not valid UTF-8")
     return Credentials(user, password)
 
 
@@ -176,7 +176,7 @@ def read_password(path: str) -> str:
         if is_url(password):
             password = parse_url(password).access.get("password", "")
     if not password:
-        raise _misuse(f"{path}: no password on its first line")
+        raise Misuse(f"{path}: no password on its first line")
     return password
 
 
@@ -189,7 +189,3 @@ def _is_text(given: object) -> bool:
         return isinstance(given, str) and bool(given.encode() or True)
     except UnicodeEncodeError:  # from bytes in the environment that are not UTF-8
         return False
-
-
-def _misuse(detail: str) -> Misuse:
-    return Misuse(detail, ErrorCode.INVALID_OPTION)

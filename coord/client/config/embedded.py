@@ -23,7 +23,7 @@ import attrs
 
 from coord.client.config.embedded_folder import open_private, prepare_folder
 from coord.client.config.settings import NO_CREATE_VARIABLE, embedded_home, is_enabled
-from coord.errors import ErrorCode, Misuse, Unavailable
+from coord.errors import Misuse, Unavailable
 from coord.process.file_sync import NO_SYNC_WARNING
 from coord.transport.addresses import SOCKET_PATH_BYTES_MAX as SOCKET_PATH_BYTES_MAX
 from coord.transport.zmtp_wire import GREETING, ready
@@ -79,12 +79,12 @@ def place_of(environment: Mapping[str, str]) -> EmbeddedPlace:
         detail = (
             "Windows has no embedded store; specify a cluster, for example with COORD_ENDPOINTS"
         )
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     home = embedded_home(environment).absolute()
     try:
         home.mkdir(mode=0o700, parents=True, exist_ok=True)
     except OSError as error:
-        raise Misuse(f"embedded store: {error}", ErrorCode.INVALID_OPTION) from error
+        raise Misuse(f"embedded store: {error}") from error
     prepare_folder(home)
     is_chosen = bool(environment.get("COORD_HOME")) or environment.get(NO_CREATE_VARIABLE) == "0"
     if len(os.fsencode(home / "client")) <= SOCKET_PATH_BYTES_MAX:
@@ -161,11 +161,10 @@ def _link_sockets(place: EmbeddedPlace, is_gone: bool) -> None:
         if link.lstat().st_uid != os.getuid():
             raise Misuse(
                 f"{link} belongs to another user, so the embedded store cannot use it; have it "
-                "removed, or set COORD_HOME to another folder",
-                ErrorCode.INVALID_OPTION,
+                "removed, or set COORD_HOME to another folder"
             )
     except OSError as error:
-        raise Misuse(f"embedded store: {error}", ErrorCode.INVALID_OPTION) from error
+        raise Misuse(f"embedded store: {error}") from error
 
 
 def _take(lock: int) -> bool:
@@ -198,10 +197,7 @@ def _is_ending(holder: bytes) -> bool:
 
 def _start(place: EmbeddedPlace, lock: int) -> None:
     if not sys.executable:
-        raise Misuse(
-            "this Python cannot start the embedded store's process; set an endpoint",
-            ErrorCode.INVALID_OPTION,
-        )
+        raise Misuse("this Python cannot start the embedded store's process; set an endpoint")
     if not place.is_chosen:
         _warn_of_start(place.home)
     # Left over from a killed node: nobody is listening, because we hold the lock.

@@ -151,17 +151,17 @@ def endpoints_from(
             f"{ENDPOINTS_VARIABLE} is {REQUIRED!r}, but no address was given; pass the cluster's "
             "address, such as tcp://host:7412"
         )
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     parts = given.rstrip(", \t\r\n").split(",") if isinstance(given, str) else list(given)
     if not all(isinstance(part, str) for part in parts):
         shown = "a value that may contain a password" if "@" in repr(given) else repr(given)
-        raise Misuse(f"addresses must be str, got {shown:.200}", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"addresses must be str, got {shown:.200}")
     addresses = [address for part in parts for address in _addresses(part.strip())]
     if any("@" in address and not address.startswith("ipc://") for address in addresses):
         detail = "an address must not contain a user and password; use user= and password="
-        raise Misuse(f"{detail}, or a URL that begins with coords://", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"{detail}, or a URL that begins with coords://")
     if not addresses or not all(addresses):
-        raise Misuse(f"no address in {given!r}", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"no address in {given!r}")
     with_scheme = (a if "://" in a else f"tcp://{a}" for a in addresses)
     return tuple(dict.fromkeys(with_scheme))
 
@@ -181,7 +181,7 @@ def endpoints_to_connect(
             "to the cluster's address, such as tcp://host:7412. To create an embedded store on "
             "this machine, set COORD_HOME to a persistent folder, or run `coord dev`"
         )
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     return endpoints
 
 
@@ -233,6 +233,5 @@ def _user_home(environment: Mapping[str, str]) -> Path:
     except (ImportError, KeyError) as error:
         raise Misuse(
             "this user has no home directory for the embedded store: set COORD_HOME or "
-            "COORD_ENDPOINTS",
-            ErrorCode.INVALID_OPTION,
+            "COORD_ENDPOINTS"
         ) from error

@@ -18,7 +18,7 @@ from urllib.parse import SplitResult, parse_qsl, quote, unquote, urlsplit
 
 import attrs
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.process.text_files import lasting_path, read_text_file
 from coord.protocol.base64_text import decode_base64
 
@@ -83,13 +83,13 @@ def read_connection(value: str) -> ConnectionUrl:
     path = os.path.expanduser(value)
     first, _, rest = read_text_file(path, _FILE_BYTES_MAX, is_secret=True).partition("\n")
     if not is_url(first):
-        raise _misuse(
+        raise Misuse(
             f"{path} is not a connection file: its first line does not begin with coords://"
         )
     try:
         url = _of_cluster(first)
     except Misuse as error:
-        raise _misuse(f"{path}: {error}") from None
+        raise Misuse(f"{path}: {error}") from None
     access: dict[str, Any] = dict(url.access)
     lasting = lasting_path(path)
     for name in access.keys() & _FILE_OPTIONS:
@@ -105,14 +105,14 @@ def read_connection(value: str) -> ConnectionUrl:
 def _of_cluster(text: str) -> ConnectionUrl:
     url = parse_url(text)
     if not url.hosts:
-        raise _misuse("a coord:// URL needs a host, as in coords://USER:PASSWORD@10.0.0.1:7412")
+        raise Misuse("a coord:// URL needs a host, as in coords://USER:PASSWORD@10.0.0.1:7412")
     if url.path:
-        raise _misuse(
+        raise Misuse(
             "only Celery's coord:// URLs have a path: select a job space with space= or "
             "--space, and percent-encode a / in a password"
         )
     if not url.is_tls and url.access.keys() & _FILE_OPTIONS:
-        raise _misuse("a URL with certificates must begin with coords://, which uses TLS")
+        raise Misuse("a URL with certificates must begin with coords://, which uses TLS")
     return url
 
 
@@ -136,7 +136,7 @@ def parse_url(urls: str | Iterable[str]) -> ConnectionUrl:
     for number, url in enumerate(parts):
         scheme, split = _split(url, is_first=number == 0)
         if scheme and scheme not in SCHEMES:
-            raise _misuse(f"the scheme of a URL is {scheme!r}, not one of {SCHEMES}")
+            raise Misuse(f"the scheme of a URL is {scheme!r}, not one of {SCHEMES}")
         is_tls = is_tls or scheme == "coords"
         host = split.netloc.rpartition("@")[2]
         if host and ":" not in host.rpartition("]")[2]:
@@ -168,7 +168,7 @@ def _split(url: str, *, is_first: bool) -> tuple[str, SplitResult]:
     except ValueError:
         is_valid = is_cut = False
     if is_cut or not is_valid:
-        raise _misuse(
+        raise Misuse(
             "a coord:// URL has a malformed host or port; "
             "in a password, the characters , ; / ? # [ ] must be percent-encoded"
         )
@@ -178,7 +178,7 @@ def _split(url: str, *, is_first: bool) -> tuple[str, SplitResult]:
 def _query_access(query: str) -> dict[str, Any]:
     options = dict(parse_qsl(query.replace("+", "%2B")))  # only forms write a space as +
     if unknown := options.keys() - {*_FILE_OPTIONS, "ca", "verify"}:
-        raise _misuse(f"unknown option {min(unknown)!r} in a coord:// URL")
+        raise Misuse(f"unknown option {min(unknown)!r} in a coord:// URL")
     access: dict[str, Any] = {name: options[name] for name in _FILE_OPTIONS if name in options}
     if "ca" in options:
         access["cacert"] = "".join(map(_pem, options["ca"].split(".")))
@@ -194,11 +194,7 @@ def _pem(packed: str) -> str:
         der = b""
     # A certificate is a sequence that begins with its length, in two bytes.
     if der[:2] != b"\x30\x82" or int.from_bytes(der[2:4]) != len(der) - 4:
-        raise _misuse(
+        raise Misuse(
             "the ca option of a coord:// URL is not a complete certificate; was the URL truncated?"
         )
     return "\n".join((_BEGIN, *textwrap.wrap(base64.b64encode(der).decode(), 64), _END, ""))
-
-
-def _misuse(detail: str) -> Misuse:
-    return Misuse(detail, ErrorCode.INVALID_OPTION)

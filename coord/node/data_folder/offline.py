@@ -13,7 +13,7 @@ from pathlib import Path
 import attrs
 
 from coord.config import member_id
-from coord.errors import Corruption, ErrorCode, Misuse, ProtocolError
+from coord.errors import Corruption, Misuse, ProtocolError
 from coord.node.data_folder.rescue import check_not_rescued
 from coord.protocol.codec import decode_batch
 from coord.protocol.frames import Batch
@@ -79,7 +79,7 @@ def read_offline(folder: Path) -> OfflineMember:
             what = "holds no data yet" if origin is not None else "is not a member's data folder"
             if origin is not None and origin.seed:
                 what = "was restored, and can be read only after `coord serve` has run on it"
-            raise Misuse(f"{folder} {what}", ErrorCode.INVALID_OPTION)
+            raise Misuse(f"{folder} {what}")
         identity, log = stored
         numbers = segment_numbers(disk)
         if not numbers:

@@ -3,7 +3,7 @@
 import shlex
 
 from coord.config import NodeConfig
-from coord.errors import CoordError, Corruption, ErrorCode, Misuse, Unavailable
+from coord.errors import CoordError, Corruption, Misuse, Unavailable
 from coord.protocol.parts import DamagedPart
 from coord.wal.disk import is_full, is_shortage
 
@@ -35,8 +35,7 @@ def exit_error(
     broken = "restore a backup" if is_alone else replace_text(name)
     return Misuse(
         f"{failed}. Check the permissions, the mount and the kernel's log, and start {name} again. "
-        f"If the disk is broken, {broken}",
-        ErrorCode.INVALID_OPTION,
+        f"If the disk is broken, {broken}"
     )
 
 

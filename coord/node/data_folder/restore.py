@@ -9,7 +9,7 @@ import contextlib
 from collections.abc import Iterable
 
 from coord.config import NodeConfig
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.node.data_folder.startup import identity_of
 from coord.protocol.limits import MIB
 from coord.raft.messages import HardState, Membership, SnapshotMeta, Write
@@ -62,8 +62,7 @@ def restore_member(
     with contextlib.closing(RealDisk(str(folder))) as disk:
         if file_names := sorted(set(disk.list()).difference(_OF_VOLUMES, _UNFINISHED)):
             raise Misuse(
-                f"{folder} is not empty (it has {file_names[0]}); restore into a new folder",
-                ErrorCode.INVALID_OPTION,
+                f"{folder} is not empty (it has {file_names[0]}); restore into a new folder"
             )
         disk.lock()
         try:

@@ -3,7 +3,7 @@
 import shlex
 from collections.abc import Mapping
 
-from coord.errors import Corruption, ErrorCode, Misuse
+from coord.errors import Corruption, Misuse
 from coord.node.data_folder.repairs import replace_text
 from coord.node.data_folder.rescue import check_not_rescued
 from coord.protocol.ids import ClusterId, NodeId
@@ -42,10 +42,7 @@ def take_folder(
     check_not_rescued(disk, origin)
     if origin is None:
         if SEED_NAME in disk.list():
-            raise Misuse(
-                "the restore into this data folder did not finish: run it again",
-                ErrorCode.INVALID_OPTION,
-            )
+            raise Misuse("the restore into this data folder did not finish: run it again")
         if not any(map(is_log_file, disk.list())):
             origin = Origin(disk.token(), name, token)
         elif WATERMARK_NAME in disk.list() and (stored is None or stored[0] != derived):
@@ -63,11 +60,10 @@ def take_folder(
             first.append("the --cluster-token of its first start")
         raise Misuse(
             f"this data folder belongs to member {origin.name!r}: start it with "
-            f"{' and '.join(first)}, or use another --data-dir",
-            ErrorCode.INVALID_OPTION,
+            f"{' and '.join(first)}, or use another --data-dir"
         )
     if origin.ended:
-        raise Misuse(origin.ended, ErrorCode.INVALID_OPTION)
+        raise Misuse(origin.ended)
     if origin.is_ready and stored is None:
         raise Corruption(
             f"{IDENTITY_NAME}: missing, though {ORIGIN_NAME} says that there was a log"
@@ -88,8 +84,7 @@ def _origin_of_old(
             f"this data folder has no file {ORIGIN_NAME}. If it was created by version 0.1.0, "
             "start it once more with its original --initial-cluster, --name and --cluster-token. "
             f"If the file was lost, {replace_text(name)}; without other members, see "
-            "`coord snapshot restore --help`",
-            ErrorCode.INVALID_OPTION,
+            "`coord snapshot restore --help`"
         )
     members = tuple(
         Member(0, member_name, address) for member_name, address in sorted(first_members.items())

@@ -6,7 +6,7 @@ import re
 from typing import Any
 from urllib.parse import unquote
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.alerts.message import Message
 from coord.workers.alerts.receivers.base import Rejected, fingerprint, is_permanent
 
@@ -21,7 +21,7 @@ class AppriseReceiver:
         try:
             import apprise
         except ImportError:
-            raise _invalid(
+            raise Misuse(
                 f"{scheme}:// needs Apprise; install coord with the extra `alerts`"
             ) from None
         # Apprise's own log lines can contain parts of the URL.
@@ -44,7 +44,7 @@ class AppriseReceiver:
         finally:
             apprise_log.disabled = was_disabled
         if not is_valid:
-            raise _invalid(f"the {scheme}:// URL is invalid; `apprise --details` lists the forms")
+            raise Misuse(f"the {scheme}:// URL is invalid; `apprise --details` lists the forms")
         self._service: Any = self._apprise[0]
         if not re.search(r"[?&]overflow=", url.lower()):
             # By default, Apprise sends a message that is too long for the service.
@@ -84,7 +84,3 @@ class AppriseReceiver:
         for part in sorted({*parts, *map(unquote, parts)}, key=len, reverse=True):
             text = text.replace(part, "...")
         return text
-
-
-def _invalid(detail: str) -> Misuse:
-    return Misuse(detail, ErrorCode.INVALID_OPTION)

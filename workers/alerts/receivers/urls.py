@@ -2,7 +2,7 @@
 
 import re
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.alerts.receivers.base import Receiver
 from coord.workers.alerts.receivers.pagers import Opsgenie, PagerDuty
 from coord.workers.alerts.receivers.through_apprise import AppriseReceiver
@@ -18,7 +18,7 @@ def create_receiver(url: str, space: bytes = b"") -> Receiver:
     match = re.match(r"([a-z0-9]+)://", url.lower())
     if match is None:
         detail = "a receiver must be a URL, such as https://HOST/PATH or mailtos://..."
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     scheme = match[1]
     if scheme in ("http", "https"):
         return WebhookReceiver(url)

@@ -10,7 +10,7 @@ import uuid
 from collections.abc import Mapping
 from urllib.parse import urlsplit
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.alerts.message import Message, fit
 from coord.workers.alerts.receivers.base import Rejected, fingerprint, is_permanent
 from coord.workers.events.webhook import Webhook
@@ -39,7 +39,7 @@ def create_webhook(url: str, headers: Mapping[str, str] | None = None) -> Webhoo
         return _AlertWebhook(url, None, headers or {}, TIMEOUT_S)
     except (Misuse, ValueError):
         detail = "an HTTP URL must have the form https://HOST/PATH, without a user or password"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION) from None
+        raise Misuse(detail) from None
 
 
 class WebhookReceiver:

@@ -145,7 +145,7 @@ async def _open_key_space(request: Request) -> KeySpace:
 
 def _parse_lease_id(text: str) -> int:
     if not re.fullmatch("[0-7]?[0-9a-fA-F]{1,15}", text):
-        raise Misuse(f"{text!r:.100} is not a hexadecimal lease ID", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"{text!r:.100} is not a hexadecimal lease ID")
     return int(text, 16)
 
 

@@ -9,7 +9,7 @@ import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
 
-from coord.errors import CoordError, ErrorCode, Misuse, Refused
+from coord.errors import CoordError, Misuse, Refused
 from coord.recipes.parts.paging import read_keys
 from coord.workers.child_protocol import SNOOZE_LOG_CHARS_MAX
 from coord.workers.console.api.flows import find_signal_types, read_journal_json
@@ -302,10 +302,7 @@ def _define_bulk_operation(action: Action) -> Operation:
         """Change many jobs; return how many, the refused ones, and where to continue."""
         console = console_of(request)
         if bool(body.ids) == (body.match is not None) or len(body.ids) > IDS_MAX:
-            raise Misuse(
-                f"the body must have either `ids` (at most {IDS_MAX}) or `match`",
-                ErrorCode.INVALID_OPTION,
-            )
+            raise Misuse(f"the body must have either `ids` (at most {IDS_MAX}) or `match`")
         after = ""
         ids: Sequence[JobId] = [
             await resolved(console.jobs.job_space, raw_id) for raw_id in body.ids
@@ -378,7 +375,7 @@ async def change_jobs(
         Refused: no job was changed, and a login or a permission is missing.
     """
     if dry_run and action != "retry":
-        raise Misuse("dry_run is only for a retry", ErrorCode.INVALID_OPTION)
+        raise Misuse("dry_run is only for a retry")
     warnings: list[str] = []
 
     async def change_one(job_id: JobId) -> Refused | None:
@@ -539,11 +536,9 @@ def _parse_match(request: Request) -> Match:
     if unknown:
         states = ", ".join(state.label for state in State)
         detail = f"no job has the state {min(unknown)!r:.100}; valid states: {states}"
-        raise Misuse(
-            f"{detail}. A permanently failed job has the state dead", ErrorCode.INVALID_OPTION
-        )
+        raise Misuse(f"{detail}. A permanently failed job has the state dead")
     fields |= {name: query.getlist(name) for name in _REPEATED if name in query}
     try:
         return msgspec.convert(fields, Match, strict=False)
     except msgspec.ValidationError as error:
-        raise Misuse(str(error), ErrorCode.INVALID_OPTION) from None
+        raise Misuse(str(error)) from None

@@ -11,7 +11,7 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 from starlette.requests import Request
 
-from coord.errors import ErrorCode, Misuse, Refused
+from coord.errors import Misuse, Refused
 from coord.workers.console.console import Console, console_of, schedules_with_app
 from coord.workers.console.idempotency import IdempotencyKey, receipts_of
 from coord.workers.console.job_options import Settings
@@ -381,7 +381,7 @@ async def try_rule(request: Request, body: TryBody, month: str = "") -> dict[str
         settings = checked_settings(body.settings) | {"job": "tried"}
         rule = with_settings("tried", None, settings, Catalog()).rule
     else:
-        raise Misuse("give either `rule` or `settings`", ErrorCode.INVALID_OPTION)
+        raise Misuse("give either `rule` or `settings`")
     schedule = as_meant(Schedule("tried", Job("tried"), rule))
     check_schedule(schedule)
     return {
@@ -764,7 +764,7 @@ def _apply_edit(name: str, old: Schedule | None, catalog: Catalog, edit: Schedul
     Values that the user saw redacted keep their stored values.
     """
     if edit.unset and old is None:
-        raise Misuse("unset can only be used with an existing schedule", ErrorCode.INVALID_OPTION)
+        raise Misuse("unset can only be used with an existing schedule")
     settings = checked_settings(edit.settings)
     stored_settings = settings_of(old) if old else {}
     for mapping_name in settings.keys() & MAPPINGS:

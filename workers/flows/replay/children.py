@@ -35,12 +35,12 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from coord.errors import CoordError
+from coord.errors import CoordError, Misuse
 from coord.workers.codecs.codec import StorageUnavailable
 from coord.workers.codecs.type_notes import RESULT_NOTE, unseal_note
 from coord.workers.errors import DuplicateJob, NotKept, UnknownJob
 from coord.workers.flows.digests import digest_of
-from coord.workers.flows.errors import Suspended, misuse, wait_timeout
+from coord.workers.flows.errors import Suspended, wait_timeout
 from coord.workers.flows.messages import (
     NOT_KEPT,
     Answer,
@@ -241,7 +241,7 @@ class Children:
             children = tuple(map(_encode_child, jobs))
             if sum(len(child.value) for child in children) > CHILDREN_BYTES_MAX:
                 limit = f"{CHILDREN_BYTES_MAX >> 20} MiB"
-                raise misuse(f"{call}: these jobs take more than {limit}; enqueue fewer at once")
+                raise Misuse(f"{call}: these jobs take more than {limit}; enqueue fewer at once")
             # Record the call first. The notes of its children use its name, which no other call may
             # get after a crash.
             yield from self._run.begin(call, is_lazy=True)
@@ -345,7 +345,7 @@ class Children:
         """Raise Misuse if a wait for one of these jobs could never end."""
         if blocked := sorted(self._blocked_by_parent.intersection(jobs)):
             key = "debounce key" if is_debounced(self._run.link.job) else "order key"
-            raise misuse(f"job {blocked[0]} has the same {key} as this job, so it must wait for it")
+            raise Misuse(f"job {blocked[0]} has the same {key} as this job, so it must wait for it")
 
     def collect(self, task_calls: TaskCalls, jobs: Collection[JobId]) -> Effects[dict[JobId, int]]:
         """Record the outcomes of the finished jobs, and return their end times in Unix ms."""

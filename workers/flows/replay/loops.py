@@ -11,8 +11,9 @@ import msgspec
 from attrs import define
 from msgspec.structs import replace
 
+from coord.errors import Misuse
 from coord.workers.flows.digests import digest_of
-from coord.workers.flows.errors import Unkeepable, misuse
+from coord.workers.flows.errors import Unkeepable
 from coord.workers.flows.messages import Change, Edit
 from coord.workers.flows.note_codes import Topic
 from coord.workers.flows.plain_values import BadValue
@@ -170,15 +171,15 @@ class Loops:
         run = self._run
         word = loop.call.label.removeprefix("flow.")
         if loop not in self._open:
-            raise misuse(f"flow.{word} cannot continue in a later round of the loop around it")
+            raise Misuse(f"flow.{word} cannot continue in a later round of the loop around it")
         loop.position, value, shape = self.copy(position, loop.kind, f"flow.{word}")
         # Saving deletes the round's records, so refuse if a replay would still need them.
         if len(self._compensation.undos) > loop.undos:
-            raise misuse(
+            raise Misuse(
                 f"flow.{word} would discard the undos of this round; register them earlier"
             )
         if run.work.spawns > loop.spawns:
-            raise misuse(f"flow.{word}: a replay would lose the spawns of this round; enqueue them")
+            raise Misuse(f"flow.{word}: a replay would lose the spawns of this round; enqueue them")
         yield BEGIN
         loop.call.prefix = task_calls.prefix
         loop.call.position = task_calls.position
@@ -228,4 +229,4 @@ class Loops:
         """Raise Misuse unless the caller is the main task and no other call is in progress."""
         self._run.check()
         if task_calls.is_subtask or self._run.open_calls.count:
-            raise misuse(f"flow.{word} belongs in the function's own task, after its other tasks")
+            raise Misuse(f"flow.{word} belongs in the function's own task, after its other tasks")

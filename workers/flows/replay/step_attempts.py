@@ -27,11 +27,12 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from coord.errors import Misuse
 from coord.workers.child_protocol import Tail
 from coord.workers.codecs.codec import StorageUnavailable
 from coord.workers.flows import note_codes
 from coord.workers.flows.error_text import trace_of
-from coord.workers.flows.errors import StepFailed, Suspended, misuse
+from coord.workers.flows.errors import StepFailed, Suspended
 from coord.workers.flows.identity import READ
 from coord.workers.flows.journal import putting
 from coord.workers.flows.messages import Failure, Limit, StepStarted, Write
@@ -98,7 +99,7 @@ class StepAttempts:
         """Return the final record of a step, after as many attempts as that takes."""
         run = self._run
         if call.kind is Kind.STEP and not can_be_kept(kind):
-            raise misuse(f"{call}: a {kind.__name__} cannot be stored; return a dataclass or an ID")
+            raise Misuse(f"{call}: a {kind.__name__} cannot be stored; return a dataclass or an ID")
         if run.is_dry and (skipped := (yield from run.skip(call, record, kind))):
             return skipped
         record = replace(record, arguments=run.values.summarize(step.arguments))

@@ -16,9 +16,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from coord.errors import Misuse
 from coord.workers.flows import note_codes
 from coord.workers.flows.digests import state_of
-from coord.workers.flows.errors import StepFailed, misuse
+from coord.workers.flows.errors import StepFailed
 from coord.workers.flows.note_codes import Topic
 from coord.workers.flows.records import (
     Kind,
@@ -70,7 +71,7 @@ class StepCalls:
             if entry is None or not entry.record.is_final:
                 run.give(call, call.arguments)
         if step.options.strict and not call.digest:
-            raise misuse(f"{call} is strict, but its arguments cannot be encoded to compare them")
+            raise Misuse(f"{call} is strict, but its arguments cannot be encoded to compare them")
         objects = objects + run.hasher.loose
         if objects:
             call.hint = run.keyed(short_hash(b"".join(map(self._hash_initial_state, objects))))
@@ -152,7 +153,7 @@ class StepCalls:
 def _check_can_be_step(job: JobType[..., Any], line: str) -> None:
     """Raise Misuse if a job function declares an option that a step would drop."""
     if options := options_only_for_jobs(job.default_options):
-        raise misuse(
+        raise Misuse(
             f"{job.name} runs as a step at {line}, which cannot apply its {' and '.join(options)}; "
             f"enqueue it as a child job instead, or pass {job.name}.function to ignore its options"
         )

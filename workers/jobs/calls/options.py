@@ -52,7 +52,7 @@ def _parse_policy(value: WhenTaken | str) -> WhenTaken:
         return WhenTaken(value)
     except ValueError:
         allowed = ", ".join(policy.value for policy in WhenTaken)
-        raise Misuse(f"policy {value!r:.100}; {allowed}", ErrorCode.INVALID_OPTION) from None
+        raise Misuse(f"policy {value!r:.100}; {allowed}") from None
 
 
 if TYPE_CHECKING:
@@ -99,14 +99,12 @@ class Unique(_UniqueAliases):
         check_debounce(self.policy, self.wait_max_ms, has_window=self.window_ms > 0)
         if self.scope not in get_args(Scope):
             allowed = ", ".join(get_args(Scope))
-            raise Misuse(f"scope {self.scope!r:.100}; {allowed}", ErrorCode.INVALID_OPTION)
+            raise Misuse(f"scope {self.scope!r:.100}; {allowed}")
         if self.per_queue and self.scope == "space":
             detail = "per_queue cannot be combined with scope='space'; use scope='queue'"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
         if not isinstance(self.key, str) and not callable(self.key):
-            raise Misuse(
-                f"key {self.key!r:.100} must be a str or a function", ErrorCode.INVALID_OPTION
-            )
+            raise Misuse(f"key {self.key!r:.100} must be a str or a function")
 
     @property
     def applies_to_schedules(self) -> bool:
@@ -156,21 +154,21 @@ def _option_metadata(
 
 def _check_at(at: object) -> None:
     if not isinstance(at, datetime):
-        raise Misuse(f"at {at!r:.100}: must be a datetime", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"at {at!r:.100}: must be a datetime")
     if at.tzinfo is None:
-        raise Misuse(f"at {at}: the time zone is missing", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"at {at}: the time zone is missing")
     if at.timestamp() * 1000 > UNIX_MS_MAX:
-        raise Misuse(f"at {at}: must not be after the year 9999, in UTC", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"at {at}: must not be after the year 9999, in UTC")
 
 
 def _check_is_bool(value: object) -> None:
     if not isinstance(value, bool):
-        raise Misuse(f"latest_wins {value!r:.100}: must be True or False", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"latest_wins {value!r:.100}: must be True or False")
 
 
 def _check_unique(unique: object) -> None:
     if not isinstance(unique, Unique):
-        raise Misuse(f"unique {unique!r:.100}: must be a Unique or None", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"unique {unique!r:.100}: must be a Unique or None")
 
 
 @attrs.frozen(kw_only=True)
@@ -347,18 +345,18 @@ class JobOptions:
         if self.latest_wins:
             check_latest_wins(self.partition, has_own_order=is_debounced or self.order is not None)
         if self.hard_limit_ms and self.soft_limit_ms > self.hard_limit_ms:
-            raise Misuse("soft_limit is greater than hard_limit", ErrorCode.INVALID_OPTION)
+            raise Misuse("soft_limit is greater than hard_limit")
         if self.at is not None and self.delay_ms:
-            raise Misuse("delay and at are mutually exclusive", ErrorCode.INVALID_OPTION)
+            raise Misuse("delay and at are mutually exclusive")
         if self.backoff.patient and (self.retry_for_ms or self.attempts_max != ATTEMPTS_DEFAULT):
             if self.backoff != DEFAULT_BACKOFF:
                 detail = "a patient backoff cannot be combined with max_attempts or retry_for"
-                raise Misuse(detail, ErrorCode.INVALID_OPTION)
+                raise Misuse(detail)
             object.__setattr__(self, "backoff", PLAIN_BACKOFF)
         if self.retry_for_ms:
             if (count := attempts_within(self.retry_for_ms, self.backoff)) > ATTEMPTS_MAX:
                 detail = f"retry_for needs more than {ATTEMPTS_MAX} attempts; give the backoff"
-                raise Misuse(f"{detail} longer waits, or less jitter", ErrorCode.INVALID_OPTION)
+                raise Misuse(f"{detail} longer waits, or less jitter")
             object.__setattr__(self, "attempts_max", count)
 
     def changed(self, changes: Mapping[str, object]) -> "JobOptions":
@@ -376,14 +374,11 @@ class JobOptions:
         if overrides.get("partition") and not self.partition and "latest_wins" not in overrides:
             raise Misuse(
                 f"partition {overrides['partition']!r:.100} needs latest_wins. Pass True if a job "
-                "replaces the data of its partition, or False if it adds to it",
-                ErrorCode.INVALID_OPTION,
+                "replaces the data of its partition, or False if it adds to it"
             )
         new_options = JobOptions(**values | overrides)
         if new_options.attempts_max != overrides.get("attempts_max", new_options.attempts_max):
-            raise Misuse(
-                "retry_for and max_attempts are mutually exclusive", ErrorCode.INVALID_OPTION
-            )
+            raise Misuse("retry_for and max_attempts are mutually exclusive")
         return new_options
 
     @cached_property

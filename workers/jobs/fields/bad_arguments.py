@@ -2,14 +2,11 @@
 
 from collections.abc import Callable, Mapping
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 
 
 class BadArguments(Misuse):
     """The arguments do not match the job function's signature. Nothing was enqueued."""
-
-    def __init__(self, message: str) -> None:
-        super().__init__(message, ErrorCode.INVALID_OPTION)
 
 
 def not_kept(

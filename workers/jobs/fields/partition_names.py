@@ -8,7 +8,7 @@ import re
 from collections.abc import Collection, Mapping
 from datetime import UTC, date, datetime
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.jobs.fields.bad_arguments import BadArguments
 from coord.workers.jobs.fields.limit_names import limit_name, name_of_text
 from coord.workers.jobs.fields.templates import filled, named_arguments
@@ -68,7 +68,7 @@ def check_template(template: object) -> None:
     """
     if not isinstance(template, str):
         detail = f"partition {template!r:.100} must be a string, such as '{{day}}/{{shop}}'"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     if "{" not in template.partition("/")[0]:
         partition_name("invalid option", template.partition("/")[0] or template, {})
 

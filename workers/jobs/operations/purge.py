@@ -60,9 +60,7 @@ async def purge(
     """Remove the jobs of one state from a queue; see `JobStore.purge`."""
     if state is State.RUNNING:
         detail = "cancel running jobs instead"
-        raise Misuse(
-            f"cannot purge jobs in the state {state.value!r}: {detail}", ErrorCode.INVALID_OPTION
-        )
+        raise Misuse(f"cannot purge jobs in the state {state.value!r}: {detail}")
     return await _sweep(
         site, queue, [state], lambda status: not 0 < until_revision < status.kv.mod_revision, warn
     )

@@ -37,7 +37,7 @@ def check_key(key: object) -> str:
     """Return an idempotency key; raise Misuse unless it is a non-empty string."""
     if not isinstance(key, str) or not key:
         detail = f"idempotency key {key!r:.100}: must be a non-empty string"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     return key
 
 
@@ -204,7 +204,9 @@ class Receipts:
         """Read this request's receipts by index, or raise IdempotencyKeyReused."""
         stored_receipts, _ = await read_all(self.job_space.client, self.scope, prefix=True)
         if not all(key.startswith(self.prefix) for key in stored_receipts):
-            raise IdempotencyKeyReused("this idempotency key was used for another request")
+            raise IdempotencyKeyReused(
+                "this idempotency key was used for another request", code=None
+            )
         start = len(self.prefix) + 1
         return {int(key[start:].partition(b"/")[0]): kv for key, kv in stored_receipts.items()}
 

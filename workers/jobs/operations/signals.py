@@ -20,7 +20,7 @@ from attrs import evolve, frozen
 from msgspec.structs import replace
 
 from coord.client import ops
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.process.lazy_log import LazyLog
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
@@ -94,7 +94,7 @@ async def encode_signal(name: str, value: object, seal: Seal | None, by: str) ->
     try:
         packed = msgspec.msgpack.encode(msgspec.to_builtins(value, builtin_types=(bytes,)))
     except (TypeError, ValueError, OverflowError, RecursionError) as error:
-        raise Misuse(f"signal {name} cannot be stored: {error}", ErrorCode.INVALID_OPTION) from None
+        raise Misuse(f"signal {name} cannot be stored: {error}") from None
     packed_note = msgspec.msgpack.encode(note) if note else b""
     if seal is not None:
         packed = await seal(packed)
@@ -162,7 +162,7 @@ async def signal_or_start(
             f"job {new_job.job.name} needs a unique key so that a signal can find it; "
             "declare one such as Unique(key='{order}'), without the policy debounce"
         )
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     enqueuing(job_space, new_job)  # an invalid job is refused even if it is not needed this time
     receipt = _make_receipt(
         job_space, f"{new_job.queue}:{new_job.job.unique}", name, idempotency_key

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from coord.client import ops
 from coord.client.reserve import using_reserve
-from coord.errors import ErrorCode, Misuse, Refused
+from coord.errors import Misuse, Refused
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare
 from coord.recipes.errors import Contended
@@ -71,7 +71,7 @@ def check_is_approval(spec: Pipeline, name: str) -> None:
     if name not in spec.approvals:
         names = ", ".join(spec.approvals) or "none"
         detail = f"no stage waits for the approval {name!r}; there are: {names}"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
 
 
 async def approve(

@@ -164,7 +164,7 @@ class Planner:
             return evolve(plan, after=None, what="remove")
         check_schedule(new)
         if new.name != plan.name:
-            raise Misuse(f"schedule {plan.name!r} cannot be renamed", ErrorCode.INVALID_OPTION)
+            raise Misuse(f"schedule {plan.name!r} cannot be renamed")
         previous = old
         history = await self._read_history(plan.name) if keeps_stops and not old else ()
         if history and history[-1].edit.what == "remove":  # and not the undo of its creation

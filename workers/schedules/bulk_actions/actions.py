@@ -14,7 +14,7 @@ from typing import get_args
 from attrs import Factory, evolve, frozen
 from msgspec.structs import replace
 
-from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, NotDone, Refused
+from coord.errors import CoordError, MaybeDone, Misuse, NotDone, Refused
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
 from coord.workers.errors import NothingToUndo
@@ -122,9 +122,9 @@ class Actions:
         """
         if action not in get_args(ManyAction):
             detail = f"action {action!r:.100}: choose from {', '.join(get_args(ManyAction))}"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            raise Misuse(detail)
         if until is not None and action != "pause":
-            raise Misuse("until needs the action pause", ErrorCode.INVALID_OPTION)
+            raise Misuse("until needs the action pause")
         if action != "resume":
             return partial(self.planner.act, action=action, time=until)
         if len(names) == 1:
@@ -495,4 +495,4 @@ def _collect_warnings(plans: Mapping[str, Planned]) -> tuple[str, ...]:
 def _check_count(names: Sequence[str]) -> None:
     if len(names) > SCHEDULES_MAX:
         detail = f"{len(names)} schedules; one action takes at most {SCHEDULES_MAX}"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)

@@ -11,7 +11,7 @@ from typing import Any, Literal, TypeAlias, get_args
 
 from attrs import evolve, field, frozen
 
-from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, Refused
+from coord.errors import CoordError, MaybeDone, Misuse, Refused
 from coord.protocol.requests import Compare
 from coord.workers.errors import UnknownSchedule
 from coord.workers.jobs.activity import AffectedRuns
@@ -108,17 +108,13 @@ class OccurrenceRequest:
     def check(self, now_unix_ms: int) -> None:
         """Raise Misuse if the options are invalid or do not fit the action."""
         if self.action not in get_args(OccurrenceAction):
-            raise _invalid_option_error(
-                f"action {self.action!r:.100}: use send, skip, move or restore"
-            )
+            raise Misuse(f"action {self.action!r:.100}: use send, skip, move or restore")
         if (self.to is None) == (self.action == "move"):
-            raise _invalid_option_error(
-                "a move needs `to`, a day or a time, and no other action takes it"
-            )
+            raise Misuse("a move needs `to`, a day or a time, and no other action takes it")
         if self.again and self.action != "send":
-            raise _invalid_option_error("`again` is only for the action send")
+            raise Misuse("`again` is only for the action send")
         if self.shift_from is not None and self.action != "move":
-            raise _invalid_option_error("`shift_from` is only for the action move")
+            raise Misuse("`shift_from` is only for the action move")
         find_zone(zone_name(self.zone or "UTC"))
         if self.to is not None:
             self.target(now_unix_ms, "UTC", now_unix_ms)
@@ -135,9 +131,7 @@ class OccurrenceRequest:
             try:
                 day += old_day - first_day
             except OverflowError:
-                raise _invalid_option_error(
-                    f"shift_from {first_day} is too far from {day}"
-                ) from None
+                raise Misuse(f"shift_from {first_day} is too far from {day}") from None
             to = f"{day}{to[10:]}"
         if has_time:
             return span(to, zone)[0]
@@ -166,9 +160,7 @@ class OccurrenceWork:
         request.check(self._job_space.timer.now_unix_ms())
         for count, (name, identity) in enumerate(map(parse_id, ids), 1):
             if count > OCCURRENCES_MAX:
-                raise _invalid_option_error(
-                    f"one action takes at most {OCCURRENCES_MAX} occurrences"
-                )
+                raise Misuse(f"one action takes at most {OCCURRENCES_MAX} occurrences")
             self._outcomes[name][identity] = OccurrenceOutcome(id_text(name, identity), name)
 
     async def run(self) -> OccurrenceResult:
@@ -401,7 +393,3 @@ def _describe_error(error: CoordError) -> str:
     if isinstance(error, MaybeDone):
         return f"it may or may not have been done, so check the list: {error}"
     return str(error)
-
-
-def _invalid_option_error(detail: str) -> Misuse:
-    return Misuse(detail, ErrorCode.INVALID_OPTION)

@@ -16,7 +16,7 @@ cause.
 from collections.abc import Iterator, Mapping
 from itertools import chain, islice, pairwise
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.gates.run_reads import read_schedule_as
 from coord.workers.gates.upstream_times import find_overlapping_periods, find_redundant_times
 from coord.workers.jobs.calls.checks import YEAR_MS
@@ -53,9 +53,7 @@ async def check_upstream_coverage(
                 job_space.client, job_space.places, name, Schedule
             )
         if upstream and (problem := _find_problem(new, upstream, job_space.timer.now_unix_ms())):
-            raise Misuse(
-                f"schedule {new.name} waits for {name}, but {problem}", ErrorCode.INVALID_OPTION
-            )
+            raise Misuse(f"schedule {new.name} waits for {name}, but {problem}")
 
 
 def check_item_periods(old: Schedule | None, new: Schedule, now_unix_ms: int) -> None:
@@ -74,8 +72,7 @@ def check_item_periods(old: Schedule | None, new: Schedule, now_unix_ms: int) ->
             raise Misuse(
                 f"stage {stages[0]} has item_key, but the runs of {iso(due, rule.zone)} and "
                 f"{iso(next_due, rule.zone)} both cover {periods[due]}, and would each process its "
-                "items. Schedule one run for each period, and use recompute for late input",
-                ErrorCode.INVALID_OPTION,
+                "items. Schedule one run for each period, and use recompute for late input"
             )
 
 

@@ -571,9 +571,7 @@ def _without_gaps(schedule: Schedule, *, keeps_pause: bool) -> Schedule:
 def _check_due_after(schedule: Schedule, unix_ms: int) -> None:
     if next_due(schedule.rule, unix_ms) is None:
         detail = f"schedule {schedule.name!r}: its rule has no future due times"
-        raise NeverDue(
-            f"{ERROR_TEXT[ErrorCode.INVALID_OPTION]}: {detail}", ErrorCode.INVALID_OPTION
-        )
+        raise NeverDue(f"{ERROR_TEXT[ErrorCode.INVALID_OPTION]}: {detail}")
 
 
 def _check_skip_in_time(old: Schedule, new: Schedule, state: ScheduleState) -> None:

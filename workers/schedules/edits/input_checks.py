@@ -3,7 +3,7 @@
 A condition that the stored schedule already has is not checked, so that schedule keeps running.
 """
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.functions.catalog import Catalog
 from coord.workers.gates.conditions import Leaf, PipelineDone, QueueSize
 from coord.workers.jobs.job_space import JobSpace
@@ -25,7 +25,7 @@ async def check_own_input(
         if _subject(leaf) not in stored_subjects and (
             problem := await _find_problem(job_space, leaf, catalog)
         ):
-            raise Misuse(f"schedule {new.name} {problem}", ErrorCode.INVALID_OPTION)
+            raise Misuse(f"schedule {new.name} {problem}")
 
 
 def _subject(leaf: Leaf) -> object:

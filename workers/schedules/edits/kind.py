@@ -6,7 +6,7 @@ from typing import Any, ClassVar
 from attrs import Factory, evolve, field, frozen
 from msgspec.structs import replace
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.codecs.params import decode_run_params
 from coord.workers.codecs.type_notes import unseal_note_headers
 from coord.workers.functions.catalog import Catalog
@@ -179,7 +179,7 @@ class ScheduleKind(Kind[Schedule]):
             declared_plain & (stored_encoded - stored_plain) or is_unsealing
         ):
             detail = f"schedule {stored.name} has encoded arguments, which would become plain text"
-            raise Misuse(f"{detail}; name its application with -A", ErrorCode.INVALID_OPTION)
+            raise Misuse(f"{detail}; name its application with -A")
 
     async def held_by_others(
         self, name: str, stored: Schedule

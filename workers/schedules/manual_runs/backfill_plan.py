@@ -32,7 +32,7 @@ from itertools import islice
 
 from attrs import evolve, field, frozen
 
-from coord.errors import Refused
+from coord.errors import Misuse, Refused
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX, check_whole
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
@@ -46,7 +46,7 @@ from coord.workers.schedules.edits.occurrence_status import (
 )
 from coord.workers.schedules.manual_runs.covered_holes import CoveredHoles
 from coord.workers.schedules.manual_runs.lookup import read_timeline
-from coord.workers.schedules.manual_runs.run_arguments import invalid_option_error, validate_params
+from coord.workers.schedules.manual_runs.run_arguments import validate_params
 from coord.workers.schedules.schedule import (
     BACKFILL_MAX,
     Cause,
@@ -130,9 +130,7 @@ async def select_due_times(
     check_whole("the start of a backfill, unix ms", after, 0, UNIX_MS_MAX)
     check_whole("the end of a backfill, unix ms", until, 0, UNIX_MS_MAX)
     if not after < until <= context.timer.now_unix_ms():
-        raise invalid_option_error(
-            "a backfill needs a start before its end, and an end in the past"
-        )
+        raise Misuse("a backfill needs a start before its end, and an end in the past")
     job_space = job_space_of(context)
     series = await read_series(job_space, snapshot.schedule, snapshot.state, all_runs=True)
     firings = series.firings
@@ -322,6 +320,4 @@ def _all_due_times(rule: Rule, after_unix_ms: int, until_unix_ms: int) -> list[i
 
 def _check_count(times: Sized) -> None:
     if len(times) > BACKFILL_MAX:
-        raise invalid_option_error(
-            f"a backfill of more than {BACKFILL_MAX} due times; choose a shorter period"
-        )
+        raise Misuse(f"a backfill of more than {BACKFILL_MAX} due times; choose a shorter period")

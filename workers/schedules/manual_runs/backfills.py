@@ -24,7 +24,7 @@ import msgspec
 from msgspec.structs import replace
 
 from coord.client import ops
-from coord.errors import Refused
+from coord.errors import Misuse, Refused
 from coord.recipes.errors import Contended
 from coord.workers.errors import (
     BackfillInProgress,
@@ -43,7 +43,7 @@ from coord.workers.schedules.manual_runs.backfill_plan import (
     select_due_times,
 )
 from coord.workers.schedules.manual_runs.lookup import known_schedule, waits_for_itself
-from coord.workers.schedules.manual_runs.run_arguments import invalid_option_error, validate_params
+from coord.workers.schedules.manual_runs.run_arguments import validate_params
 from coord.workers.schedules.schedule import (
     BACKFILL_MAX,
     Backfill,
@@ -139,7 +139,7 @@ async def _store_backfill(
             if new_backfill.paused:
                 warnings.append("these runs join a paused backfill, and start when it is resumed")
         if len(msgspec.json.encode(new_backfill.intervals)) > _RECORDS_BYTES_MAX:
-            raise invalid_option_error(
+            raise Misuse(
                 f"{len(new_backfill.intervals)} due times have parameters or a run to continue, "
                 "which is too much for one backfill; choose a shorter period"
             )
@@ -191,7 +191,7 @@ def _new_backfill(
     max_running = request.max_running
     if waits_for_itself(schedule):
         if max_running:
-            raise invalid_option_error(
+            raise Misuse(
                 f"each run of {schedule.name} waits for the previous run; omit max_running"
             )
         max_running = 0

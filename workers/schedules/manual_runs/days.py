@@ -5,7 +5,7 @@ from itertools import islice
 import msgspec
 
 from coord.client import ops
-from coord.errors import ErrorCode, Misuse, Refused
+from coord.errors import Misuse, Refused
 from coord.protocol.requests import TxnOp
 from coord.recipes.errors import Contended
 from coord.recipes.parts.paging import read_keys
@@ -60,7 +60,7 @@ async def signal(
     rule = unpaused(schedule.rule)
     if signal_name not in names:
         available = ", ".join(names) or "none"
-        raise _invalid_option_error(
+        raise Misuse(
             f"no stage of {name} waits for the signal {signal_name!r}; there are: {available}. A "
             "run that uses an earlier definition switches to the current one with `coord "
             f"schedule run {name} --due`"
@@ -70,7 +70,7 @@ async def signal(
     if not is_due and (first > now_unix_ms or not await intervals(context, snapshot, due, due)):
         following = next_due(rule, max(last, 0))
         hint = "" if following is None else f"; the next due time is {iso(following, rule.zone)}"
-        raise _invalid_option_error(f"schedule {name!r} is not due at {due}{hint}")
+        raise Misuse(f"schedule {name!r} is not due at {due}{hint}")
     day_prefix, time_prefix = signal_prefixes(
         space, RunInfo(first, first, rule.zone, schedule=name)
     )
@@ -87,7 +87,7 @@ async def signal(
         )
         return
     if if_retries is not None:
-        raise _invalid_option_error(
+        raise Misuse(
             f"if_retries needs an Approval, but {signal_name!r} is a Signal. Nothing was sent"
         )
     oldest_kept_day = local_time(max(min(now_unix_ms, first) - KEPT_MS, 0), "UTC").date()
@@ -112,7 +112,7 @@ async def find_due_for_period(context: EditContext, name: str, day: Day) -> str:
     """
     schedule = (await known_schedule(context, name)).schedule
     if not schedule.covers:
-        raise _invalid_option_error(f"schedule {name!r} has no covers, so use --due")
+        raise Misuse(f"schedule {name!r} has no covers, so use --due")
     rule = unpaused(schedule.rule)
     first, last = span(day, rule.zone)
     coverage = parse_covers(schedule.covers)
@@ -131,7 +131,7 @@ async def find_due_for_period(context: EditContext, name: str, day: Day) -> str:
         )
         if matches and (len(matches) == 1 or matches[0][0] < matches[1][0]):
             return iso(matches[0][1], rule.zone)
-    raise _invalid_option_error(
+    raise Misuse(
         f"schedule {name!r} has no single run for the data of {day}. Use --due with one of the "
         f"times from `coord schedule runs {name}`"
     )
@@ -221,7 +221,3 @@ def _build_mark_done_ops(
         backfilled=snapshot.state.backfilled + count,
     )
     return [*steps, ops.put(context.places.state(name), encode_state(state))]
-
-
-def _invalid_option_error(detail: str) -> Misuse:
-    return Misuse(detail, ErrorCode.INVALID_OPTION)

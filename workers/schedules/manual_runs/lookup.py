@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 from attrs import evolve
 
+from coord.errors import Misuse
 from coord.workers.errors import (
     ScheduleChanged,
     UnknownSchedule,
@@ -11,7 +12,7 @@ from coord.workers.errors import (
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.schedules.edits.edits import EditContext, job_space_of
 from coord.workers.schedules.edits.history import Version, read_history
-from coord.workers.schedules.manual_runs.run_arguments import Day, invalid_option_error, period
+from coord.workers.schedules.manual_runs.run_arguments import Day, period
 from coord.workers.schedules.schedule import (
     BACKFILL_MAX,
     Schedule,
@@ -91,7 +92,7 @@ async def intervals(
         after = min([complete_since(firings) or created_unix_ms, *before_stored_runs])
     starts = timeline_of(schedule, history, firings).interval_starts(after, until, BACKFILL_MAX + 1)
     if len(starts) > BACKFILL_MAX:
-        raise invalid_option_error(f"more than {BACKFILL_MAX} intervals; choose a shorter period")
+        raise Misuse(f"more than {BACKFILL_MAX} intervals; choose a shorter period")
     return await read_intervals(job_space_of(context), snapshot, firings, starts)
 
 

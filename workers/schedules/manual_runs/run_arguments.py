@@ -6,7 +6,7 @@ from typing import Any, TypeAlias
 
 import msgspec
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.codecs.params import decode_run_params, encode_run_params, reuse_stored_forms
 from coord.workers.jobs.fields.encoded import is_encoded
 from coord.workers.jobs.role_fallback import if_permitted
@@ -49,7 +49,7 @@ async def validate_params(
     for name, value in overrides.items():
         if name not in schedule.params:
             param_names = ", ".join(schedule.params) or "none"
-            raise invalid_option_error(
+            raise Misuse(
                 f"schedule {schedule.name!r} has no parameter {name!r}; it has: {param_names}"
             )
         default = defaults[name]
@@ -57,7 +57,7 @@ async def validate_params(
             try:
                 overrides[name] = msgspec.convert(value, type(default))
             except msgspec.ValidationError as error:
-                raise invalid_option_error(f"parameter {name!r}: {error}") from None
+                raise Misuse(f"parameter {name!r}: {error}") from None
     overrides = encode_run_params(codecs, overrides, schedule.params)
     if overrides and codecs and codecs.seals:
         with if_permitted():
@@ -75,8 +75,3 @@ def period(first: Day, last: Day | None, zone: str, now_unix_ms: int) -> tuple[i
     """
     start, end = (now_unix_ms, now_unix_ms) if last is None else span(last, zone)
     return max(span(first, zone)[0] - 1, 0), max(start, min(end, now_unix_ms))
-
-
-def invalid_option_error(detail: str) -> Misuse:
-    """Build the error for an invalid argument of a manual run or a backfill."""
-    return Misuse(detail, ErrorCode.INVALID_OPTION)

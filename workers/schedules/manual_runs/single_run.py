@@ -14,7 +14,7 @@ from attrs import evolve, frozen
 from msgspec.structs import replace
 
 from coord.client import ops
-from coord.errors import Refused
+from coord.errors import Misuse, Refused
 from coord.protocol.requests import Compare, PutReply, RangeReply, TxnOp
 from coord.recipes.errors import Contended
 from coord.recipes.mirror import read_all
@@ -47,7 +47,6 @@ from coord.workers.schedules.manual_runs.lookup import (
 from coord.workers.schedules.manual_runs.overdue import find_overdue, is_overdue, take_over
 from coord.workers.schedules.manual_runs.run_arguments import (
     Day,
-    invalid_option_error,
     span,
     validate_params,
 )
@@ -115,7 +114,7 @@ class RunOptions:
     def check(self) -> None:
         """Raise Misuse if the options do not fit together."""
         if self.stage and self.due is None:
-            raise invalid_option_error("a run of one stage needs the due time; pass --due (due=)")
+            raise Misuse("a run of one stage needs the due time; pass --due (due=)")
 
 
 @frozen
@@ -499,15 +498,15 @@ async def _find_only_interval(
     if not times:
         following = next_due(rule, max(last, 0))
         hint = "" if following is None else f"; the next due time is {iso(following, rule.zone)}"
-        raise invalid_option_error(f"{subject} is not due at {day}{hint}")
+        raise Misuse(f"{subject} is not due at {day}{hint}")
     example = iso(times[0], rule.zone)
     if len(times) > 1:
-        raise invalid_option_error(
+        raise Misuse(
             f"{subject} is due several times on {day}: give one, such as {example}, or use a "
             "backfill"
         )
     if times[0] > now_unix_ms:
-        raise invalid_option_error(f"{subject}: the due time {example} is in the future")
+        raise Misuse(f"{subject}: the due time {example} is in the future")
     return starts.get(times[0]) or interval_start(rule, times[0]), times[0]
 
 

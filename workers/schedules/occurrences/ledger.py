@@ -16,7 +16,7 @@ from collections import defaultdict
 from collections.abc import Iterable
 from typing import Protocol
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.schedules.schedule import Occurrence
 from coord.workers.timetable.times import iso, parse_time
@@ -107,6 +107,5 @@ def parse_id(text: str) -> tuple[str, int]:
     except Misuse:
         raise Misuse(
             f"{text!r:.200} is not an occurrence ID such as lunch/2031-03-03T10:30:00Z; "
-            "take it from the list of a day",
-            ErrorCode.INVALID_OPTION,
+            "take it from the list of a day"
         ) from None

@@ -10,7 +10,7 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from coord.errors import ErrorCode, Misuse, Refused
+from coord.errors import Misuse, Refused
 from coord.workers.schedules.schedule import Rule, Schedule
 from coord.workers.timetable.calendar import Calendar, Gap
 from coord.workers.timetable.times import COUNT_MAX, dues, iso, next_due
@@ -129,7 +129,7 @@ def with_pause_until(schedule: Schedule, until_unix_ms: int, now_unix_ms: int) -
     """
     if until_unix_ms <= now_unix_ms + 1:
         detail = f"until {iso(until_unix_ms, schedule.rule.zone)}: that time has passed"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     if paused_until(schedule.rule, now_unix_ms) == until_unix_ms and not schedule.paused:
         return schedule
     resumed = replace(end_gaps(schedule, "pause", now_unix_ms), paused=False)

@@ -21,7 +21,7 @@ from typing import get_args
 
 from attrs import Factory, evolve, frozen
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.paging import Pages
 from coord.workers.jobs.calls.checks import check_whole
@@ -427,8 +427,7 @@ def _days_between(
     count = (date_of(str(last), zone, now_unix_ms) - first_date).days + 1
     if not 1 <= count <= DAYS_MAX:
         raise Misuse(
-            f"last_day {last}: choose one of the {DAYS_MAX} days that begin on {first_date}",
-            ErrorCode.INVALID_OPTION,
+            f"last_day {last}: choose one of the {DAYS_MAX} days that begin on {first_date}"
         )
     return days_from(first_date, count, zone)
 
@@ -548,7 +547,7 @@ def _validate_outcomes(outcomes: Collection[str]) -> set[str]:
     wanted_outcomes = {outcomes} if isinstance(outcomes, str) else set(outcomes)
     if unknown := wanted_outcomes - {*OUTCOMES}:
         detail = f"outcome {min(unknown)!r:.100}: choose from {', '.join(OUTCOMES)}"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     return wanted_outcomes
 
 
@@ -558,4 +557,4 @@ def _parse_cursor(after: str) -> tuple[int, str, int]:
         return int(at_unix_ms), name, int(number)
     except ValueError:
         detail = f"after {after!r:.100}: pass `after` of the previous page"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION) from None
+        raise Misuse(detail) from None

@@ -8,7 +8,7 @@ from typing import Literal, TypeAlias, get_args
 from attrs import frozen
 
 from coord.client import ops
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.protocol.model import KeyValue
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.key_counts import count_by_folder
@@ -57,7 +57,7 @@ async def find_matches(
     """Return a page of the schedules that match; raise Misuse for an unknown order."""
     if sort not in get_args(SortBy):
         detail = f"sort {sort!r:.100}: choose from {', '.join(get_args(SortBy))}"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     client = job_space.client
     places = SchedulePlaces(job_space.places)
     if search == Search() and sort == "name":

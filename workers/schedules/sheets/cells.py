@@ -12,7 +12,7 @@ from datetime import date, datetime, time
 from typing import Literal, TypeAlias
 
 from coord.durations import looks_like_months
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 
 DateOrder: TypeAlias = Literal["", "dmy", "mdy"]
 DAILY = "daily"
@@ -76,16 +76,14 @@ def read_text(cell: str) -> str:
     if not isinstance(cell, NumberCell):
         return cell
     if cell.shown is None:
-        raise _invalid_option_error(
-            f"the number {cell} has a special format; enter it as text, with ' before it"
-        )
+        raise Misuse(f"the number {cell} has a special format; enter it as text, with ' before it")
     return cell.shown
 
 
 def read_truth(cell: str) -> str:
     """Convert a cell such as "yes" or "FALSCH" to "true" or "false"."""
     if (truth := _TRUTH.get(_normalize(cell))) is None:
-        raise _invalid_option_error(f"{cell!r:.50} is neither true nor false")
+        raise Misuse(f"{cell!r:.50} is neither true nor false")
     return truth
 
 
@@ -110,7 +108,7 @@ def read_date(cell: str, order: DateOrder) -> str:
     elif match := _YEAR_LAST.fullmatch(text):
         day, month, year = map(int, match.group(1, 3, 4))
         if match[2] != "." and not order and day != month:
-            raise _invalid_option_error(
+            raise Misuse(
                 f"{cell!r} has an ambiguous day and month; choose the date order, "
                 "or write it like 2027-03-01"
             )
@@ -126,9 +124,9 @@ def read_date(cell: str, order: DateOrder) -> str:
         found = date(year + 2000 * (year < 100), month, day)
     except ValueError:
         detail = f"{cell!r:.50} is not a date; write it like 2027-03-01"
-        raise _invalid_option_error(detail) from None
+        raise Misuse(detail) from None
     if weekday not in ("", real_weekday := WEEKDAYS[found.isoweekday() % 7]):
-        raise _invalid_option_error(
+        raise Misuse(
             f"{cell!r:.50} has the wrong weekday, because {found} is a {real_weekday}; "
             "correct the weekday or the date"
         )
@@ -152,7 +150,7 @@ def read_time(cell: str) -> str:
     text = re.sub(r"([ap])\.m\.?", r"\1m", _normalize(cell))
     # Spreadsheets turn 9.30 into the number 9.3, and store 6:00 as 0.25 days.
     if _DECIMAL.fullmatch(text) and (text.startswith("0.") or not _DOTTED_CLOCK.match(text)):
-        raise _invalid_option_error(
+        raise Misuse(
             f"{cell!r:.50} is not a time of day, and may be a decimal number; write it like 09:30"
         )
     match = _CLOCK.fullmatch(_DOTTED_CLOCK.sub(r"\1:\2\3", text))
@@ -163,7 +161,7 @@ def read_time(cell: str) -> str:
             hour = hour % 12 + 12 * (half in ("pm", "下午"))
         with suppress(ValueError):
             return time_text(time(hour, int(match[3] or 0), int(match[4] or 0)))
-    raise _invalid_option_error(f"{cell!r:.50} is not a time of day; write it like 09:00")
+    raise Misuse(f"{cell!r:.50} is not a time of day; write it like 09:00")
 
 
 def read_date_time(cell: str, order: DateOrder) -> str:
@@ -182,13 +180,9 @@ def check_unit(cell: str, *, allows_seconds: bool) -> None:
     """Reject a duration with an ambiguous unit, as in "1M", or without one if it needs one."""
     text = unicodedata.normalize("NFKC", cell).strip()
     if not allows_seconds and re.fullmatch(r"[\d.,]+", text) and text.strip("0.,"):
-        raise _invalid_option_error(
-            f"{text:.50} has no unit; add one, such as seconds, minutes, hours or days"
-        )
+        raise Misuse(f"{text:.50} has no unit; add one, such as seconds, minutes, hours or days")
     if looks_like_months(text):
-        raise _invalid_option_error(
-            f"{text:.50} could mean minutes or months; write the unit in full"
-        )
+        raise Misuse(f"{text:.50} could mean minutes or months; write the unit in full")
 
 
 def may_need_date_order(cell: str) -> bool:
@@ -210,9 +204,7 @@ def read_days(cell: str) -> str:
     parts = re.findall(r"[^ ,;/、&+]+", re.sub(r"\.|\b(?:and|und)\b", " ", text.replace(".-", "-")))
     spans = [part.split("-") for part in parts]
     if not spans or any(len(span) > 2 or {*span} - _WEEKDAY_OF.keys() for span in spans):
-        raise _invalid_option_error(
-            f"{cell!r:.50} is not a list of days; write {DAILY}, Mon-Fri or Sat Sun"
-        )
+        raise Misuse(f"{cell!r:.50} is not a list of days; write {DAILY}, Mon-Fri or Sat Sun")
     return " ".join("-".join(_WEEKDAY_OF[day] for day in span) for span in spans)
 
 
@@ -232,14 +224,10 @@ def read_number(cell: str, decimal_mark: str) -> str:
             if group != decimal_mark:
                 fraction_form = whole.replace(group, decimal_mark) if decimal_mark else f"{whole}0"
                 either = f"{whole.replace(group, '')} or {fraction_form}"
-                raise _invalid_option_error(f"{cell!r} can be read in two ways; write {either}")
+                raise Misuse(f"{cell!r} can be read in two ways; write {either}")
     return text.replace(",", ".") if re.fullmatch(r"[-+]?\d*[.,]?\d+(e[-+]?\d+)?", text) else cell
 
 
 def _normalize(cell: str) -> str:
     """Return a cell in lower case, and without full-width forms and special spaces."""
     return " ".join(unicodedata.normalize("NFKC", cell).lower().split())
-
-
-def _invalid_option_error(detail: str) -> Misuse:
-    return Misuse(detail, ErrorCode.INVALID_OPTION)

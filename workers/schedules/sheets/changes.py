@@ -229,7 +229,7 @@ class ChangePlan:
         """Raise Misuse if there is a bad row."""
         if self.bad_rows:
             more = f" (and {len(self.bad_rows) - 1} more)" if self.bad_rows[1:] else ""
-            raise _invalid_option_error(f"{self.bad_rows[0]}{more}; nothing was changed")
+            raise Misuse(f"{self.bad_rows[0]}{more}; nothing was changed")
 
 
 @frozen
@@ -274,13 +274,9 @@ class SheetPlanner:
         absent = await self._absent_rows(stored_schedules, rows, options)
         for name, choice in options.choices.items():
             if choice not in get_args(Choice):
-                raise _invalid_option_error(
-                    f"choice {choice!r:.50} for {name:.100}: use 'current' or 'file'"
-                )
+                raise Misuse(f"choice {choice!r:.50} for {name:.100}: use 'current' or 'file'")
             if name not in rows:
-                raise _invalid_option_error(
-                    f"there is a choice for {name!r:.100}, but no row has that name"
-                )
+                raise Misuse(f"there is a choice for {name!r:.100}, but no row has that name")
         # Merge each row with its stored schedule. A planned name without a row is a removal.
         dates = options.dates or date_order_of(rows.values())
         author = await self.actions.context.with_user(self.actions.author)
@@ -339,18 +335,16 @@ class SheetPlanner:
         """Return the sheet's schedules that the file lacks; raise Misuse for a bad `remove`."""
         if options.partial:
             if options.source or options.remove:
-                raise _invalid_option_error("a partial import takes neither `source` nor `remove`")
+                raise Misuse("a partial import takes neither `source` nor `remove`")
             return []
         if len(options.source) > SOURCE_CHARS_MAX:
-            raise _invalid_option_error(
-                f"the source has more than {SOURCE_CHARS_MAX} characters; shorten it"
-            )
+            raise Misuse(f"the source has more than {SOURCE_CHARS_MAX} characters; shorten it")
         # A repeated request finds its schedules removed already.
         remove = {name for name in options.remove if name in stored or name in in_file}
         context = self.actions.context
         absent = await find_absent_rows(context, stored, options.source, in_file, remove)
         if not_absent := remove - {row.name for row in absent}:
-            raise _invalid_option_error(
+            raise Misuse(
                 f"cannot remove {min(not_absent)}: an import removes only schedules whose rows "
                 "have been deleted from the sheet"
             )
@@ -367,11 +361,11 @@ class SheetPlanner:
         parameters = find_parameters((schedule.job.name for schedule in schedules), self.catalog)
         new_cells = {column_of(heading, parameters): cell for heading, cell in cells.items()}
         if "name" in new_cells:
-            raise _invalid_option_error("a schedule cannot be renamed; duplicate it instead")
+            raise Misuse("a schedule cannot be renamed; duplicate it instead")
         if REVISION in new_cells:
-            raise _invalid_option_error("the column revision cannot be edited")
+            raise Misuse("the column revision cannot be edited")
         if not (replace[0] if replace else new_cells):
-            raise _invalid_option_error("give a column with its new value, or a text to replace")
+            raise Misuse("give a column with its new value, or a text to replace")
         shared_excluded_days = shared_days(schedules)
 
         def change(name: str, old: Schedule | None) -> Schedule:
@@ -542,7 +536,7 @@ class SheetPlanner:
 async def _read_file(data: bytes, options: ImportOptions) -> tuple[Table, _Request]:
     """Parse a workbook or CSV file; return its table and a request with any warnings."""
     if len(data) > FILE_BYTES_MAX:
-        raise _invalid_option_error(f"the file has more than {FILE_BYTES_MAX} bytes; split it")
+        raise Misuse(f"the file has more than {FILE_BYTES_MAX} bytes; split it")
     if is_workbook(data):
         table, warnings = await read_workbook(data, options.sheet)
         return table, _Request("import", warnings=warnings)
@@ -585,16 +579,14 @@ def _parse_rows(
         try:
             name = cell_text(read_text(row.get("name", "")))
             if stray:
-                raise _invalid_option_error(
+                raise Misuse(
                     f"{stray[0]!r:.50} is in a column without a heading; add a heading, or clear "
                     "the cell"
                 )
             if not name:
-                raise _invalid_option_error(
-                    "the column name is empty; enter the schedule's name in this row"
-                )
+                raise Misuse("the column name is empty; enter the schedule's name in this row")
             if check_name("name", name) in rows_by_name:
-                raise _invalid_option_error(f"row {request.rows[name]} has the same name")
+                raise Misuse(f"row {request.rows[name]} has the same name")
             row = resolve_form_columns(row)
         except Misuse as error:
             request.bad_rows.append(BadRow(number, name[:100], _error_text(error)))
@@ -630,7 +622,3 @@ def _row_label(row: int, name: str) -> str:
     if not row:
         return name
     return f"row {row} ({name})" if name else f"row {row}"
-
-
-def _invalid_option_error(detail: str) -> Misuse:
-    return Misuse(detail, ErrorCode.INVALID_OPTION)

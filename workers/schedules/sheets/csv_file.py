@@ -14,7 +14,7 @@ from typing import Literal, TypeAlias
 
 from attrs import frozen
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.functions.catalog import guess
 
 Separator: TypeAlias = Literal[",", ";"]
@@ -47,26 +47,24 @@ def read_table(text: str) -> Table:
     """
     headers = [header for separator in ",;\t|" if (header := _find_header(text, separator))]
     if not headers:
-        raise _invalid_option_error("no row has the heading 'name'; an export shows the columns")
+        raise Misuse("no row has the heading 'name'; an export shows the columns")
     header_number, _, separator, headings = min(headers)
     rows = dict[int, list[str]]()
     number = 0
     try:
         for number, row in enumerate(_parse_rows(text, separator), 1):
             if any(row[COLUMNS_MAX:]):
-                raise _invalid_option_error(
-                    f"row {number} has over {COLUMNS_MAX} columns; delete the unused ones"
-                )
+                raise Misuse(f"row {number} has over {COLUMNS_MAX} columns; delete the unused ones")
             if number > header_number and any(row) and row != headings:
                 rows[number] = row[:COLUMNS_MAX]
             if len(rows) > ROWS_MAX:
-                raise _invalid_option_error(f"the file has more than {ROWS_MAX:,} rows; split it")
+                raise Misuse(f"the file has more than {ROWS_MAX:,} rows; split it")
     except csv.Error as error:
         problem = f"its quotation marks do not match ({error})"
         if "field limit" in str(error):  # the module has no other way to tell
             limit = csv.field_size_limit()
             problem = f"a cell has over {limit:,} characters, or lacks its closing quotation mark"
-        raise _invalid_option_error(f"row {number + 1}: {problem}") from None
+        raise Misuse(f"row {number + 1}: {problem}") from None
     return Table(headings[:COLUMNS_MAX], rows, separator)
 
 
@@ -135,7 +133,3 @@ def _find_header(text: str, separator: str) -> tuple[int, int, str, list[str]] |
             if "name" in map(str.lower, row):
                 return number, -len(row), separator, row
     return None
-
-
-def _invalid_option_error(detail: str) -> Misuse:
-    return Misuse(detail, ErrorCode.INVALID_OPTION)

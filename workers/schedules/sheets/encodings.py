@@ -8,7 +8,7 @@ import codecs
 import re
 from contextlib import suppress
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.process.text_files import decode_text, marked_encoding, with_plain_ends
 
 WESTERN = "windows-1252"
@@ -30,9 +30,7 @@ def decode_file(data: bytes, encoding: str = "") -> tuple[str, str]:
         Misuse: it is no text, or not in the given encoding, or its encoding is not clear.
     """
     if data.startswith(_OLD_WORKBOOK):
-        raise _invalid_option_error(
-            "the file is an .xls or encrypted workbook; save it as plain .xlsx"
-        )
+        raise Misuse("the file is an .xls or encrypted workbook; save it as plain .xlsx")
     if encoding:
         return with_plain_ends(_decode_as(data, encoding).removeprefix("\ufeff")), ""
     try:
@@ -40,7 +38,7 @@ def decode_file(data: bytes, encoding: str = "") -> tuple[str, str]:
     except Misuse as error:
         texts = {} if marked_encoding(data) or _UTF_8.search(data) else _plausible_decodings(data)
         if len(texts) != 1:
-            raise _invalid_option_error(f"{error}, or name its encoding") from None
+            raise Misuse(f"{error}, or name its encoding") from None
     ((name, text),) = texts.items()
     return with_plain_ends(text), name
 
@@ -49,11 +47,9 @@ def _decode_as(data: bytes, encoding: str) -> str:
     try:
         return data.decode(codecs.lookup(encoding).name)
     except LookupError:
-        raise _invalid_option_error(
-            f"encoding {encoding!r:.50}: unknown; try {WESTERN} or {CHINESE}"
-        ) from None
+        raise Misuse(f"encoding {encoding!r:.50}: unknown; try {WESTERN} or {CHINESE}") from None
     except ValueError as error:
-        raise _invalid_option_error(f"the file is not in {encoding:.50}: {error}") from None
+        raise Misuse(f"the file is not in {encoding:.50}: {error}") from None
 
 
 def _plausible_decodings(data: bytes) -> dict[str, str]:
@@ -69,7 +65,3 @@ def _plausible_decodings(data: bytes) -> dict[str, str]:
         if _CHINESE_WORD.search(text) and rare_count <= _RARE_SHARE_MAX * len(non_ascii):
             text_by_encoding[CHINESE] = text
     return text_by_encoding
-
-
-def _invalid_option_error(detail: str) -> Misuse:
-    return Misuse(detail, ErrorCode.INVALID_OPTION)

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.jobs.run_info import local_time
 from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.sheets.csv_file import cell_text
@@ -37,8 +37,7 @@ def exclude_cell(schedule: Schedule, cell: str, shared: set[str], now_unix_ms: i
     if lost_days := [day for day in current_days - given_days - shared if day >= today]:
         raise Misuse(
             f"the schedule has its own excluded days, and would run again on {min(lost_days)}; "
-            f'write +{min(given_days)} to add days, or ["{min(given_days)}"] to replace them',
-            ErrorCode.INVALID_OPTION,
+            f'write +{min(given_days)} to add days, or ["{min(given_days)}"] to replace them'
         )
     return cell
 

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Sequence
 from typing import get_args
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.protocol.model import KeyValue
 from coord.workers.functions.catalog import Catalog
 from coord.workers.functions.shapes import ANY, shape_of
@@ -33,9 +33,7 @@ async def export_schedules(
 ) -> bytes:
     """Return the file for schedules and their keys, with the columns that any of them needs."""
     if separator not in get_args(Separator):
-        raise Misuse(
-            f"separator {separator!r:.20}: use a comma or a semicolon", ErrorCode.INVALID_OPTION
-        )
+        raise Misuse(f"separator {separator!r:.20}: use a comma or a semicolon")
     rows = []
     for number, (schedule, kv) in enumerate(schedules, 1):
         rows.append(cells_of(schedule, catalog, decimal_mark_of(separator)))

@@ -4,7 +4,7 @@ import re
 from collections.abc import Mapping
 from decimal import Decimal
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.schedules.sheets.cells import NumberCell, read_number
 from coord.workers.schedules.sheets.csv_file import cell_text
 from coord.workers.schedules.sheets.times import KINDS
@@ -37,16 +37,12 @@ def resolve_form_columns(cells: Mapping[str, str]) -> dict[str, str]:
     unit = _normalize(row.pop("unit", ""))
     if unit:
         if unit not in _UNITS and f"{unit}s" not in _UNITS:
-            raise _invalid_option_error(
-                f"column Unit: {unit!r:.50} is not one of {', '.join(_UNITS)}"
-            )
+            raise Misuse(f"column Unit: {unit!r:.50} is not one of {', '.join(_UNITS)}")
         if row.get("every") != "":  # a unit may be filled down into rows with other rules
             row["every"] = _add_unit("Every", row.get("every", ""), unit)
     if "days_to_keep" in row:
         if "forget_after" in row:
-            raise _invalid_option_error(
-                "Days to keep and forget_after are the same setting; delete one column"
-            )
+            raise Misuse("Days to keep and forget_after are the same setting; delete one column")
         days = row.pop("days_to_keep")
         is_forever = _normalize(days) in ("", "forever")
         row["forget_after"] = "" if is_forever else _add_unit("Days to keep", days, "days")
@@ -66,11 +62,11 @@ def _check_run(choice: str, row: Mapping[str, str]) -> None:
     """Raise Misuse unless the "Run" choice is known and matches the filled columns."""
     if choice not in _RUN_CHOICES:
         choices = ", ".join(map(repr, _RUN_CHOICES))
-        raise _invalid_option_error(f"column Run: {choice!r:.50} is not one of {choices}")
+        raise Misuse(f"column Run: {choice!r:.50} is not one of {choices}")
     filled = " and ".join(column for column in KINDS if row.get(column))
     if filled not in _RUN_CHOICES[choice]:
         needed = " or ".join(_RUN_CHOICES[choice])
-        raise _invalid_option_error(
+        raise Misuse(
             f"column Run: {choice!r} needs a value in {needed}, but the row has {filled or 'none'}"
         )
 
@@ -78,15 +74,9 @@ def _check_run(choice: str, row: Mapping[str, str]) -> None:
 def _add_unit(label: str, cell: str, unit: str) -> str:
     number = read_number(cell_text(cell), "." if isinstance(cell, NumberCell) else "")
     if not re.fullmatch(r"\d*\.?\d+", number):
-        raise _invalid_option_error(
-            f"column {label}: enter a number of {unit}, such as 2, not {cell!r:.50}"
-        )
+        raise Misuse(f"column {label}: enter a number of {unit}, such as 2, not {cell!r:.50}")
     return f"{number} {unit}"
 
 
 def _normalize(cell: str) -> str:
     return " ".join(cell_text(cell).lower().split())
-
-
-def _invalid_option_error(detail: str) -> Misuse:
-    return Misuse(detail, ErrorCode.INVALID_OPTION)

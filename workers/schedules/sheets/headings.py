@@ -14,7 +14,7 @@ from difflib import get_close_matches
 
 from attrs import frozen
 
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.functions.catalog import Catalog
 from coord.workers.schedules.sheets.csv_file import cell_text
 from coord.workers.schedules.sheets.form_columns import FORM_COLUMNS
@@ -99,7 +99,7 @@ def read_headings(headings: Sequence[str], parameters: Parameters) -> tuple[list
         column = argument if argument and settings.count(setting) > 1 else setting or argument
         column = column or FORM_COLUMNS.get(_normalize(heading).rstrip(".…"), "")
         if column and column in columns:
-            raise _invalid_option_error(f"the column {column} appears twice; delete one of them")
+            raise Misuse(f"the column {column} appears twice; delete one of them")
         if heading and not column and not is_notes(heading):
             if _similar_column(heading, parameters) or not parameters.is_complete:
                 raise _unknown_column_error(heading, parameters)
@@ -155,14 +155,14 @@ def _unknown_column_error(heading: str, parameters: Parameters) -> Misuse:
     suggestion = f"{similar}, or " if similar else ""
     column = _normalize(heading)
     if parameters.unknown_functions and not similar:
-        return _invalid_option_error(
+        return Misuse(
             f"column job: no worker has declared the function "
             f"{parameters.unknown_functions[0]!r:.100}, so coord cannot tell whether "
             f"{heading!r:.100} is one of its arguments; correct the function's name, or start its "
             f"worker. Otherwise write {ARGS}{column:.100} for an argument, or x-{column:.100} for "
             "notes"
         )
-    return _invalid_option_error(
+    return Misuse(
         f"unknown column {heading!r:.100}; write {suggestion}{ARGS}{column:.100} for an argument "
         f"of the job, or x-{column:.100} for notes"
     )
@@ -170,7 +170,3 @@ def _unknown_column_error(heading: str, parameters: Parameters) -> Misuse:
 
 def _normalize(heading: str) -> str:
     return re.sub(r"[\s-]+", "_", cell_text(heading.strip()).lower())
-
-
-def _invalid_option_error(detail: str) -> Misuse:
-    return Misuse(detail, ErrorCode.INVALID_OPTION)

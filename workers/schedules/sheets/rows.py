@@ -16,7 +16,7 @@ from attrs import frozen
 
 from coord.aliases import alias_of, unit_of
 from coord.durations import exact_text
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.functions.catalog import Catalog, guess
 from coord.workers.functions.json_form import as_json
 from coord.workers.functions.shapes import ANY, shape_of
@@ -194,7 +194,7 @@ def with_cells(
         settings.setdefault("zone", style.zone)
     function = settings.get("job", old.job.name if old else "")
     if not function and not (old and old.pipeline):
-        raise _invalid_option_error("a new schedule needs the name of a function in the column job")
+        raise Misuse("a new schedule needs the name of a function in the column job")
     if "job" in settings:
         _check_function_case(function, catalog)
     if any(column.startswith(ARGS) for column in changed_cells):
@@ -209,9 +209,7 @@ def with_cells(
         return new
     with _in_column(RETRY_FOR):
         if given_cells.get("max_attempts"):
-            raise _invalid_option_error(
-                "retry_for and max_attempts cannot both be set; clear one of them"
-            )
+            raise Misuse("retry_for and max_attempts cannot both be set; clear one of them")
         return with_retry_for(new, guess(cell_text(given_cells[RETRY_FOR])), catalog)
 
 
@@ -224,7 +222,7 @@ def _check_function_case(function: str, catalog: Catalog) -> None:
     if not catalog.checks or function in declared or catalog.options(function) is not None:
         return
     if similar := [name for name in declared if name.casefold() == function.casefold()]:
-        raise _invalid_option_error(
+        raise Misuse(
             f"no worker has the function {function!r:.100}; write {min(similar)!r} instead"
         )
 
@@ -241,9 +239,7 @@ def _with_parameter_names(
     for heading, cell in row.items():
         column = heading if heading in exact else by_lower_case.get(heading.lower(), heading)
         if cell and renamed.get(column):
-            raise _invalid_option_error(
-                f"two columns set the same argument, {column}; delete one of them"
-            )
+            raise Misuse(f"two columns set the same argument, {column}; delete one of them")
         renamed[column] = cell or renamed.get(column, "")
     return renamed
 
@@ -275,13 +271,9 @@ def _canonical_cell(column: str, cell: str, style: Style) -> str:
     if not (cell := _normalize_whitespace(cell)):
         return cell
     if _FAILED_FORMULA.fullmatch(cell):
-        raise _invalid_option_error(
-            f"{cell} is a failed formula; type ' before a text that begins with = + -"
-        )
+        raise Misuse(f"{cell} is a failed formula; type ' before a text that begins with = + -")
     if cell == HIDDEN:
-        raise _invalid_option_error(
-            f"the cell says {HIDDEN}, but no value is stored; enter the real value"
-        )
+        raise Misuse(f"the cell says {HIDDEN}, but no value is stored; enter the real value")
     if column in DATE_COLUMNS:
         return read_date(cell_text(cell), style.dates)
     if column in _DATE_TIME_COLUMNS:
@@ -386,15 +378,13 @@ def _parse_argument(
     if cell == "null" and "NoneType" in type_names:
         return None
     if _ROUNDED.fullmatch(cell) and "float" not in type_names:
-        raise _invalid_option_error(
-            f"the spreadsheet has rounded {cell}; type ' before a long number"
-        )
+        raise Misuse(f"the spreadsheet has rounded {cell}; type ' before a long number")
     if "str" in type_names:
         return cell_text(read_text(cell))
     if type_names & {"int", "float", "Decimal"}:
         text = _number_text(cell, style)
         if text.lower().lstrip("+-") in ("nan", "inf", "infinity"):
-            raise _invalid_option_error(f"{text} is not a finite number")
+            raise Misuse(f"{text} is not a finite number")
     elif "bool" in type_names:
         text = read_truth(text)
     elif "datetime" in type_names:
@@ -437,10 +427,4 @@ def _in_column(column: str) -> Iterator[None]:
     try:
         yield
     except Misuse as error:
-        raise _invalid_option_error(
-            f"column {column}: {str(error).partition(' - at `$')[0]}"
-        ) from None
-
-
-def _invalid_option_error(detail: str) -> Misuse:
-    return Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(f"column {column}: {str(error).partition(' - at `$')[0]}") from None

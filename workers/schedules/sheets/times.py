@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from datetime import datetime, time
 
 from coord.durations import exact_text, parse_ms
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.jobs.run_info import local_time
 from coord.workers.schedules.schedule import Cron, Every, Once, Recurring, Rule
 from coord.workers.schedules.sheets.cells import DAILY, WEEKDAYS, read_days, time_text
@@ -71,17 +71,13 @@ def when_settings(stored: Mapping[str, str], given: Mapping[str, str]) -> dict[s
     kinds = [column for column in KINDS if column in cells]
     if len(kinds) != 1:
         filled = " and ".join(kinds) or "no days"
-        raise _invalid_option_error(
-            f"it has {filled}; give either a date, or days such as {DAILY} or Mon-Fri"
-        )
+        raise Misuse(f"it has {filled}; give either a date, or days such as {DAILY} or Mon-Fri")
     if kinds[0] not in ("date", "days"):
         if "time" in cells:
-            raise _invalid_option_error(
-                f"time cannot be combined with {kinds[0]}; use it with days or a date"
-            )
+            raise Misuse(f"time cannot be combined with {kinds[0]}; use it with days or a date")
         return cells
     if not (clock := given.get("time", stored.get("time"))):
-        raise _invalid_option_error("it needs a time, such as 09:00")
+        raise Misuse("it needs a time, such as 09:00")
     if "date" in cells:
         return {"at": f"{cells['date']}T{clock}"}
     numbers = (str(int(part)) for part in reversed(clock.split(":")))
@@ -93,16 +89,12 @@ def _recurring_settings(cells: Mapping[str, str]) -> dict[str, str]:
     """Convert the cells `every`, `date` and `time` to `repeat` and `start`."""
     every = cells["every"]
     if parse_step(every) is None:
-        raise _invalid_option_error(
+        raise Misuse(
             f"every {every!r:.50} with a date must be whole days, weeks or months, such as "
             "2 weeks; for a fixed interval, leave date and time empty"
         )
     if cells.keys() != {*_RECURRING}:
-        raise _invalid_option_error(
+        raise Misuse(
             f"every {every!r:.50} needs its first run in the columns date and time, and no days"
         )
     return {"repeat": every, "start": f"{cells['date']}T{cells['time']}"}
-
-
-def _invalid_option_error(detail: str) -> Misuse:
-    return Misuse(detail, ErrorCode.INVALID_OPTION)

@@ -32,7 +32,7 @@ from itertools import islice
 from typing import Any
 
 from coord.durations import exact_text
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.schedules.sheets.cells import NumberCell, date_order
 from coord.workers.schedules.sheets.csv_file import (
     COLUMNS_MAX,
@@ -73,7 +73,7 @@ async def read_workbook(data: bytes, sheet: str = "") -> tuple[Table, list[str]]
     try:
         from openpyxl import load_workbook
     except ImportError:
-        raise _invalid_option_error(
+        raise Misuse(
             "reading .xlsx needs the extra `console`; install it, or save the file as CSV UTF-8"
         ) from None
     try:
@@ -97,7 +97,7 @@ async def read_workbook(data: bytes, sheet: str = "") -> tuple[Table, list[str]]
     except Misuse:
         raise
     except Exception as error:  # a damaged file raises many kinds, from ZIP, XML and openpyxl
-        raise _invalid_option_error(
+        raise Misuse(
             f"the file is not a readable .xlsx workbook ({error!s:.100}); "
             "save it as .xlsx or CSV UTF-8"
         ) from error
@@ -107,9 +107,7 @@ def _check_size(data: bytes) -> None:
     # zipfile never unpacks more than the size that an entry states.
     with zipfile.ZipFile(io.BytesIO(data)) as archive:
         if sum(entry.file_size for entry in archive.infolist()) > UNPACKED_BYTES_MAX:
-            raise _invalid_option_error(
-                f"the workbook unpacks to over {UNPACKED_BYTES_MAX:,} bytes; split it"
-            )
+            raise Misuse(f"the workbook unpacks to over {UNPACKED_BYTES_MAX:,} bytes; split it")
 
 
 def _is_calculated(data: bytes) -> bool:
@@ -126,20 +124,14 @@ def _choose_sheet(sheets: list[Any], name: str) -> Any:
             sheet for sheet in sheets if sheet.title.strip().lower() == name.strip().lower()
         ]
         if not candidates:
-            raise _invalid_option_error(
-                f"there is no sheet {name!r:.50}; choose one of {_titles(sheets)}"
-            )
+            raise Misuse(f"there is no sheet {name!r:.50}; choose one of {_titles(sheets)}")
     else:
         candidates = [sheet for sheet in sheets if sheet.sheet_state == "visible"]
     tables = [sheet for sheet in candidates if _heading_row(sheet)]
     if not tables:
-        raise _invalid_option_error(
-            f"no row of {_titles(candidates)} has the heading 'name'; see an export"
-        )
+        raise Misuse(f"no row of {_titles(candidates)} has the heading 'name'; see an export")
     if len(tables) > 1:
-        raise _invalid_option_error(
-            f"several sheets have schedules; choose one sheet of {_titles(tables)}"
-        )
+        raise Misuse(f"several sheets have schedules; choose one sheet of {_titles(tables)}")
     return tables[0]
 
 
@@ -205,13 +197,9 @@ async def _read_sheet(sheet: Any, formulas: Any, is_calculated: bool) -> Table:
 def _check_width(row_number: int, cells: tuple[Any, ...], cell_count: int) -> None:
     """Raise Misuse if a row has too many columns, or the sheet too many cells so far."""
     if cell_count > CELLS_MAX:
-        raise _invalid_option_error(
-            f"the sheet has over {CELLS_MAX:,} cells; clear unused ones, or split it"
-        )
+        raise Misuse(f"the sheet has over {CELLS_MAX:,} cells; clear unused ones, or split it")
     if any(cell.value is not None for cell in cells[COLUMNS_MAX:]):
-        raise _invalid_option_error(
-            f"row {row_number} has over {COLUMNS_MAX} columns; delete the unused ones"
-        )
+        raise Misuse(f"row {row_number} has over {COLUMNS_MAX} columns; delete the unused ones")
 
 
 def _check_not_swapped(date_cells: list[Any], column: Iterable[str]) -> None:
@@ -224,7 +212,7 @@ def _check_not_swapped(date_cells: list[Any], column: Iterable[str]) -> None:
     swapped = next((cell for cell in date_cells if cell.value.day != cell.value.month), None)
     text = next((text for text in column if date_order([text])), None)
     if swapped is not None and text is not None:
-        raise _invalid_option_error(
+        raise Misuse(
             f"the spreadsheet did not recognize {text!r:.50} as a date, so it may have swapped day "
             f"and month in {swapped.coordinate}; write all dates of that column like 2027-03-01"
         )
@@ -234,9 +222,7 @@ def _check_not_merged(sheet: Any, columns: set[int], first_row: int, last_row: i
     for merged in _merged_ranges(sheet):
         is_in_rows = merged.max_row >= first_row and merged.min_row <= last_row
         if is_in_rows and any(merged.min_col <= index + 1 <= merged.max_col for index in columns):
-            raise _invalid_option_error(
-                f"the cells {merged} are merged; unmerge them, and fill in each one"
-            )
+            raise Misuse(f"the cells {merged} are merged; unmerge them, and fill in each one")
 
 
 def _merged_ranges(sheet: Any) -> Iterator[Any]:
@@ -256,12 +242,10 @@ def _cell_text(cell: Any, source: Any, is_calculated: bool) -> str:
     is_placeholder = source.data_type == "f" and cell.value in _ZERO and not is_calculated
     value = None if is_placeholder and cell.data_type != "b" else cell.value
     if cell.data_type == "e":
-        raise _invalid_option_error(
-            f"cell {cell.coordinate} has the error {value}; fix its formula"
-        )
+        raise Misuse(f"cell {cell.coordinate} has the error {value}; fix its formula")
     match value:
         case None if source.data_type == "f" and cell.data_type != "str":
-            raise _invalid_option_error(
+            raise Misuse(
                 f"cell {source.coordinate} has a formula without a saved result; "
                 "open the file in a spreadsheet program and save it again"
             )
@@ -284,9 +268,7 @@ def _number_cell(cell: Any) -> NumberCell:
     """Return a numeric cell with its displayed text; raise Misuse if it was rounded."""
     number = Decimal(f"{cell.value:.{_EXACT_DIGITS}g}")
     if abs(number) >= 10**_EXACT_DIGITS:
-        raise _invalid_option_error(
-            f"cell {cell.coordinate} has been rounded; type ' before a long number"
-        )
+        raise Misuse(f"cell {cell.coordinate} has been rounded; type ' before a long number")
     layout = _FORMAT_STYLING.sub("", cell.number_format).partition(";")[0]
     if "%" in layout:  # as in a CSV file; a number argument rejects it, since it may be 20 or 0.2
         number_cell = NumberCell(f"{(number * 100).normalize():f}%")
@@ -317,8 +299,4 @@ def _time_text(value: date | time | timedelta) -> str:
 
 
 def _too_many_rows_error() -> Misuse:
-    return _invalid_option_error(f"the sheet has more than {ROWS_MAX:,} rows; split it")
-
-
-def _invalid_option_error(detail: str) -> Misuse:
-    return Misuse(detail, ErrorCode.INVALID_OPTION)
+    return Misuse(f"the sheet has more than {ROWS_MAX:,} rows; split it")

@@ -11,7 +11,7 @@ from attrs import evolve, frozen
 from coord.cli.jobs.parts.application import named_app
 from coord.cli.jobs.parts.data_files import DataFile
 from coord.cli.jobs.parts.pipeline_source import find_pipeline, import_attribute, names_attribute
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.app.app import App
 from coord.workers.declarations.document import InvalidEntry, locate_errors, parse_manifest
 from coord.workers.declarations.releases import Release
@@ -65,7 +65,7 @@ async def read_sources(
         detail = (
             f"{path} declares no schedules, gates or limits; if this is intended, pass --source"
         )
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
     guessed_name = None
     if "" in declared or not declared:
         if name is None:
@@ -107,7 +107,7 @@ async def _from_file(
         try:
             return find_pipeline(location, store.schedules.catalog)
         except (Misuse, click.BadParameter) as error:
-            raise Misuse(f"pipeline {source!r}: {error}", ErrorCode.INVALID_OPTION) from None
+            raise Misuse(f"pipeline {source!r}: {error}") from None
 
     file = DataFile.read(path)
     store.schedules.catalog.add_source(file.text)
@@ -129,7 +129,7 @@ async def _from_file(
     except InvalidEntry as error:
         message = str(error)
         line = file.line_of(message.removeprefix(error.subject), error.path)
-        raise Misuse(f"{file.name}, line {line}: {message}", ErrorCode.INVALID_OPTION) from None
+        raise Misuse(f"{file.name}, line {line}: {message}") from None
     if not stated_name:
         _refuse_removals(source, f"add `source: {name}` to {file.name}")
     return source
@@ -149,7 +149,7 @@ def _refuse_removals(source: Source, remedy: str) -> None:
             f"file with the same name may have declared. If you have deleted that yourself, "
             f"{remedy}. Otherwise, give this source a name of its own"
         )
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        raise Misuse(detail)
 
 
 async def _diff_source(

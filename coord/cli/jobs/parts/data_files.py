@@ -20,7 +20,7 @@ from attrs import frozen
 
 from coord.cli.jobs.parts.data_lines import DataPath, line_of_fault
 from coord.cli.jobs.parts.yaml_text import parse_yaml, yaml_text
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.process.text_files import STDIN, read_text_file, read_text_input
 from coord.workers.jobs.fields.depth import (
     DOCUMENT_DEPTH_MAX,
@@ -77,7 +77,7 @@ def parse_data(text: str, source: str) -> object:
     """Parse a text; see `read_data`."""
     form = form_of(source, text)
     if form == "TOML" and not text.strip():  # valid, but more likely a redirection that failed
-        raise Misuse(f"{source} is empty", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"{source} is empty")
     return _parse(text, source, form)
 
 
@@ -99,9 +99,7 @@ def data_text(data: dict[str, Any], form: str) -> str:
         cause = "the value would change when read back"
     except (TypeError, ValueError) as error:
         cause = str(error)
-    raise Misuse(
-        f"{form} cannot represent one of the values ({cause}); use YAML", ErrorCode.INVALID_OPTION
-    )
+    raise Misuse(f"{form} cannot represent one of the values ({cause}); use YAML")
 
 
 def _json_text(data: object) -> str:
@@ -153,7 +151,7 @@ def _parse(text: str, source: str, form: str) -> object:
     try:
         return _load(text, form)
     except ValueError as error:
-        raise Misuse(f"{source} is not {form}: {error}", ErrorCode.INVALID_OPTION) from None
+        raise Misuse(f"{source} is not {form}: {error}") from None
 
 
 def _load(text: str, form: str) -> object:

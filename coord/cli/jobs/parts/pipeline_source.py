@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from coord.cli.jobs.parts.data_files import DataFile
-from coord.errors import ErrorCode, Misuse
+from coord.errors import Misuse
 from coord.workers.functions.catalog import Catalog
 from coord.workers.functions.pipeline_data import encoded_pipeline, pipeline_from
 from coord.workers.pipelines.spec import Pipeline
@@ -34,7 +34,7 @@ def find_pipeline(source: str, catalog: Catalog | None = None) -> Pipeline:
         return pipeline_from(file.data, catalog)
     except Misuse as error:
         detail = f"{file.name} is not a pipeline: {error} (line {file.line_of(str(error))})"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION) from None
+        raise Misuse(detail) from None
 
 
 def names_attribute(source: str) -> bool:
