@@ -3,9 +3,11 @@
 Each logged-in user has a `Console`, whose client has this user's permissions.
 """
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Self
 
-from attrs import field, frozen
+from attrs import evolve, field, frozen
 from starlette.requests import Request
 
 from coord.process.user import on_behalf_of, this_person
@@ -14,6 +16,7 @@ from coord.workers.console.overview_cache import OverviewCache
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.activity import is_person
 from coord.workers.jobs.interfaces import JobClient
+from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore
 from coord.workers.pipelines.store import PipelineStore
@@ -22,6 +25,7 @@ from coord.workers.statistics.reader import StatisticsReader
 
 SESSION = "coord.session"
 """The ASGI scope key for a session token that overrides the request's cookie."""
+_CONFIRMING = "coord.confirming"
 
 
 @frozen
@@ -34,7 +38,7 @@ class Console:
     statistics: StatisticsReader = field()
     schedules: ScheduleStore = field(init=False)
     """One schedule store for all requests, because it caches reads for the calendar."""
-    progress: dict[str, tuple[str, int, int]] = field(init=False, factory=dict)
+    progress: dict[str, tuple[str, int, int]] = field(factory=dict)
     """The stage, done count and total count of each running import or bulk edit."""
 
     @statistics.default
@@ -83,9 +87,22 @@ class Console:
 
 def console_of(request: Request) -> Console:
     """Return the console of the user who sent a request; see `Sessions.of`."""
-    console = request.app.state.sessions.of(token_of(request))
+    console = request.scope.get(_CONFIRMING) or request.app.state.sessions.of(token_of(request))
     assert isinstance(console, Console)
     return console
+
+
+@contextmanager
+def writing_through(request: Request, job_space: JobSpace) -> Iterator[None]:
+    """Let all stores of a request use the job space that enforces the conditions of its plan."""
+    console = console_of(request)
+    if job_space is not console.jobs.job_space:
+        jobs = JobStore(job_space.client, job_space.places, job_space.timer)
+        request.scope[_CONFIRMING] = evolve(console, jobs=jobs)
+    try:
+        yield
+    finally:
+        request.scope.pop(_CONFIRMING, None)
 
 
 def schedules_with_app(request: Request, client: JobClient | None = None) -> ScheduleStore:

@@ -8,7 +8,7 @@ import msgspec
 
 from coord.version import VERSION
 from coord.workers.console.operation import Operation
-from coord.workers.console.responses import Failure
+from coord.workers.console.responses import Failure, ShownPlan
 
 FAILURES = {
     400: "The request does not match this description.",
@@ -23,6 +23,7 @@ FAILURES = {
     503: "The cluster is unavailable.",
     504: "The cluster did not respond; the change may have happened.",
 }
+_PLAN_HELP = "The answer with `?preview=true`. Confirm it with `?expect=TOKEN`."
 Json = dict[str, Any]
 
 
@@ -104,6 +105,8 @@ def _describe_operation(operation: Operation, schemas: _Schemas) -> Json:
         ],
         "responses": {"200": _describe_success(operation, schemas), **failures},
     }
+    if operation.planner:  # an extension, so that generated clients keep one type for the answer
+        description["x-plan"] = {"description": _PLAN_HELP, "schema": schemas.of(ShownPlan)}
     if body := operation.types.get("body"):
         is_empty = not any(field.required for field in msgspec.structs.fields(body))
         description["requestBody"] = {"required": not is_empty, "content": schemas.content(body)}

@@ -1,31 +1,39 @@
-"""API operations: handlers whose annotations validate requests and describe them in OpenAPI."""
+"""API operations: handlers whose annotations validate requests and describe them in OpenAPI.
+
+An operation that changes something has a planner. `?preview=true` returns its plan, and
+`?expect=TOKEN` makes the change only if that plan still holds; see `actions.plan`.
+"""
 
 import inspect
 import re
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext
 from functools import cached_property, partial
-from typing import Annotated, Any, Literal, get_origin, get_type_hints
+from typing import Annotated, Any, Literal, TypeVar, get_origin, get_type_hints
 
 import msgspec
 from attrs import field, frozen
 from starlette.requests import Request
 from starlette.responses import Response
 
-from coord.errors import CoordError, ErrorCode, Misuse
-from coord.workers.console.console import console_of
+from coord.errors import CoordError, ErrorCode, Misuse, Refused
+from coord.workers.actions.plan import Plan, apply_confirmed
+from coord.workers.console.console import console_of, writing_through
 from coord.workers.console.request_guard import TOKEN_HEADER
 from coord.workers.console.responses import (
+    ShownPlan,
     decode_body,
     failure_response,
     json_response,
     page_response,
     status_of,
 )
+from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.operations.ids import resolved
 
 HEADERS = {"idempotency_key": "Idempotency-Key", "last_event_id": "Last-Event-ID"}
 WAIT_S_MAX = 50  # proxies usually give up after 60 s
+T = TypeVar("T")
 JsonObject = dict[str, Any]
 Handler = Callable[..., Awaitable[Any]]
 Wait = Annotated[
@@ -52,6 +60,10 @@ class Parameter:
     is_required: bool
 
 
+_PREVIEW = Parameter("preview", "query", bool, False)
+_EXPECT = Parameter("expect", "query", Annotated[str, msgspec.Meta(max_length=64)], False)
+
+
 @frozen
 class Operation:
     """A handler with its method and path; see `operation`."""
@@ -64,6 +76,8 @@ class Operation:
     events: dict[str, type] | None = field(default=None, eq=False)
     query: type[msgspec.Struct] | None = None
     verbatim: bool = False
+    planner: Callable[..., Awaitable[Plan]] | None = None
+    only_reads: bool = False
 
     @cached_property
     def types(self) -> dict[str, Any]:
@@ -82,7 +96,7 @@ class Operation:
                 parameter.default is parameter.empty,
             )
             for name, parameter in inspect.signature(self.handler).parameters.items()
-            if name not in ("request", "body")
+            if name not in ("request", "body", "plan")
         }
 
     @cached_property
@@ -98,6 +112,8 @@ class Operation:
         """Handle a request: 400 if it violates the description, 422 if coord rejects its values."""
         try:
             arguments = await self._parse_arguments(request)
+            is_preview = bool(_read_parameter(request, _PREVIEW))
+            token = _read_parameter(request, _EXPECT)
         except Misuse as error:
             is_large = error.code is ErrorCode.REQUEST_TOO_LARGE
             return failure_response(error, 413 if is_large else 400)
@@ -105,25 +121,51 @@ class Operation:
             activity = console_of(request).jobs.activity
             is_page = TOKEN_HEADER in request.headers
             async with activity.acting("console") if is_page else nullcontext():
-                answer = await self._call_handler(request, arguments)
+                answer = await self._answer(request, arguments, is_preview, token)
         except CoordError as error:
             status = status_of(error)
             return failure_response(error, 422 if status == 400 else status)
         if isinstance(answer, Response):
             return answer
-        return json_response(answer) if self.verbatim and not is_page else page_response(answer)
+        is_verbatim = self.verbatim and not (is_page or is_preview)
+        return json_response(answer) if is_verbatim else page_response(answer)
 
-    async def _call_handler(self, request: Request, arguments: dict[str, Any]) -> Any:
-        """Call the handler, after resolving any job ID in the path."""
+    async def _answer(
+        self, request: Request, arguments: dict[str, Any], is_preview: bool, token: str | None
+    ) -> Any:
+        """Return the plan, or call the handler: under the confirmed plan if there is a token."""
+        console = console_of(request)
         if "/jobs/{id}" in self.path:
-            arguments["id"] = await resolved(console_of(request).jobs.job_space, arguments["id"])
-        return await self.handler(request, **arguments)
+            arguments["id"] = await resolved(console.jobs.job_space, arguments["id"])
+        if not is_preview and token is None:
+            return await self.handler(request, **arguments)
+        planner = partial(self._plan, request, arguments)
+        if is_preview:
+            return ShownPlan.of(await planner(0))
+
+        async def apply(job_space: JobSpace, plan: Plan) -> Any:
+            with writing_through(request, job_space):
+                return await _call(self.handler, request, arguments | {"plan": plan})
+
+        return await apply_confirmed(console.jobs.job_space, token or "", planner, apply)
+
+    async def _plan(self, request: Request, arguments: dict[str, Any], revision: int) -> Plan:
+        """Call the planner. If the present state forbids the action, the plan says why."""
+        assert self.planner is not None
+        try:
+            return await _call(self.planner, request, arguments | {"revision": revision})
+        except Refused as error:
+            if status_of(error) != 409:
+                raise
+            return Plan(refusal=str(error))
 
     async def _parse_arguments(self, request: Request) -> dict[str, object]:
         """Parse a request's parameters and body strictly. Raises Misuse if they are invalid."""
         valid_names = {
             parameter.name for parameter in self.described if parameter.location == "query"
         }
+        if self.planner:
+            valid_names |= {_PREVIEW.name, _EXPECT.name}
         if unknown := request.query_params.keys() - valid_names:
             valid_text = ", ".join(sorted(valid_names)) or "none"
             raise Misuse(f"unknown parameter {min(unknown)!r:.100}; valid parameters: {valid_text}")
@@ -146,6 +188,8 @@ def operation(
     events: dict[str, type] | None = None,
     query: type[msgspec.Struct] | None = None,
     verbatim: bool = False,
+    plan: Callable[..., Awaitable[Plan]] | None = None,
+    only_reads: bool = False,
 ) -> Callable[[Handler], Operation]:
     """Make a function an operation under `/api/v1`. Its docstring is published.
 
@@ -160,6 +204,10 @@ def operation(
         events: if it returns server-sent events, the type of their data by name.
         query: further parameters of the query, which the function reads itself.
         verbatim: do not hide secrets in the response's URLs, unless a console page is asking.
+        plan: returns what the function would do. It takes the request, and by name any of the
+            function's arguments and the `revision` of a confirmed search. If the function has a
+            parameter `plan`, a confirmation passes the plan to it.
+        only_reads: the operation is a POST that changes nothing, and so needs no plan.
     """
     method, path = route.split()
     return lambda handler: Operation(
@@ -171,7 +219,17 @@ def operation(
         events=events,
         query=query,
         verbatim=verbatim,
+        planner=plan,
+        only_reads=only_reads,
     )
+
+
+async def _call(
+    function: Callable[..., Awaitable[T]], request: Request, arguments: dict[str, Any]
+) -> T:
+    """Call a function with those of the arguments that it takes."""
+    names = inspect.signature(function).parameters.keys() & arguments.keys()
+    return await function(request, **{name: arguments[name] for name in names})
 
 
 def _locate_parameter(name: str, path_names: list[str]) -> Literal["path", "query", "header"]:

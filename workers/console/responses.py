@@ -14,6 +14,7 @@ from starlette.routing import Route
 
 from coord.aliases import from_data
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, NotDone, Unavailable
+from coord.workers.actions.plan import Change, Plan, StalePlan
 from coord.workers.console.console import console_of
 from coord.workers.errors import (
     DuplicateJob,
@@ -54,16 +55,48 @@ _ESCAPE = re.compile(rb"\\(?:ud[89ab]..\\ud[c-f]..|(ud[89a-f]..)|.)", re.IGNOREC
 _LOG_IN = "login required; programs must send a bearer token from `coord token add`"
 
 
+class ShownPlan(msgspec.Struct):
+    """What a request would do. Pass `token` as `expect` to do exactly that.
+
+    If `refusal` is not empty, it says why the request would fail or have no effect.
+    """
+
+    token: str
+    question: str
+    rows: list[Change]
+    effects: list[str]
+    warnings: list[str]
+    notes: list[str]
+    refusal: str
+    details: Any
+
+    @classmethod
+    def of(cls, plan: Plan) -> Self:
+        """Return the parts of a plan that a person sees."""
+        return cls(
+            token=plan.token,
+            question=plan.question,
+            rows=list(plan.rows),
+            effects=list(plan.effects),
+            warnings=list(plan.warnings),
+            notes=list(plan.notes),
+            refusal=plan.refusal,
+            details=plan.details,
+        )
+
+
 class Failure(msgspec.Struct, omit_defaults=True):
     """An error response. `error` is a message to display, and `code` is for programs to check.
 
-    With the code duplicate_job, `job_id` is the job that has the unique key.
+    With the code duplicate_job, `job_id` is the job that has the unique key. With stale_plan,
+    `plan` is what the request would do now.
     """
 
     error: str
     outcome: Outcome
     code: str
     job_id: str = ""
+    plan: ShownPlan | msgspec.UnsetType = msgspec.UNSET
 
     @classmethod
     def of(cls, error: CoordError) -> Self:
@@ -79,6 +112,7 @@ class Failure(msgspec.Struct, omit_defaults=True):
             "maybe done" if isinstance(error, MaybeDone) else outcome,
             code.lower(),
             str(error.job_id) if isinstance(error, DuplicateJob) else "",
+            ShownPlan.of(error.plan) if isinstance(error, StalePlan) else msgspec.UNSET,
         )
 
 
@@ -182,7 +216,8 @@ def error_response(text: str, status: int, outcome: Outcome = "not done") -> Res
 
 def failure_response(error: CoordError, status: int) -> Response:
     """Return the response for an exception."""
-    return json_response(Failure.of(error), status)
+    respond = page_response if isinstance(error, StalePlan) else json_response
+    return respond(Failure.of(error), status)
 
 
 def event_stream(events: AsyncGenerator[bytes, None]) -> Response:
@@ -260,13 +295,13 @@ def _make_endpoint(handler: Handler) -> Callable[[Request], Awaitable[Any]]:
     return endpoint
 
 
-def page_response(value: object) -> Response:
+def page_response(value: object, status: int = 200) -> Response:
     """Return a JSON response with URL secrets hidden, since errors and logs may quote URLs."""
-    response = json_response(value)
+    response = json_response(value, status)
     body = bytes(response.body)
     if not _URL_PART.search(body):
         return response
-    return json_response(_without_url_secrets(msgspec.json.decode(body)))
+    return json_response(_without_url_secrets(msgspec.json.decode(body)), status)
 
 
 def _without_url_secrets(value: object) -> object:

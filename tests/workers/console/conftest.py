@@ -95,11 +95,15 @@ def check_described(reply: Any) -> None:
     from starlette.routing import compile_path
 
     from coord.workers.console.openapi import answer_type
+    from coord.workers.console.responses import ShownPlan
     from coord.workers.console.routes import OPERATIONS
 
     if reply.status_code != 200 or reply.headers.get("content-type") != "application/json":
         return
     asked = reply.request
+    if asked.url.params.get("preview") == "true":
+        msgspec.json.decode(reply.read(), type=ShownPlan)
+        return
     for each in sorted(OPERATIONS, key=lambda each: each.path.count("{")):
         pattern = compile_path(f"/api/v1{each.path}")[0]
         if each.method == asked.method and pattern.match(asked.url.path):

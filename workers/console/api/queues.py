@@ -5,6 +5,8 @@ from typing import Any
 import msgspec
 from starlette.requests import Request
 
+from coord.workers.actions.plan import Plan
+from coord.workers.actions.queues import plan_pause, plan_resume
 from coord.workers.console.console import console_of
 from coord.workers.console.operation import JsonObject, operation
 from coord.workers.functions.json_form import as_json
@@ -67,7 +69,13 @@ async def show_queue(request: Request, name: str) -> dict[str, Any]:
     return _queue_to_json(view, await read_live_workers(jobs.client, jobs.places))
 
 
-@operation("POST /queues/{name}/pause", name="pause_queue", answer=_CLOSED_REASONS)
+async def _plan_pause(request: Request, name: str) -> Plan:
+    return await plan_pause(console_of(request).jobs, name)
+
+
+@operation(
+    "POST /queues/{name}/pause", name="pause_queue", plan=_plan_pause, answer=_CLOSED_REASONS
+)
 async def pause(request: Request, name: str, body: ReasonBody) -> dict[str, Any]:
     """Pause a queue; its running jobs continue."""
     console = console_of(request)
@@ -75,7 +83,13 @@ async def pause(request: Request, name: str, body: ReasonBody) -> dict[str, Any]
     return {"queue": name, "shut": (await console.jobs.view(name)).shut}
 
 
-@operation("POST /queues/{name}/resume", name="resume_queue", answer=_CLOSED_REASONS)
+async def _plan_resume(request: Request, name: str) -> Plan:
+    return await plan_resume(console_of(request).jobs, name)
+
+
+@operation(
+    "POST /queues/{name}/resume", name="resume_queue", plan=_plan_resume, answer=_CLOSED_REASONS
+)
 async def resume(request: Request, name: str, body: ReasonBody) -> dict[str, Any]:
     """Resume a queue. If it is still closed, `shut` in the response lists the reasons."""
     console = console_of(request)

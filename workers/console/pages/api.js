@@ -2,13 +2,15 @@
 
 import { parseJson, toJson } from "./json.js";
 
-/** A failed request. `outcome` is "not done", or "maybe done" if it may have had an effect. */
+/** A failed request. `outcome` is "not done", or "maybe done" if it may have had an effect.
+ * If a confirmed plan was stale, `plan` is the new one. */
 export class ApiError extends Error {
-  constructor(message, status, outcome, code = "") {
+  constructor(message, status, outcome, code = "", plan = null) {
     super(message);
     this.status = status;
     this.outcome = outcome;
     this.code = code;
+    this.plan = plan;
   }
 }
 
@@ -85,23 +87,23 @@ export const getIfAllowed = (path, otherwise = null) =>
  * @template {string} Path
  * @param {Path} path
  * @returns {Promise<Answer<Path, "post">>} */
-export async function post(path, body = {}, timeoutMs = ANSWER_MS) {
+export async function post(path, body = {}, timeoutMs = ANSWER_MS, headers = {}) {
   try {
-    return await send(path, body, timeoutMs);
+    return await send(path, body, timeoutMs, headers);
   } catch (error) {
     if (error.status === 403) rights.readAt = 0; // they may have changed
     if (error.code !== "forbidden") throw error;
     session = null; // the console has been restarted, and has another token
-    return send(path, body, timeoutMs);
+    return send(path, body, timeoutMs, headers);
   }
 }
 
 /** For `catch` after a request that changes nothing, such as a preview: it cannot be "maybe done". */
 export const withoutEffect = (error) => Promise.reject(Object.assign(error, { outcome: "not done" }));
 
-async function send(path, body, timeoutMs) {
+async function send(path, body, timeoutMs, ownHeaders) {
   const { token } = await getSession();
-  const headers = { "content-type": "application/json", "x-coord-token": token };
+  const headers = { ...ownHeaders, "content-type": "application/json", "x-coord-token": token };
   return request(path, { method: "POST", headers, body: toJson(body) }, timeoutMs);
 }
 
@@ -120,7 +122,7 @@ async function request(path, options, timeoutMs) {
     throw new ApiError(`The console did not respond${within}.`, 0, "maybe done");
   }
   if (found === undefined) throw foreignAnswer(response);
-  if (!response.ok) throw new ApiError(found.error, response.status, found.outcome, found.code);
+  if (!response.ok) throw new ApiError(found.error, response.status, found.outcome, found.code, found.plan);
   return found;
 }
 

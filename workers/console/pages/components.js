@@ -17,6 +17,9 @@ export const dangerClass = (label) => (DESTRUCTIVE.test(label) ? "danger" : "");
 /** Let every question end with the text that a function returns, such as a warning about an unsaved form. */
 export const remindInQuestions = (textOf = () => "") => (remindOf = textOf);
 
+/** The text of `remindInQuestions`, if there is one. */
+export const reminder = () => remindOf() && h("p", { class: "bad" }, remindOf());
+
 /** A link to a page of the console. */
 export const link = (path, ...children) => h("a", { href: path }, ...children);
 
@@ -278,12 +281,13 @@ export function beforeAndAfter(rows, ...effects) {
     );
   const heads = titles.map((title) => h("th", { scope: "col" }, title));
   return [
-    h(
-      "table",
-      { class: "comparison" },
-      hasBefore && h("thead", null, h("tr", null, heads)),
-      h("tbody", null, shown.map(line)),
-    ),
+    shown.length > 0 &&
+      h(
+        "table",
+        { class: "comparison" },
+        hasBefore && h("thead", null, h("tr", null, heads)),
+        h("tbody", null, shown.map(line)),
+      ),
     effects.filter(Boolean).map((effect) => h("p", { class: "effect" }, effect)),
   ];
 }
@@ -323,7 +327,7 @@ function openDialog(question, label, details, isForm) {
       { "aria-label": question },
       h("p", null, question),
       details,
-      remindOf() && h("p", { class: "bad" }, remindOf()),
+      reminder(),
       h(
         "div",
         { class: "acts" },

@@ -17,6 +17,7 @@ import {
   table,
 } from "./components.js";
 import { formatNumber, limitText, plural } from "./format.js";
+import { planButton } from "./plan_dialog.js";
 
 export const STATES = [
   ["ready", "ready"],
@@ -158,16 +159,13 @@ export function view({ queues, count, limits, celery }, { query }, { go, refresh
   ];
 }
 
-export function resumeButton(label, name, options = {}) {
-  const question = `Resume queue ${name}?`;
-  const details = beforeAndAfter([[`Queue ${name}`, "paused", "active"]], "The jobs waiting in this queue will start.");
-  return actionButton(label, `/api/v1/queues/${name}/resume`, {}, { question, details, ...options });
-}
+export const resumeButton = (label, name, options = {}) =>
+  planButton(label, `/api/v1/queues/${name}/resume`, {}, options);
 
 export const pauseButton = (queue, refresh) =>
   "pause" in queue.shut
     ? resumeButton("Resume", queue.name, { style: "strong", onDone: refresh })
-    : actionButton("Pause", `/api/v1/queues/${queue.name}/pause`, {}, { onDone: refresh });
+    : planButton("Pause", `/api/v1/queues/${queue.name}/pause`, {}, { isForm: true, onDone: refresh });
 
 // The server would take a slash for the end of the name, even an encoded one.
 const limitPath = (name) => `/api/v1/limits/${encodeURIComponent(name.replaceAll("/", "\\x2f"))}`;

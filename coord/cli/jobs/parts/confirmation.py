@@ -3,14 +3,18 @@
 import sys
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from pathlib import Path
+from typing import TypeVar
 
 import click
 
-from coord.errors import NotDone
+from coord.errors import NotDone, Refused
+from coord.workers.actions.plan import Plan, Planner, StalePlan, apply_confirmed
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import JobId
+from coord.workers.jobs.job_space import JobSpace
 
+T = TypeVar("T")
 REASON = click.option("--reason", required=True, help="Reason to record with your name.")
 YES = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 FORCE_RETRY = click.option(
@@ -34,6 +38,34 @@ def confirm(what: str, yes: bool) -> None:
             f"this would {what}; confirm with --yes", click.get_current_context()
         )
     click.confirm(f"This will {what}. Continue?", abort=True, err=True)
+
+
+async def confirm_plan(
+    job_space: JobSpace,
+    planner: Planner,
+    apply: Callable[[JobSpace, Plan], Awaitable[T]],
+    yes: bool,
+) -> T:
+    """Show the plan of an action, and apply it once it is confirmed; ask again if it has changed.
+
+    With `yes`, the action is applied without a question, and reports any refusal itself.
+
+    Raises:
+        Refused: the action is impossible or would have no effect.
+        UsageError, Abort: as for `confirm`.
+    """
+    plan = await planner(0)
+    if yes:
+        return await apply(job_space, plan)
+    while not plan.refusal:
+        announce(plan.lines)
+        confirm(plan.question[0].lower() + plan.question[1:].removesuffix("?"), yes)
+        try:
+            return await apply_confirmed(job_space, plan.token, planner, apply)
+        except StalePlan as stale:
+            announce(["Something has changed, and nothing was done."])
+            plan = stale.plan
+    raise Refused(plan.refusal)
 
 
 def announce(lines: Iterable[str]) -> None:

@@ -1,0 +1,202 @@
+// The dialog for every change: it shows the server's plan, and confirms exactly that plan.
+
+import { isAllowed, post, withoutEffect } from "./api.js";
+import {
+  beforeAndAfter,
+  change,
+  dangerClass,
+  errorText,
+  isSecondClick,
+  keepFocus,
+  notify,
+  reminder,
+  subjectOf,
+} from "./components.js";
+import { h, morph } from "./dom.js";
+import { plural } from "./format.js";
+
+const CHANGED = "Something has changed, and nothing was done. Check the new plan before you confirm it.";
+
+/**
+ * @typedef {object} PlanOptions
+ * @property {() => any} [fields] makes inputs below the plan. The values of named ones are added to the body.
+ * @property {(plan: any) => any} [details] shows more of a plan; it may be async, and may contain named inputs
+ * @property {boolean} [isForm] whether Enter in a field confirms; not while `[data-irreversible]` is ticked
+ * @property {string} [subject] what the messages name; by default, what the path or the ids name
+ * @property {string | ((response: any, plan: any) => unknown)} [done] the message, or a function that reports
+ * @property {(path: string, body: any) => Promise<any>} [send] replaces `post`, for example to show progress
+ */
+
+/** A button that calls `confirmPlan`; null if the user may not make the change.
+ *
+ * `queue` is that of a job, on which the user's rights can depend. `rights` is a path that needs the same rights.
+ * @param {object | (() => object)} [body]
+ * @param {PlanOptions & {style?: string, onDone?: (response: any) => unknown, queue?: string, rights?: string}} [options] */
+export function planButton(label, path, body = {}, options = {}) {
+  const { style = "", onDone, queue, rights = path } = options;
+  if (!isAllowed(rights, queue)) return null;
+  const onclick = async (event) => {
+    if (isSecondClick(event)) return;
+    const pressed = event.currentTarget;
+    pressed.busy = pressed.disabled = true;
+    const response = await confirmPlan(label, path, typeof body === "function" ? body() : body, options);
+    pressed.busy = pressed.disabled = false; // the next update may change this button into another one
+    if (response) await onDone?.(response);
+    keepFocus(pressed);
+  };
+  return h("button", { type: "button", class: `${style} ${dangerClass(label)}`.trim(), onclick }, label);
+}
+
+/** Show the plan of a change, make the change if the user confirms it, and report the result. Never throws.
+ *
+ * A response with `after` is continued page by page, and its `done`, `refused` and `warnings` are added up.
+ * @param {PlanOptions} [options]
+ * @returns {Promise<any>} the response; null if the user declined or the change failed */
+export async function confirmPlan(label, path, body = {}, options = {}) {
+  const subject = options.subject ?? subjectOf(path, body);
+  const send = options.send ?? ((to, content) => change(subject, to, content));
+  const confirm = (plan, content) => send(`${path}?expect=${plan.token}`, content);
+  try {
+    const preview = (content) => (options.send ?? post)(`${path}?preview=true`, content).catch(withoutEffect);
+    const confirmed = await askUntilDone(label, body, preview, confirm, options);
+    if (!confirmed) return null;
+    let { response } = confirmed;
+    while (response.after) {
+      notify(`${label}: ${plural(response.done, "job")} so far`, "waits");
+      const next = await confirm(confirmed.plan, { ...confirmed.content, after: response.after }).catch((error) =>
+        Promise.reject(Object.assign(error, error.outcome === "not done" && { outcome: "partly done" })),
+      );
+      const joined = (name) => [...(response[name] ?? []), ...(next[name] ?? [])];
+      response = { ...next, done: response.done + next.done, refused: joined("refused"), warnings: joined("warnings") };
+    }
+    if (typeof options.done === "function") options.done(response, confirmed.plan);
+    else report(label, subject, response, options.done);
+    return response;
+  } catch (error) {
+    notify(errorText(error, subject), "bad");
+    return null;
+  }
+}
+
+function report(label, subject, { done = 0, refused = [], warnings = [] }, text) {
+  if (refused.length) {
+    const outcome = done ? `${plural(done, "job")} done, ${refused.length} rejected` : `Not done for ${subject}`;
+    notify(`${outcome}: ${refused[0].error}`, "bad");
+  } else if (warnings.length) notify(`${label}: done for ${subject}, but ${warnings[0]}`, "bad");
+  else notify(text ?? `${label}: done for ${subject}`);
+}
+
+/** The parts of a plan that every dialog shows. */
+const planParts = ({ rows, effects, notes, warnings, refusal }) =>
+  refusal
+    ? h("p", { class: "bad", "data-no-effect": true }, refusal)
+    : [
+        beforeAndAfter(
+          rows.map(({ label, before, after }) => (before === null ? [label, after] : [label, before, after])),
+          ...effects,
+        ),
+        notes.map((note) => h("p", null, note)),
+        warnings.map((warning) => h("p", { class: "bad" }, warning)),
+      ];
+
+const inputsOf = (box) => [...box.querySelectorAll("input, select, textarea")];
+
+/** The values of the named inputs, where a checkbox is true or false. */
+const answersOf = (box) =>
+  Object.fromEntries(
+    inputsOf(box)
+      .filter((field) => field.name && (field.type !== "radio" || field.checked))
+      .map((field) => [field.name, field.type === "checkbox" ? field.checked : field.value]),
+  );
+
+/** Keep the dialog open until the user declines (null), or a confirmation succeeds ({plan, content, response}). */
+async function askUntilDone(label, body, preview, confirm, { fields = null, details = null, isForm = false }) {
+  const question = h("p");
+  const problem = h("p", { class: "bad", role: "alert" });
+  const shown = h("div", { class: "plan" });
+  const backButton = h("button", { type: "button", autofocus: true }, "Go back");
+  const confirmButton = h("button", { type: "button", class: `strong ${dangerClass(label)}` }, label);
+  const box = h(
+    "dialog",
+    null,
+    question,
+    problem,
+    shown,
+    h("div", { class: "plan fields" }, fields?.()),
+    reminder(),
+    h("div", { class: "acts" }, backButton, confirmButton),
+  );
+  const content = () => ({ ...body, ...answersOf(box) });
+  let plan = null;
+  let latest = 0;
+  let isSending = false;
+
+  async function show(planned) {
+    const turn = ++latest;
+    const fresh = await planned;
+    const parts = h("div", null, planParts(fresh), await details?.(fresh));
+    if (turn !== latest) return; // a field has changed again
+    for (const field of inputsOf(parts)) if (field.type !== "hidden") field.dataset.own = "";
+    morph(shown, parts);
+    plan = fresh;
+    question.textContent = plan.question || `${label}?`;
+    box.setAttribute("aria-label", question.textContent);
+  }
+
+  await show(preview(content()));
+  return new Promise((resolve, reject) => {
+    const close = () => {
+      box.close();
+      box.remove();
+    };
+    backButton.onclick = box.oncancel = (event) => {
+      event.preventDefault();
+      if (isSecondClick(event) || isSending) return;
+      close();
+      resolve(null);
+    };
+    confirmButton.onclick = async (event) => {
+      if (isSecondClick(event) || isSending || !inputsOf(box).every((field) => field.reportValidity())) return;
+      const confirmed = { plan, content: content() };
+      isSending = true;
+      box.ariaBusy = "true";
+      try {
+        const response = await confirm(plan, confirmed.content);
+        close();
+        resolve({ ...confirmed, response });
+      } catch (error) {
+        if (error.plan) {
+          problem.textContent = CHANGED;
+          await show(error.plan).catch((failure) => (problem.textContent = failure.message));
+          backButton.focus();
+          box.scrollTop = 0;
+        } else if (error.status === 422 && inputsOf(box).length) problem.textContent = error.message;
+        else {
+          close();
+          reject(error);
+        }
+      } finally {
+        isSending = false;
+        box.ariaBusy = null;
+      }
+    };
+    // A choice may change the plan. Free text, such as a reason, is only recorded.
+    box.onchange = ({ target }) => {
+      if (!target.name || ["text", "textarea"].includes(target.type)) return;
+      problem.textContent = "";
+      show(preview(content())).catch((error) => (problem.textContent = error.message));
+    };
+    const takesEnter = () => isForm && !box.querySelector("[data-no-effect], [data-irreversible]:checked");
+    box.onkeydown = (event) => {
+      if (event.key !== "Enter" || event.isComposing) return;
+      const isInField = event.target.matches("input");
+      // A key that is still held from opening the dialog must not also confirm it.
+      if (event.repeat || isInField) event.preventDefault();
+      if (isInField && !event.repeat && takesEnter()) confirmButton.click();
+    };
+    document.body.append(box);
+    box.showModal();
+    if (takesEnter()) (box.querySelector("[required]") ?? confirmButton).focus();
+    box.scrollTop = 0; // the focus is on a button at its end
+  });
+}
