@@ -348,7 +348,7 @@ def test_examples_run_on_a_healthy_cluster(line, own_cluster, shell):
 @examples("get|put|del|lock|elect|lease|txn|snapshot|status|top|version|--help|member list")
 def test_examples_run_on_keys(line, member, shell):
     shell(*["put greeting hello"] * 4, "snapshot save backup.snap")
-    text = (ROOT / "docs/commands/txn.md").read_text()
+    text = (ROOT / "docs/commands/keys.md").read_text()
     shell.stdin = textwrap.dedent(re.findall(r"<<'END'\n(.*?) +END", text, re.DOTALL)[0])
     shell(line, job=shell("lease grant 30").split()[1])
 

@@ -5,7 +5,9 @@ The command reference is not a sequence, and has test_command_examples.py.
 """
 
 import contextlib
+import os
 import re
+import subprocess
 import sys
 from collections.abc import Iterator
 from decimal import Decimal
@@ -253,3 +255,14 @@ def test_a_program_gets_its_token(lines, own_cluster):
 @runs(*sorted(UNCLAIMED))
 def test_the_commands_of_other_pages_succeed(page, lines):
     lines.run()
+
+
+@pytest.mark.integration
+def test_the_line_for_bash_completes_a_command():
+    line = re.search(r"\| bash \| `(.*)`", (ROOT / "docs/commands/README.md").read_text())[1]
+    script = f"{line}; COMP_WORDS=(coord job su); COMP_CWORD=2; _coord_completion coord"
+    path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+    completed = subprocess.check_output(
+        ["bash", "-c", f"{script}; echo $COMPREPLY"], env=os.environ | {"PATH": path}, text=True
+    )
+    assert completed == "submit\n"

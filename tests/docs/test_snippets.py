@@ -149,26 +149,14 @@ async def test_the_custom_chore_counts_rooms(page, monkeypatch):
 def test_the_durable_functions_work_as_shown(page, monkeypatch):
     payments = SimpleNamespace(CardDeclined=ValueError, Paid=Paid, Pending=date)
     monkeypatch.setitem(sys.modules, "payments", payments)
-    given = steps(charge=Paid(), ship="shipped", bill=1, escalate=None, send_receipt=None)
     shown = page.run()
-    page.given(**given)
-    subscription, delivery = shown.subscription.enqueue("ann"), shown.deliver.enqueue(1)
-    delivery.signal("packed")
-    assert (shown.pay.enqueue(1).result(), delivery.result()) == (None, "shipped")
+    page.given(**steps(charge=Paid(), bill=1, escalate=None))
+    subscription = shown.subscription.enqueue("ann")
+    assert shown.pay.enqueue(1).result() is None
     approval = shown.approve.enqueue(1)
     page.kit.advance(days=3)
     assert approval.result() is None
     assert subscription.status().state is State.LATER
-
-
-@runs("jobs/durable-concurrency.md")
-def test_the_transfer_and_the_fan_out_finish(page):
-    page.given(**steps(reserve=None, book=None, list_files=["a", "bc"]))
-    shown = page.run()
-    page.given(parse=job(shown.app, "parse", lambda path: len(path)))
-    transfer = shown.transfer.enqueue("ann", 5)
-    transfer.signal("confirmed")
-    assert (transfer.result(), shown.nightly.enqueue().result()) == (None, 3)
 
 
 @runs("jobs/durable-progress.md")

@@ -36,7 +36,8 @@ def test_every_command_has_help_with_an_example(path: str) -> None:
 
 
 def test_every_command_has_a_page_that_is_listed() -> None:
-    listed = re.findall(r"(?m)^\| \[([\w-]+)\]\(([\w-]+)\.md", (PAGES / "README.md").read_text())
+    rows = re.findall(r"(?m)^\| \[.*\]\(([\w-]+)\.md\) (.*)", (PAGES / "README.md").read_text())
+    listed = [(name, page) for page, names in rows for name in re.findall(r"`(.*?)`", names)]
     found = [
         (name, page.stem) for page in PAGES.glob("*.md") for name in commands_on(page.read_text())
     ]
