@@ -18,6 +18,7 @@ The data that pages show:
   needs, offers              the problems on the overview, and the actions offered for them
   match, job_times           the filters of a job search; how long jobs wait and run
   chart_marks                the changes that concern a chart
+  schedule_answers           schedules, their runs and their upcoming times
   run_grid                   the outcomes of a schedule's runs, day by day
   step_attempts              the attempts of durable steps, from the history of their records
   coordination/              reads keys, their changes, and locks

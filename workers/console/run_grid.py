@@ -1,16 +1,15 @@
 """Reads the grid of a schedule: the outcomes of its runs and their stages, day by day."""
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any
 from weakref import WeakKeyDictionary
 
+import msgspec
 from attrs import frozen
 
 from coord.recipes.parts.paging import read_keys
 from coord.workers.console.console import Console
 from coord.workers.console.offers import Offer, build_recompute_offer
 from coord.workers.doctor.outdated_runs import REUSE_MS_PER_RUN, RUNS_WITHOUT_REUSE
-from coord.workers.functions.json_form import as_json
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.role_fallback import if_permitted
@@ -40,8 +39,37 @@ _WORST_FIRST = (
 )  # fmt: skip
 
 
-async def read_grid(console: Console, schedule: Schedule, days: Sequence[Day]) -> dict[str, Any]:
-    """Return the names of the stages, a column for each day, and the offers to recompute.
+class GridCell(msgspec.Struct, omit_defaults=True):
+    """The worst outcome of a day, and why its input is outdated or was incomplete."""
+
+    id: str
+    state: str
+    outdated: str = ""
+    incomplete: str = ""
+
+
+class GridDay(msgspec.Struct):
+    """One column of the grid. `has_gaps` means that a scheduled time has no run."""
+
+    day: str
+    has_gaps: bool
+    has_skips: bool
+    runs: int
+    longest_ms: int
+    run: GridCell | None
+    stages: dict[str, GridCell]
+
+
+class RunGrid(msgspec.Struct):
+    """The names of the stages, a column for each day, and the offers to recompute."""
+
+    stages: list[str]
+    days: list[GridDay]
+    offers: list[Offer]
+
+
+async def read_grid(console: Console, schedule: Schedule, days: Sequence[Day]) -> RunGrid:
+    """Return the grid of a schedule for some days.
 
     Only the last run for each scheduled time counts. A cell shows the worst outcome of its day.
     """
@@ -76,8 +104,18 @@ async def read_grid(console: Console, schedule: Schedule, days: Sequence[Day]) -
         )
         has_skips = any(day.after_unix_ms < skip.due_unix_ms <= until_unix_ms for skip in skipped)
         has_gaps = has_skips or not scheduled_times.keys() <= latest_by_time.keys()
-        columns.append({"day": day.date, "has_gaps": has_gaps, "has_skips": has_skips})
-        columns[-1] |= _build_day_cells(day_runs, states)
+        durations = (run.ended_unix_ms - run.fired_unix_ms for run in day_runs if run.ended_unix_ms)
+        columns.append(
+            GridDay(
+                day=day.date,
+                has_gaps=has_gaps,
+                has_skips=has_skips,
+                runs=len(day_runs),
+                longest_ms=max(durations, default=0),
+                run=_pick_worst_cell((run.id, run.state) for run in day_runs) if day_runs else None,
+                stages=_build_stage_cells(day_runs, states),
+            )
+        )
         for run in day_runs:
             reasons = {
                 name: stale.reason for name, stale in outdated.get(run.due_unix_ms, {}).items()
@@ -87,11 +125,7 @@ async def read_grid(console: Console, schedule: Schedule, days: Sequence[Day]) -
     names = dict.fromkeys(
         [*declared_stages, *(name for stage_states in states.values() for name in stage_states)]
     )
-    return {
-        "stages": list(names),
-        "days": columns,
-        "offers": as_json(_build_recompute_offers(outdated)),
-    }
+    return RunGrid(list(names), columns, _build_recompute_offers(outdated))
 
 
 async def _find_input_problems(
@@ -146,12 +180,12 @@ async def _find_outdated_stages(
     return outdated
 
 
-def _mark_problem(column: dict[str, Any], problem: str, reasons: Mapping[str, str]) -> None:
+def _mark_problem(column: GridDay, problem: str, reasons: Mapping[str, str]) -> None:
     """Add the reasons for a problem to the cells of some stages, and to that of the whole run."""
     for stage, reason in reasons.items():
-        column["run"].setdefault(problem, reason)
-        if stage in column["stages"]:
-            column["stages"][stage].setdefault(problem, reason)
+        for cell in (column.run, column.stages.get(stage)):
+            if cell and not getattr(cell, problem):
+                setattr(cell, problem, reason)
 
 
 def _build_recompute_offers(outdated: Mapping[int, Mapping[str, Staleness]]) -> list[Offer]:
@@ -192,23 +226,17 @@ def _stage_state(run: Run, name: str, stage: Stage | None) -> str:
     return "running" if state is StageState.OPEN else state.value
 
 
-def _build_day_cells(
+def _build_stage_cells(
     runs: Sequence[RunRecord], states: dict[str, dict[str, str]]
-) -> dict[str, Any]:
-    """Summarize one day's runs: their number, longest duration, and worst state per stage."""
+) -> dict[str, GridCell]:
+    """Return the worst state of each stage in one day's runs."""
     stages: dict[str, list[tuple[str, str]]] = {}
     for run in runs:
         for name, state in states.get(run.id, {}).items():
             stages.setdefault(name, []).append((run.id, state))
-    durations = (run.ended_unix_ms - run.fired_unix_ms for run in runs if run.ended_unix_ms)
-    return {
-        "runs": len(runs),
-        "longest_ms": max(durations, default=0),
-        "run": _pick_worst_cell((run.id, run.state) for run in runs) if runs else None,
-        "stages": {name: _pick_worst_cell(cells) for name, cells in stages.items()},
-    }
+    return {name: _pick_worst_cell(cells) for name, cells in stages.items()}
 
 
-def _pick_worst_cell(cells: Iterable[tuple[str, str]]) -> dict[str, str]:
+def _pick_worst_cell(cells: Iterable[tuple[str, str]]) -> GridCell:
     run_id, state = min(cells, key=lambda cell: _WORST_FIRST.index(cell[1]))
-    return {"id": str(run_id), "state": state}
+    return GridCell(str(run_id), state)

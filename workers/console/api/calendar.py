@@ -1,13 +1,13 @@
 """Routes that list scheduled runs by day, hour and month, and act on selected runs."""
 
 import asyncio
-from typing import Annotated, Any
+from typing import Annotated
 
 import msgspec
 from starlette.requests import Request
 
 from coord.workers.console.console import console_of, schedules_with_app
-from coord.workers.console.operation import After, Body, JsonObject, operation
+from coord.workers.console.operation import After, Body, operation
 from coord.workers.schedules.bulk_actions.occurrence_actions import (
     OCCURRENCES_MAX,
     OccurrenceAction,
@@ -45,6 +45,36 @@ class SelectedOccurrences(Body, frozen=True):
     why: str = ""
     shift_from: str | None = None
     until_revision: int | None = None
+
+
+class HourCounts(msgspec.Struct):
+    """The number of a schedule's runs in each hour, up to `count_max`."""
+
+    name: str
+    counts: list[int]
+
+
+class HourCalendar(msgspec.Struct):
+    """The runs of the 24 hours from `first_unix_ms` on."""
+
+    first_unix_ms: int
+    count_max: int
+    schedules: list[HourCounts]
+
+
+class DayTimes(msgspec.Struct):
+    """The first upcoming `times` of a schedule on one day, and whether it has `more`."""
+
+    name: str
+    times: tuple[int, ...]
+    more: bool
+
+
+class MonthCalendar(msgspec.Struct):
+    """The upcoming runs of one month, by day."""
+
+    month: str
+    days: dict[str, list[DayTimes]]
 
 
 @operation("POST /bulk/occurrences")
@@ -102,16 +132,8 @@ async def list_due_times(
     )
 
 
-@operation(
-    "GET /calendar",
-    name="show_calendar",
-    answer={
-        "first_unix_ms": int,
-        "count_max": int,
-        "schedules": [{"name": str, "counts": list[int]}],
-    },
-)
-async def show(request: Request) -> dict[str, Any]:
+@operation("GET /calendar", name="show_calendar")
+async def show(request: Request) -> HourCalendar:
     """Return the start of the current hour, and the schedules due in the next 24 hours."""
     store = console_of(request).schedules
     now_unix_ms = store.timer.now_unix_ms()
@@ -121,24 +143,24 @@ async def show(request: Request) -> dict[str, Any]:
         if not status.schedule.paused:
             counts = _count_runs_by_hour(status.schedule.rule, now_unix_ms, first_unix_ms)
             if any(counts):
-                rows.append({"name": status.schedule.name, "counts": counts})
+                rows.append(HourCounts(status.schedule.name, counts))
         await asyncio.sleep(0)  # cron rules take a while; let other requests run
-    return {"first_unix_ms": first_unix_ms, "count_max": COUNT_MAX, "schedules": rows}
+    return HourCalendar(first_unix_ms, COUNT_MAX, rows)
 
 
-@operation("GET /calendar/month", answer={"month": str, "days": dict[str, list[JsonObject]]})
-async def show_month(request: Request, month: str = "", zone: str = "UTC") -> dict[str, Any]:
+@operation("GET /calendar/month")
+async def show_month(request: Request, month: str = "", zone: str = "UTC") -> MonthCalendar:
     """Return one month's upcoming runs of all active schedules, grouped by day."""
     store = console_of(request).schedules
     now_unix_ms = store.timer.now_unix_ms()
     dates = month_of(month, zone, now_unix_ms)
-    days: dict[str, list[dict[str, Any]]] = {}
+    days: dict[str, list[DayTimes]] = {}
     for status in await store.list():
         if not status.schedule.paused:
             for day, day_summary in due_days(status.schedule.rule, dates, now_unix_ms).items():
-                days.setdefault(day, []).append({"name": status.schedule.name, **day_summary})
+                days.setdefault(day, []).append(DayTimes(status.schedule.name, **day_summary))
         await asyncio.sleep(0)
-    return {"month": dates[0].month, "days": days}
+    return MonthCalendar(dates[0].month, days)
 
 
 def _count_runs_by_hour(rule: Rule, now_unix_ms: int, first_unix_ms: int) -> list[int]:

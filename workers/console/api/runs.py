@@ -8,7 +8,7 @@ import msgspec
 from starlette.requests import Request
 
 from coord.errors import Refused
-from coord.workers.console.api.schedules import RUN, Name
+from coord.workers.console.api.schedules import Name
 from coord.workers.console.console import console_of, schedules_with_app
 from coord.workers.console.idempotency import IdempotencyKey, receipts_of
 from coord.workers.console.operation import (
@@ -17,9 +17,10 @@ from coord.workers.console.operation import (
     operation,
 )
 from coord.workers.console.responses import rounding_warnings
-from coord.workers.console.run_grid import read_grid
+from coord.workers.console.run_grid import RunGrid, read_grid
+from coord.workers.console.schedule_answers import ScheduleRun
 from coord.workers.formatting.redaction import redacted
-from coord.workers.formatting.run_text import backfill_text, due_lines, record_json
+from coord.workers.formatting.run_text import backfill_text, due_lines
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.schedules.scheduler.stored_form import decode_backfill
 from coord.workers.timetable.days import date_of, days_from
@@ -124,28 +125,54 @@ class ShownBackfill(msgspec.Struct, frozen=True):
     period: Annotated[list[int], msgspec.Meta(min_length=2, max_length=2)] | None = None
 
 
-_BACKFILL = {"total": int, "started": int, "paused": bool, "text": str}
+class BackfillProgress(msgspec.Struct):
+    """An unfinished backfill. `after_unix_ms` advances as its runs start."""
+
+    text: str
+    total: int
+    started: int
+    paused: bool
+    after_unix_ms: int
+    until_unix_ms: int
+    by: str
+    user: str
+    rule: JsonObject | None
+    only: list[int] | None
+    max_running: int
+    params: JsonObject
+    interval_starts: dict[str, int]
+    intervals: list[JsonObject]
+    has_corrections: bool
 
 
-@operation(
-    "GET /schedules/{name}/runs",
-    answer={"runs": [RUN], "backfill": (_BACKFILL, None)},
-    verbatim=True,
-)
-async def list_runs(request: Request, name: Name, limit: RunsLimit = PAGE_RUNS) -> JsonObject:
+class ScheduleRuns(msgspec.Struct):
+    """The last runs of a schedule, oldest first, and any unfinished backfill."""
+
+    runs: list[ScheduleRun]
+    backfill: BackfillProgress | None
+
+
+class ChangedSchedule(msgspec.Struct):
+    """The name of the schedule to which the request was applied."""
+
+    name: str
+
+
+class CancelledBackfill(ChangedSchedule):
+    """The number of unfinished runs that were cancelled with the backfill."""
+
+    cancelled: int
+
+
+@operation("GET /schedules/{name}/runs", verbatim=True)
+async def list_runs(request: Request, name: Name, limit: RunsLimit = PAGE_RUNS) -> ScheduleRuns:
     """Return the last runs of a schedule, oldest first, and any unfinished backfill."""
     store = console_of(request).schedules
-    backfill_json = None
+    progress = None
     # Read the backfill first. If it has ended, the runs that are read next include all of its runs.
     if backfill := await store.get_backfill(name):
-        backfill_json = redacted(backfill, full=True) | {"text": backfill_text(backfill)}
-        backfill_json |= {
-            "total": backfill.total,
-            "started": backfill.started,
-            "paused": backfill.paused,
-        }
-    runs = [record_json(run) | {"due": run.due} for run in await store.runs(name, limit)]
-    return {"runs": runs, "backfill": backfill_json}
+        progress = BackfillProgress(text=backfill_text(backfill), **redacted(backfill, full=True))
+    return ScheduleRuns([*map(ScheduleRun.of, await store.runs(name, limit))], progress)
 
 
 @operation("GET /schedules/{name}/grid")
@@ -154,7 +181,7 @@ async def show_grid(
     name: Name,
     days: Annotated[int, msgspec.Meta(ge=1, le=GRID_DAYS_MAX)] = GRID_DAYS,
     last: str = "",
-) -> JsonObject:
+) -> RunGrid:
     """Return run and stage outcomes for `days` days, ending on `last` (default: today)."""
     console = console_of(request)
     schedule = (await console.schedules.find(name)).schedule
@@ -164,8 +191,8 @@ async def show_grid(
     return await read_grid(console, schedule, days_from(first, days, zone))
 
 
-@operation("POST /schedules/{name}/signals", answer={"name": str})
-async def signal_day(request: Request, name: Name, body: DaySignal) -> JsonObject:
+@operation("POST /schedules/{name}/signals")
+async def signal_day(request: Request, name: Name, body: DaySignal) -> ChangedSchedule:
     """Send a signal to the runs of one day, whether they have started or not."""
     console = console_of(request)
     await console.schedules.signal(
@@ -177,7 +204,7 @@ async def signal_day(request: Request, name: Name, body: DaySignal) -> JsonObjec
         if_retries=body.if_retries,
         allow_outdated=body.allow_outdated,
     )
-    return {"name": name}
+    return ChangedSchedule(name)
 
 
 @operation("POST /schedules/{name}/mark-done")
@@ -251,26 +278,26 @@ async def backfill_outdated(request: Request, name: Name, body: OutdatedBackfill
     return BackfillChain(due_times, warnings)
 
 
-@operation("POST /schedules/{name}/backfill/pause", answer={"name": str})
-async def pause_backfill(request: Request, name: Name) -> JsonObject:
+@operation("POST /schedules/{name}/backfill/pause")
+async def pause_backfill(request: Request, name: Name) -> ChangedSchedule:
     """Pause a backfill, so that it starts no more runs."""
     await console_of(request).schedules.pause_backfill(name)
-    return {"name": name}
+    return ChangedSchedule(name)
 
 
-@operation("POST /schedules/{name}/backfill/resume", answer={"name": str})
-async def resume_backfill(request: Request, name: Name, body: ShownBackfill) -> JsonObject:
+@operation("POST /schedules/{name}/backfill/resume")
+async def resume_backfill(request: Request, name: Name, body: ShownBackfill) -> ChangedSchedule:
     """Resume a paused backfill."""
     await _check_backfill_unchanged(request, name, body.period)
     await console_of(request).schedules.resume_backfill(name)
-    return {"name": name}
+    return ChangedSchedule(name)
 
 
-@operation("POST /schedules/{name}/backfill/cancel", answer={"name": str, "cancelled": int})
-async def cancel_backfill(request: Request, name: Name, body: ShownBackfill) -> JsonObject:
+@operation("POST /schedules/{name}/backfill/cancel")
+async def cancel_backfill(request: Request, name: Name, body: ShownBackfill) -> CancelledBackfill:
     """Cancel a backfill and its unfinished runs. Return the number of cancelled runs."""
     await _check_backfill_unchanged(request, name, body.period)
-    return {"name": name, "cancelled": await console_of(request).schedules.cancel_backfill(name)}
+    return CancelledBackfill(name, await console_of(request).schedules.cancel_backfill(name))
 
 
 async def _check_backfill_unchanged(request: Request, name: str, period: list[int] | None) -> None:

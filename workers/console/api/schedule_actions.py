@@ -2,26 +2,24 @@
 
 from collections import Counter
 from collections.abc import Sequence
-from typing import Annotated, Any
+from typing import Annotated
 
 import msgspec
 from starlette.requests import Request
 
 from coord.errors import CoordError, NotDone, Refused
-from coord.workers.console.api.schedules import (
-    NEXT,
-    RUN,
-    SETTING_CHANGES,
-    Name,
-    StartedRun,
-    diff_settings,
-    next_times,
-)
+from coord.workers.console.api.schedules import Name, StartedRun
 from coord.workers.console.console import Console, console_of, schedules_with_app
 from coord.workers.console.idempotency import IdempotencyKey
 from coord.workers.console.operation import After, Body, JsonObject, operation
 from coord.workers.console.responses import Failure
-from coord.workers.formatting.run_text import record_json
+from coord.workers.console.schedule_answers import (
+    ChangedSetting,
+    ScheduleRun,
+    UpcomingTime,
+    diff_settings,
+    upcoming_times,
+)
 from coord.workers.formatting.schedule_text import rule_words
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.schedules.bulk_actions.action_plans import ManyAction, Planned
@@ -40,30 +38,6 @@ PAGE_ACTIONS = 50
 ActionId = Annotated[
     str, msgspec.Meta(description="The id of an action.", examples=["00000000000004d20000"])
 ]
-_TITLED = {"name": str, "title": str}
-_SIDE = {
-    **{"text": str, "details": dict[str, str], "runs": str, "rule_words": str, "zone": str},
-    **{"paused": bool, "paused_until_unix_ms": int | None, "skips_unix_ms": list[int]},
-    "next": NEXT,
-}
-_ROW = {
-    "what": str,
-    "before": (_SIDE, None),
-    "after": (_SIDE, None),
-    "changes": SETTING_CHANGES,
-    "occurrences": list[OccurrenceChange],
-}
-_PREVIEW = {
-    **{"schedules": [_TITLED | _ROW], "count": int, "runs": dict[str, int]},
-    **{"left": [_TITLED | {"why": str}], "left_count": int},
-    **{"unended": [_TITLED | RUN], "unended_count": int},
-    **{"warnings": list[str], "warning_count": int, "repeats": bool, "stops": bool},
-}
-_ACTION = {
-    **{"id": str, "what": str, "state": str, "names": list[str], "count": int, "by": str},
-    **{"user": str, "why": str, "at_unix_ms": int, "undoes": str, "undone_by": str},
-}
-_REMOVED = {"text": str, "rule_words": str, "by": str, "why": str, "at_unix_ms": int, "action": str}
 
 
 class ManySchedules(Body, frozen=True):
@@ -114,6 +88,107 @@ class ManyOutcomes(msgspec.Struct):
     action: str
 
 
+class ScheduleSide(msgspec.Struct):
+    """A schedule before or after a change."""
+
+    text: str
+    details: dict[str, str]
+    runs: str
+    rule_words: str
+    zone: str
+    paused: bool
+    paused_until_unix_ms: int | None
+    skips_unix_ms: list[int]
+    next: list[UpcomingTime]
+
+
+class ScheduleComparison(msgspec.Struct):
+    """What an action changes in one schedule. A side is null if the schedule does not exist."""
+
+    name: str
+    title: str
+    what: str
+    before: ScheduleSide | None
+    after: ScheduleSide | None
+    changes: list[ChangedSetting]
+    occurrences: Sequence[OccurrenceChange]
+
+
+class UnchangedSchedule(msgspec.Struct):
+    """Why an action leaves a schedule unchanged."""
+
+    name: str
+    title: str
+    why: str
+
+
+class UnfinishedRun(ScheduleRun):
+    """A run that waits or runs, with the name and title of its schedule."""
+
+    name: str
+    title: str
+
+
+class ActionPreview(msgspec.Struct):
+    """What an action would do. Each list has its first five entries, and a count of all."""
+
+    schedules: list[ScheduleComparison]
+    count: int
+    runs: dict[str, int]
+    left: list[UnchangedSchedule]
+    left_count: int
+    unended: list[UnfinishedRun]
+    unended_count: int
+    warnings: list[str]
+    warning_count: int
+    repeats: bool
+    stops: bool
+
+
+class ActionRow(msgspec.Struct):
+    """The record of a bulk action. `names` has the first of its `count` schedules."""
+
+    id: str
+    what: str
+    state: str
+    names: tuple[str, ...]
+    count: int
+    by: str
+    user: str
+    why: str
+    at_unix_ms: int
+    undoes: str
+    undone_by: str
+
+
+class ActionRows(msgspec.Struct):
+    """A page of bulk actions."""
+
+    actions: list[ActionRow]
+    after: str
+
+
+class RemovedRow(msgspec.Struct):
+    """A removed schedule. `action` is the ID of the bulk action that removed it, or ""."""
+
+    name: str
+    title: str
+    text: str
+    rule_words: str
+    by: str
+    why: str
+    at_unix_ms: int
+    action: str
+
+
+class RemovedRows(msgspec.Struct):
+    """A page of removed schedules. `count` includes those on other pages."""
+
+    schedules: list[RemovedRow]
+    count: int
+    after: str
+
+
 @operation("POST /bulk/schedules")
 async def change_schedules(
     request: Request, body: ManySchedules, idempotency_key: IdempotencyKey = ""
@@ -131,8 +206,8 @@ async def change_schedules(
     return _to_outcomes(action_result)
 
 
-@operation("POST /bulk/schedules/preview", answer=_PREVIEW)
-async def preview_action(request: Request, body: ManySchedules) -> JsonObject:
+@operation("POST /bulk/schedules/preview")
+async def preview_action(request: Request, body: ManySchedules) -> ActionPreview:
     """Preview a bulk action: the changed and unchanged schedules, and their unfinished runs.
 
     Each list is limited to its first five entries.
@@ -142,16 +217,16 @@ async def preview_action(request: Request, body: ManySchedules) -> JsonObject:
     return await _build_preview(console, plans)
 
 
-@operation("GET /schedule-actions", answer={"actions": [_ACTION], "after": str})
-async def list_actions(request: Request, after: After = "") -> JsonObject:
+@operation("GET /schedule-actions")
+async def list_actions(request: Request, after: After = "") -> ActionRows:
     """Return the bulk actions of the last 30 days, newest first."""
-    rows: list[JsonObject] = []
+    rows: list[ActionRow] = []
     async for action in console_of(request).schedules.actions():
         if len(rows) == PAGE_ACTIONS:
-            return {"actions": rows, "after": rows[-1]["id"]}
+            return ActionRows(rows, rows[-1].id)
         if not after or position_of(action.id) < position_of(after):
-            rows.append({name: getattr(action, name) for name in _ACTION})
-    return {"actions": rows, "after": ""}
+            rows.append(msgspec.convert(action, ActionRow, from_attributes=True))
+    return ActionRows(rows, "")
 
 
 @operation("POST /schedule-actions/{action}/undo")
@@ -161,19 +236,19 @@ async def undo_action(request: Request, action: ActionId, body: UndoAction) -> M
     return _to_outcomes(await schedules_with_app(request).undo_action(action, **options))
 
 
-@operation("POST /schedule-actions/{action}/undo/preview", answer=_PREVIEW)
+@operation("POST /schedule-actions/{action}/undo/preview")
 async def preview_undo_action(
     request: Request, action: ActionId, next_period: bool | None = None
-) -> JsonObject:
+) -> ActionPreview:
     """Preview which schedules would change if a bulk action were undone, and which would not."""
     plans = await schedules_with_app(request).plan_undo(action, next_period=next_period)
     return await _build_preview(console_of(request), plans)
 
 
-@operation("POST /schedules/{name}/undo/preview", answer=_PREVIEW)
+@operation("POST /schedules/{name}/undo/preview")
 async def preview_undo_edit(
     request: Request, name: Name, body: PreviewedUndo, next_period: bool | None = None
-) -> JsonObject:
+) -> ActionPreview:
     """Return what restoring a version of a schedule would change."""
     console = console_of(request)
     plan = await console.schedules.plan_restore(name, to=body.to, next_period=next_period)
@@ -239,28 +314,26 @@ async def stop_runs(request: Request, name: Name) -> StoppedRuns:
     return await console_of(request).schedules.stop_runs(name, by=console_of(request).user)
 
 
-@operation(
-    "GET /removed-schedules", answer={"schedules": [_TITLED | _REMOVED], "count": int, "after": str}
-)
+@operation("GET /removed-schedules")
 async def list_removed_schedules(
     request: Request, after: Annotated[int, msgspec.Meta(ge=0)] = 0
-) -> JsonObject:
+) -> RemovedRows:
     """Return a page of the removed schedules, newest first; an undo restores one."""
     page = await console_of(request).schedules.removed(after=after, limit=PAGE_SCHEDULES)
     rows = [
-        {
-            "name": removed.schedule.name,
-            "title": removed.schedule.title,
-            "text": text_of(removed.schedule),
-        }
-        | {
-            "rule_words": rule_words(removed.schedule.rule),
-            "by": removed.removal.by or removed.removal.user,
-        }
-        | {name: getattr(removed.removal, name) for name in ("why", "at_unix_ms", "action")}
+        RemovedRow(
+            name=removed.schedule.name,
+            title=removed.schedule.title,
+            text=text_of(removed.schedule),
+            rule_words=rule_words(removed.schedule.rule),
+            by=removed.removal.by or removed.removal.user,
+            why=removed.removal.why,
+            at_unix_ms=removed.removal.at_unix_ms,
+            action=removed.removal.action,
+        )
         for removed in page.schedules
     ]
-    return {"schedules": rows, "count": page.count, "after": str(page.after or "")}
+    return RemovedRows(rows, page.count, str(page.after or ""))
 
 
 def _to_outcomes(result: ActionResult) -> ManyOutcomes:
@@ -271,10 +344,10 @@ def _to_outcomes(result: ActionResult) -> ManyOutcomes:
     return ManyOutcomes([*result.done], failed, {**result.left}, [*result.warnings], result.id)
 
 
-async def _build_preview(console: Console, plans: Sequence[Planned]) -> JsonObject:
+async def _build_preview(console: Console, plans: Sequence[Planned]) -> ActionPreview:
     """Summarize a planned action: changed and unchanged schedules, and unfinished runs."""
     unchanged_rows = [
-        _get_name_and_title(plan) | {"why": plan.left or str(plan.error)}
+        UnchangedSchedule(plan.name, _title_of(plan), plan.left or str(plan.error))
         for plan in plans
         if plan.left or plan.error
     ]
@@ -289,55 +362,54 @@ async def _build_preview(console: Console, plans: Sequence[Planned]) -> JsonObje
     unfinished_runs = [
         (plan, run) for plan, plan_runs in zip(existing, runs, strict=True) for run in plan_runs
     ]
-    return {
-        **{
-            "schedules": [_plan_to_json(console, plan) for plan in changing_plans[:SHOWN_MAX]],
-            "count": len(changing_plans),
-        },
-        "runs": dict(
-            Counter(side.runs for plan in changing_plans if (side := plan.before or plan.after))
-        ),
-        **{"left": unchanged_rows[:SHOWN_MAX], "left_count": len(unchanged_rows)},
-        "unended": [
-            _get_name_and_title(plan) | record_json(run)
+    now_unix_ms = console.schedules.timer.now_unix_ms()
+    return ActionPreview(
+        schedules=[_compare(plan, now_unix_ms) for plan in changing_plans[:SHOWN_MAX]],
+        count=len(changing_plans),
+        runs=Counter(side.runs for plan in changing_plans if (side := plan.before or plan.after)),
+        left=unchanged_rows[:SHOWN_MAX],
+        left_count=len(unchanged_rows),
+        unended=[
+            UnfinishedRun.of(run, name=plan.name, title=_title_of(plan))
             for plan, run in unfinished_runs[:SHOWN_MAX]
         ],
-        **{
-            "unended_count": len(unfinished_runs),
-            "repeats": any(plan.repeats for plan in changing_plans),
-        },
-        "stops": any(
-            plan.stops_it(console.schedules.timer.now_unix_ms()) for plan in changing_plans
-        ),
-        **{"warnings": warnings[:SHOWN_MAX], "warning_count": len(warnings)},
-    }
+        unended_count=len(unfinished_runs),
+        warnings=warnings[:SHOWN_MAX],
+        warning_count=len(warnings),
+        repeats=any(plan.repeats for plan in changing_plans),
+        stops=any(plan.stops_it(now_unix_ms) for plan in changing_plans),
+    )
 
 
-def _get_name_and_title(plan: Planned) -> dict[str, Any]:
+def _title_of(plan: Planned) -> str:
     schedule = plan.before or plan.after
-    return {"name": plan.name, "title": schedule.title if schedule else ""}
+    return schedule.title if schedule else ""
 
 
-def _plan_to_json(console: Console, plan: Planned) -> JsonObject:
+def _compare(plan: Planned, now_unix_ms: int) -> ScheduleComparison:
     before = plan.before
     after = plan.after
-    return _get_name_and_title(plan) | {
-        "what": plan.what,
-        "before": before and _summarize_schedule(console, before),
-        "after": after and _summarize_schedule(console, after),
-        "changes": diff_settings(before, after, {}) if before and after else [],
-        "occurrences": msgspec.to_builtins(plan.occurrences),
-    }
+    return ScheduleComparison(
+        name=plan.name,
+        title=_title_of(plan),
+        what=plan.what,
+        before=_to_side(before, now_unix_ms) if before else None,
+        after=_to_side(after, now_unix_ms) if after else None,
+        changes=diff_settings(before, after, {}) if before and after else [],
+        occurrences=plan.occurrences,
+    )
 
 
-def _summarize_schedule(console: Console, schedule: Schedule) -> JsonObject:
-    """Return the JSON that shows a schedule before or after a change in a preview."""
-    now_unix_ms = console.schedules.timer.now_unix_ms()
+def _to_side(schedule: Schedule, now_unix_ms: int) -> ScheduleSide:
     rule = schedule.rule
-    return {
-        **{"text": text_of(schedule), "details": details_of(schedule), "runs": schedule.runs},
-        **{"rule_words": rule_words(rule), "zone": rule.zone, "paused": schedule.paused},
-        "paused_until_unix_ms": paused_until(rule, now_unix_ms),
-        "skips_unix_ms": skipped_due_times(rule, now_unix_ms),
-        "next": [] if schedule.paused else next_times(console, schedule),
-    }
+    return ScheduleSide(
+        text=text_of(schedule),
+        details=details_of(schedule),
+        runs=schedule.runs,
+        rule_words=rule_words(rule),
+        zone=rule.zone,
+        paused=schedule.paused,
+        paused_until_unix_ms=paused_until(rule, now_unix_ms),
+        skips_unix_ms=skipped_due_times(rule, now_unix_ms),
+        next=[] if schedule.paused else upcoming_times(rule, now_unix_ms),
+    )

@@ -1,18 +1,16 @@
 """List, show, create, edit, pause, resume, run, undo and remove schedules; try a rule."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from datetime import datetime
-from itertools import islice
 from typing import Annotated, Any
 
 import msgspec
 from msgspec import UNSET, UnsetType
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 from starlette.requests import Request
 
 from coord.errors import Misuse, Refused
-from coord.workers.console.console import Console, console_of, schedules_with_app
+from coord.workers.console.console import console_of, schedules_with_app
 from coord.workers.console.idempotency import IdempotencyKey, receipts_of
 from coord.workers.console.job_options import Settings
 from coord.workers.console.operation import (
@@ -26,10 +24,18 @@ from coord.workers.console.responses import (
     rounding_warnings,
 )
 from coord.workers.console.rights import offered_functions
+from coord.workers.console.schedule_answers import (
+    ChangedSetting,
+    ScheduleDetails,
+    ScheduleRow,
+    ScheduleRun,
+    UpcomingTime,
+    diff_settings,
+    upcoming_times,
+)
 from coord.workers.errors import NothingToUndo, ScheduleChanged, UnknownSchedule
 from coord.workers.formatting.change_text import declared_json
 from coord.workers.formatting.redaction import redacted, restored
-from coord.workers.formatting.run_text import record_json
 from coord.workers.formatting.schedule_text import (
     as_json,
     changes,
@@ -37,7 +43,6 @@ from coord.workers.formatting.schedule_text import (
     rule_text,
     rule_words,
     version_json,
-    zone_of,
 )
 from coord.workers.functions import json_form
 from coord.workers.functions.catalog import Catalog
@@ -45,9 +50,6 @@ from coord.workers.functions.shapes import shape_of
 from coord.workers.jobs.fields.encoded import marks_of, split_encoded
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.queries.run_progress import RunProgress
-from coord.workers.jobs.run_info import RunStatus
-from coord.workers.reconcile.merge import same
 from coord.workers.schedules.checks import as_meant, check_schedule
 from coord.workers.schedules.edits.edits import there
 from coord.workers.schedules.edits.history import (
@@ -73,57 +75,15 @@ from coord.workers.schedules.settings import (
     MAPPINGS,
     checked_settings,
     settings_of,
-    shown_settings,
     with_entries,
     with_settings,
 )
 from coord.workers.schedules.store import Listed, ScheduleStore, Summary
 from coord.workers.timetable.days import due_days, month_of
-from coord.workers.timetable.times import dues, iso
 
-NEXT_TIMES = 10
 PAGE_SCHEDULES_MAX = 100
 Name = Annotated[str, msgspec.Meta(description="The name of a schedule.", examples=["nightly"])]
-RUN = {
-    **{"id": str, "due": datetime, "due_text": str, "state": RunStatus, "error": str},
-    **{"number": int, "cause": str, "fired_unix_ms": int, "ended_unix_ms": int},
-    "unchanged_at": str,
-    "is_rejected?": bool,
-    "progress": RunProgress | None,
-}
-_ROW = {
-    **{"name": str, "revision": int, "runs": str, "queue": str, "paused": bool},
-    **{"title": str, "paused_until_unix_ms": int | None, "skips_unix_ms": list[int]},
-    **{"rule_text": str, "rule_words": str, "zone": str, "next_unix_ms": int | None},
-    **{"note": str, "edited_by": str, "edited_unix_ms": int, "declared": JsonObject | None},
-    **{"firings": int, "skipped": int, "missed": int, "last_run": (RUN, None)},
-    **{"text": str, "details": dict[str, str], "tags": list[str]},
-    **{"missed_unix_ms": int | None, "skipped_in_a_row": int},
-}
 _COPIED = dict.fromkeys(("job", "args", "params"))  # named in the preview of a copy
-NEXT = [{"unix_ms": int, "there": str, "zone": str}]
-SETTING_CHANGES = [{"setting": str, "before?": Any, "after?": Any}]
-_SIDE = {"rule_words": str, "next": NEXT}
-_MONTH = {"zone": str, "month": str, "days": JsonObject}
-_DETAILS = {
-    **{"name": str, "removed": bool, "history": list[JsonObject], "declared": JsonObject | None},
-    **{"revision?": int, "job?": JsonObject, "rule?": JsonObject, "paused?": bool, "next?": NEXT},
-    **{"state?": JsonObject, "fired?": list[JsonObject], "unended?": str | None, "undo_to?": int},
-    **{"title?": str, "description?": str, "forget_after_ms?": int},
-    **{"text": str, "details": dict[str, str], "unended_runs": [RUN], "pauses": list[int]},
-    **{"paused_until_unix_ms?": int | None, "skips_unix_ms?": list[int]},
-    **{"missed_unix_ms?": int | None, "tags?": list[str]},
-}
-_PREVIEW = {
-    **{"before": (_SIDE, None), "after": _SIDE, "warnings": list[str]},
-    "changes": SETTING_CHANGES,
-    "occurrences": list[OccurrenceChange],
-    **{**_MONTH, "repeats_in": str, "text": str, "runs": str},
-}
-_SIGNATURE = {
-    **{"names": list[str], "parameters": list[JsonObject], "schema": JsonObject | None},
-    **{"queue": str, "is_encrypted": bool, "now_unix_ms": int, "offered": list[str]},
-}
 
 
 class Reason(Body, frozen=True):
@@ -265,7 +225,77 @@ class TryBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     settings: Settings | UnsetType = UNSET
 
 
-@operation("GET /schedules", answer={"schedules": [_ROW], "count": int, "after": str})
+class ScheduleRows(msgspec.Struct):
+    """A page of schedules. `count` includes the matches on other pages."""
+
+    schedules: list[ScheduleRow]
+    count: int
+    after: str
+
+
+class ScheduleNames(msgspec.Struct):
+    """The names of the schedules that match."""
+
+    names: Sequence[str]
+
+
+class RuleTimes(msgspec.Struct):
+    """A rule in words, and its next scheduled times."""
+
+    rule_words: str
+    next: list[UpcomingTime]
+
+
+class RuleMonth(msgspec.Struct):
+    """The upcoming runs of a rule in one month, by day."""
+
+    zone: str
+    month: str
+    days: dict[str, JsonObject]
+
+
+class TriedRule(RuleMonth):
+    """A rule as text and in words, and its upcoming runs."""
+
+    rule: str
+    rule_words: str
+    next: list[UpcomingTime]
+
+
+class EditPreview(RuleMonth):
+    """What an edit would change. `repeats_in` is the period in which it would run again, or ""."""
+
+    before: RuleTimes | None
+    after: RuleTimes
+    changes: list[ChangedSetting]
+    occurrences: Sequence[OccurrenceChange]
+    warnings: list[str]
+    repeats_in: str
+    text: str
+    runs: str
+
+
+class FunctionParameter(msgspec.Struct):
+    """A parameter of a job function."""
+
+    name: str
+    shape: Any
+    required: bool
+
+
+class FunctionSignature(msgspec.Struct):
+    """One function, the `names` of all known ones, and those `offered` to this user."""
+
+    schema: JsonObject | None
+    parameters: list[FunctionParameter]
+    queue: str
+    is_encrypted: bool
+    now_unix_ms: int
+    names: list[str]
+    offered: list[str]
+
+
+@operation("GET /schedules")
 async def search_schedules(
     request: Request,
     search: str = "",
@@ -274,7 +304,7 @@ async def search_schedules(
     limit: Annotated[int, msgspec.Meta(ge=1, le=PAGE_SCHEDULES_MAX)] = PAGE_SCHEDULES,
     failed: bool = False,
     sort: SortBy = "name",
-) -> JsonObject:
+) -> ScheduleRows:
     """Return a page of schedules, each with its last run, and the total number of matches.
 
     A schedule matches if it has each word of `search`, also in its arguments, ignoring case.
@@ -283,25 +313,20 @@ async def search_schedules(
     page = await console_of(request).schedules.search(
         search, paused=paused, after=after, limit=limit, failed=failed, sort=sort
     )
-    return {
-        "schedules": list(map(_summary_to_json, page.schedules)),
-        "count": page.count,
-        "after": page.after,
-    }
+    return ScheduleRows([*map(_to_row, page.schedules)], page.count, page.after)
 
 
-@operation("GET /schedule-names", answer={"names": list[str]})
+@operation("GET /schedule-names")
 async def list_schedule_names(
     request: Request, search: str = "", paused: bool | None = None, failed: bool = False
-) -> JsonObject:
+) -> ScheduleNames:
     """Return the names of all schedules that match, for use in a bulk action."""
-    return {
-        "names": await console_of(request).schedules.names(search, paused=paused, failed=failed)
-    }
+    store = console_of(request).schedules
+    return ScheduleNames(await store.names(search, paused=paused, failed=failed))
 
 
-@operation("GET /schedules/{name}", answer=_DETAILS)
-async def show_schedule(request: Request, name: Name) -> dict[str, Any]:
+@operation("GET /schedules/{name}")
+async def show_schedule(request: Request, name: Name) -> ScheduleDetails:
     """Return one schedule with its upcoming runs, recent jobs and history.
 
     A removed schedule has only its history.
@@ -328,32 +353,32 @@ async def show_schedule(request: Request, name: Name) -> dict[str, Any]:
         del edit["schedule"]  # its arguments may contain secrets; `changes` hides them
         edits.append(edit)
         previous_schedule = version.edit.schedule
-    shared_fields = declared_json((await store.drift(name)).get(name))
+    now_unix_ms = store.timer.now_unix_ms()
     latest_schedule = current or last_schedule(history)
-    shared_fields |= {
-        **{
-            "text": text_of(latest_schedule) if latest_schedule else "",
-            "details": details_of(latest_schedule) if latest_schedule else {},
-        },
-        "unended_runs": [record_json(record) for record in await store.unended(name)],
-        "pauses": [pause.number for pause in pauses_in_force(history, store.timer.now_unix_ms())],
-    }
+    details = ScheduleDetails(
+        name=name,
+        removed=listed is None,
+        history=edits,
+        text=text_of(latest_schedule) if latest_schedule else "",
+        details=details_of(latest_schedule) if latest_schedule else {},
+        unended_runs=[*map(ScheduleRun.of, await store.unended(name))],
+        pauses=[pause.number for pause in pauses_in_force(history, now_unix_ms)],
+        **declared_json((await store.drift(name)).get(name)),
+    )
     with suppress(NothingToUndo):
-        shared_fields["undo_to"] = version_before(history)
+        details.undo_to = version_before(history)
     if listed is None:
-        return {"name": name, "removed": True, "history": edits, **shared_fields}
+        return details
     job_space = console_of(request).jobs.job_space
     if listed.state.missed:
         run = await read_last_run(job_space, listed.schedule, listed.state)
-        shared_fields["missed_unix_ms"] = await read_missed_since(job_space, name, run)
-    return {
+        details.missed_unix_ms = await read_missed_since(job_space, name, run)
+    return replace(
+        details,
+        tags=listed.schedule.job.tags,
+        next=upcoming_times(listed.schedule.rule, now_unix_ms),
         **_schedule_to_json(listed, await store.firings(name), await store.standing(name)),
-        "tags": listed.schedule.job.tags,
-        **shared_fields,
-        "removed": False,
-        "history": edits,
-        "next": next_times(console_of(request), listed.schedule),
-    }
+    )
 
 
 async def _read_with_history(
@@ -372,8 +397,8 @@ async def _read_with_history(
         listed = relisted
 
 
-@operation("POST /rules/preview", answer={"rule": str, **_SIDE, **_MONTH})
-async def try_rule(request: Request, body: TryBody, month: str = "") -> dict[str, Any]:
+@operation("POST /rules/preview")
+async def try_rule(request: Request, body: TryBody, month: str = "") -> TriedRule:
     """Preview the upcoming runs of a rule, and its runs in a `month`. Nothing is saved."""
     if body.rule is not UNSET and body.settings is UNSET:
         rule = body.rule
@@ -384,12 +409,12 @@ async def try_rule(request: Request, body: TryBody, month: str = "") -> dict[str
         raise Misuse("give either `rule` or `settings`")
     schedule = as_meant(Schedule("tried", Job("tried"), rule))
     check_schedule(schedule)
-    return {
-        "rule": rule_text(schedule.rule),
-        "rule_words": rule_words(schedule.rule),
-        "next": next_times(console_of(request), schedule),
-        **_build_month_calendar(console_of(request), schedule.rule, month),
-    }
+    now_unix_ms = console_of(request).schedules.timer.now_unix_ms()
+    return TriedRule(
+        rule=rule_text(schedule.rule),
+        **asdict(_times_of(schedule.rule, now_unix_ms)),
+        **asdict(_month_of(schedule.rule, month, now_unix_ms)),
+    )
 
 
 @operation("POST /schedules")
@@ -427,10 +452,10 @@ async def edit_schedule(
     )
 
 
-@operation("POST /schedules/{name}/preview", answer=_PREVIEW)
+@operation("POST /schedules/{name}/preview")
 async def preview_schedule(
     request: Request, name: Name, body: PreviewedEdit, month: str = ""
-) -> JsonObject:
+) -> EditPreview:
     """Return what an edit or a new schedule would change, and its runs in a `month`."""
     return await _build_preview(request, name, body, month, await _read_copy(request, body.like))
 
@@ -529,8 +554,8 @@ async def run_schedule(
     return StartedRun(name, str(run_id), warnings)
 
 
-@operation("GET /signature", answer=_SIGNATURE)
-async def show_signature(request: Request, job: str = "") -> dict[str, Any]:
+@operation("GET /signature")
+async def show_signature(request: Request, job: str = "") -> FunctionSignature:
     """Return the names of all known functions, and the JSON Schema and queue of `job`."""
     catalog = await read_request_catalog(request)
     app = request.app.state.application
@@ -543,23 +568,21 @@ async def show_signature(request: Request, job: str = "") -> dict[str, Any]:
     names.update(app.queues if app else ())
     signature = catalog.signature(job)
     options = catalog.options(job)
-    return {
-        "schema": catalog.schema(job),
-        "queue": options.queue if options else "",
-        "is_encrypted": catalog.encrypts(job),
-        "now_unix_ms": console_of(request).jobs.job_space.timer.now_unix_ms(),
-        "names": sorted(names),
-        "offered": sorted(await offered_functions(console_of(request), names)),
-        "parameters": [
-            {
-                "name": parameter.name,
-                "shape": shape_of(parameter.annotation),
-                "required": parameter.default is parameter.empty,
-            }
+    return FunctionSignature(
+        schema=catalog.schema(job),
+        queue=options.queue if options else "",
+        is_encrypted=catalog.encrypts(job),
+        now_unix_ms=console_of(request).jobs.job_space.timer.now_unix_ms(),
+        names=sorted(names),
+        offered=sorted(await offered_functions(console_of(request), names)),
+        parameters=[
+            FunctionParameter(
+                parameter.name, shape_of(parameter.annotation), parameter.default is parameter.empty
+            )
             for parameter in (signature.parameters if signature else ())
             if parameter.kind not in (parameter.VAR_KEYWORD, parameter.VAR_POSITIONAL)
         ],
-    }
+    )
 
 
 def _build_edit_options(
@@ -652,7 +675,7 @@ async def _build_preview(
     edit: ScheduleEdit,
     month: str,
     template: Schedule | None,
-) -> JsonObject:
+) -> EditPreview:
     """Return the changes, upcoming runs and warnings of an edit, without saving it."""
     console = console_of(request)
     listed = await console.schedules.get(name)
@@ -665,72 +688,59 @@ async def _build_preview(
     check_schedule(edited)
     preview = await console.schedules.preview(stored, edited, next_period=edit.next_period)
     edited = preview.schedule
-    return {
-        "before": stored
-        and {"rule_words": rule_words(stored.rule), "next": next_times(console, stored)},
-        "after": {"rule_words": rule_words(edited.rule), "next": next_times(console, edited)},
-        "changes": diff_settings(stored, edited, (_COPIED if template else {}) | edit.settings),
-        "occurrences": msgspec.to_builtins(preview.occurrences),
-        "warnings": [*preview.warnings, *sorted(catalog.warnings)],
-        **{"repeats_in": preview.repeats_in, "text": text_of(edited), "runs": edited.runs},
-        **_build_month_calendar(console, edited.rule, month),
-    }
-
-
-def _build_month_calendar(console: Console, rule: Rule, month: str) -> JsonObject:
-    """Return the upcoming runs of a rule in one month, grouped by day."""
     now_unix_ms = console.schedules.timer.now_unix_ms()
-    days = month_of(month, rule.zone, now_unix_ms)
-    return {"zone": rule.zone, "month": days[0].month, "days": due_days(rule, days, now_unix_ms)}
-
-
-def _summary_to_json(summary: Summary) -> JsonObject:
-    listed = summary.listed
-    run = summary.last_run
-    schedule = listed.schedule
-    state = listed.state
-    copied_fields = (
-        "name",
-        "title",
-        "runs",
-        "queue",
-        "paused",
-        "note",
-        "edited_by",
-        "edited_unix_ms",
+    return EditPreview(
+        before=_times_of(stored.rule, now_unix_ms) if stored else None,
+        after=_times_of(edited.rule, now_unix_ms),
+        changes=diff_settings(stored, edited, (_COPIED if template else {}) | edit.settings),
+        occurrences=preview.occurrences,
+        warnings=[*preview.warnings, *sorted(catalog.warnings)],
+        repeats_in=preview.repeats_in,
+        text=text_of(edited),
+        runs=edited.runs,
+        **asdict(_month_of(edited.rule, month, now_unix_ms)),
     )
-    return {
-        **{field: getattr(schedule, field) for field in copied_fields},
-        **{"revision": listed.revision, "next_unix_ms": listed.next_unix_ms},
-        **{field: getattr(listed, field) for field in ("paused_until_unix_ms", "skips_unix_ms")},
-        **{"rule_text": rule_text(schedule.rule), "rule_words": rule_words(schedule.rule)},
-        **{"firings": state.firings, "skipped": state.skipped, "missed": state.missed},
-        **{"zone": schedule.rule.zone, "last_run": run and record_json(run)},
-        **{"text": text_of(schedule), "details": details_of(schedule)},
-        **{"missed_unix_ms": summary.missed_unix_ms, "skipped_in_a_row": state.skipped_in_a_row},
-        "tags": schedule.job.tags,
+
+
+def _times_of(rule: Rule, now_unix_ms: int) -> RuleTimes:
+    return RuleTimes(rule_words(rule), upcoming_times(rule, now_unix_ms))
+
+
+def _month_of(rule: Rule, month: str, now_unix_ms: int) -> RuleMonth:
+    days = month_of(month, rule.zone, now_unix_ms)
+    return RuleMonth(rule.zone, days[0].month, due_days(rule, days, now_unix_ms))
+
+
+def _to_row(summary: Summary) -> ScheduleRow:
+    listed = summary.listed
+    schedule = listed.schedule
+    return ScheduleRow(
+        name=schedule.name,
+        title=schedule.title,
+        revision=listed.revision,
+        runs=schedule.runs,
+        queue=schedule.queue,
+        text=text_of(schedule),
+        details=details_of(schedule),
+        tags=schedule.job.tags,
+        rule_text=rule_text(schedule.rule),
+        rule_words=rule_words(schedule.rule),
+        zone=schedule.rule.zone,
+        next_unix_ms=listed.next_unix_ms,
+        paused=schedule.paused,
+        paused_until_unix_ms=listed.paused_until_unix_ms,
+        skips_unix_ms=listed.skips_unix_ms,
+        note=schedule.note,
+        edited_by=schedule.edited_by,
+        edited_unix_ms=schedule.edited_unix_ms,
+        firings=listed.state.firings,
+        skipped=listed.state.skipped,
+        skipped_in_a_row=listed.state.skipped_in_a_row,
+        missed=listed.state.missed,
+        missed_unix_ms=summary.missed_unix_ms,
+        last_run=ScheduleRun.of(summary.last_run) if summary.last_run else None,
         **declared_json(summary.drift),
-    }
-
-
-def diff_settings(
-    old: Schedule | None, new: Schedule, given: dict[str, Any]
-) -> list[dict[str, Any]]:
-    """Return the settings that differ between two schedules, with secrets hidden.
-
-    If `old` is None, only the queue and the settings named in `given` are listed.
-    """
-    sides = {"before": _flatten_settings(old) if old else {}, "after": _flatten_settings(new)}
-    changed_settings = []
-    for name in sides["before"] | sides["after"]:
-        values = {side: entries[name] for side, entries in sides.items() if name in entries}
-        is_same = len(values) == len(sides) and same(values["before"], values["after"])
-        if not is_same and (old or name.partition(".")[0] in (*given, "queue")):
-            redacted_values = {
-                side: redacted({name: setting}, full=True)[name] for side, setting in values.items()
-            }
-            changed_settings.append({"setting": name, **redacted_values})
-    return changed_settings
+    )
 
 
 def _describe_edit(old: Schedule | None, edit: Edit) -> JsonObject:
@@ -746,16 +756,6 @@ def _describe_edit(old: Schedule | None, edit: Edit) -> JsonObject:
         "times": None if times[0] == times[1] else times,
         "stops": [*gap_changes(old.rule, new.rule)],
     }
-
-
-def _flatten_settings(schedule: Schedule) -> dict[str, Any]:
-    """Return the settings of a schedule, with each argument by itself as "args.NAME"."""
-    settings: dict[str, Any] = json_form.as_json(shown_settings(schedule))
-    for name in MAPPINGS:
-        settings |= {
-            f"{name}.{key}": nested_value for key, nested_value in settings.pop(name, {}).items()
-        }
-    return settings
 
 
 def _apply_edit(name: str, old: Schedule | None, catalog: Catalog, edit: ScheduleEdit) -> Schedule:
@@ -790,11 +790,3 @@ def _schedule_to_json(listed: Listed, *run_details: Any) -> dict[str, Any]:
     fields |= {part: redacted(fields[part], full=True) for part in ("job", "pipeline", "params")}
     fields["rule_words"] = rule_words(listed.schedule.rule)
     return {**fields, "runs": listed.schedule.runs, "rule_text": rule_text(listed.schedule.rule)}
-
-
-def next_times(console: Console, schedule: Schedule) -> list[dict[str, Any]]:
-    """Return the next scheduled times, in Unix ms and as text in the schedule's time zone."""
-    now_unix_ms = console.schedules.timer.now_unix_ms()
-    zone = zone_of(schedule.rule)
-    times = islice(dues(schedule.rule, now_unix_ms, 2**63), NEXT_TIMES)
-    return [{"unix_ms": due, "there": iso(due, zone), "zone": zone} for due in times]
