@@ -1,7 +1,6 @@
 """The files and services of a server. Nothing is written here."""
 
 import ipaddress
-import json
 import re
 import sys
 from collections.abc import Iterator, Mapping
@@ -11,6 +10,7 @@ from pathlib import Path
 from urllib.parse import quote
 
 import attrs
+import tomlkit
 
 from coord.certificates.issuer import Pair, issue_member, issue_server
 from coord.client.config.url import file_text
@@ -338,11 +338,10 @@ def _environment_file(**values: object) -> bytes:
 
 
 def _toml(table: str, values: Mapping[str, object]) -> bytes:
-    lines = (
-        f"{name} = {json.dumps(value, default=str, ensure_ascii=False)}\n"
-        for name, value in values.items()
-    )
-    return f"[{table}]\n{''.join(lines)}".encode()
+    plain = {
+        name: str(value) if isinstance(value, Path) else value for name, value in values.items()
+    }
+    return tomlkit.dumps({table: plain}).encode()
 
 
 def _host_port(host: str, port: int) -> str:

@@ -6,15 +6,14 @@ finds its cluster are ever changed, and all others stay as they are written.
 
 import ipaddress
 import itertools
-import json
 import re
 import shutil
-import tomllib
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 import attrs
+import tomlkit
 
 from coord.certificates.hosts import plain_host
 from coord.certificates.port import PortTls
@@ -35,8 +34,6 @@ _PORTS = ("listen-peer", "listen-client", "advertise-peer", "advertise-client")
 _SIDE_PORTS = ("listen-http", "listen-etcd")
 _MEMBER_SPECIFIC_OPTIONS = ("name", "data-dir", "initial-cluster", "join", "learner", "member-url")
 _ADDRESS = re.compile(r"(?P<scheme>\w+://)?(?P<host>.*):(?P<port>\d+)")
-_KEY = re.compile(r"""\s*["']?([\w -]+?)["']?\s*=""")
-_TABLE = re.compile(r"""\s*\[\s*["']?(\w+)["']?\s*\]""")
 _FILE_SYSTEM_FOLDERS = ("lost+found", ".snapshot", ".zfs")
 
 
@@ -176,43 +173,17 @@ class LocalMember:
 
 
 def edit_settings(text: str, changes: Settings) -> str:
-    """Return a settings file with other values for `coord serve`, and all else as it was.
-
-    Raises:
-        Misuse: an option is written in a way that cannot be changed line by line.
-    """
+    """Return a settings file with other values for `coord serve`, and all else as it was."""
     if not changes:
         return text
-    kept = []
-    table = ""
-    insert_at = None
-    for line in text.splitlines():
-        if match := _TABLE.match(line):
-            table = option_name(match[1])
-        key = _KEY.match(line)
-        if not (key and table in ("", "serve") and option_name(key[1]) in changes):
-            kept.append(line)
-        if table == "serve" and insert_at is None:
-            insert_at = len(kept)
-    new = [
-        f"{name} = {json.dumps(value, ensure_ascii=False)}"
-        for name, value in changes.items()
-        if value is not None
-    ]
-    lines = (
-        [*kept, "[serve]", *new]
-        if insert_at is None
-        else [*kept[:insert_at], *new, *kept[insert_at:]]
-    )
-    result = "".join(f"{line}\n" for line in lines)
-    try:
-        tomllib.loads(result)
-    except tomllib.TOMLDecodeError:
-        raise Misuse(
-            "cannot update the settings file; first put each of these settings on one line: "
-            f"{', '.join(changes)}"
-        ) from None
-    return result
+    document = tomlkit.parse(text)
+    table_name = next((name for name in document if option_name(name) == "serve"), "serve")
+    serve = document.setdefault(table_name, tomlkit.table())
+    for table in (document, serve):
+        for key in [key for key in table if option_name(key) in changes]:
+            del table[key]
+    serve.update({name: value for name, value in changes.items() if value is not None})
+    return tomlkit.dumps(document)
 
 
 def settings_for_host(settings: Settings, host: str, shift: int) -> dict[str, Any]:

@@ -106,40 +106,10 @@ def _json_text(data: object) -> str:
     return json.dumps(data, ensure_ascii=False, indent=2) + "\n"
 
 
-def _toml_text(data: dict[str, Any], path: tuple[str, ...] = ()) -> str:
-    """Write two levels as tables, and deeper values inline."""
-    tables = {
-        key: field_value
-        for key, field_value in data.items()
-        if isinstance(field_value, dict) and len(path) < 2
-    }
-    text = "".join(f"{_toml_pair(key, data[key])}\n" for key in data if key not in tables)
-    if path and (text or not tables):
-        text = f"\n[{'.'.join(map(_toml_key, path))}]\n{text}"
-    text += "".join(_toml_text(table, (*path, key)) for key, table in tables.items())
-    return text if path else text.lstrip()
+def _toml_text(data: dict[str, Any]) -> str:
+    import tomlkit  # its import is slow, and most commands only read
 
-
-def _toml_pair(key: str, value: object) -> str:
-    return f"{_toml_key(key)} = {_toml_value(value)}"
-
-
-def _toml_key(key: str) -> str:
-    return key if re.fullmatch(r"[A-Za-z0-9_-]+", key) else _toml_value(key)
-
-
-def _toml_value(value: object) -> str:
-    if value is None:
-        raise TypeError("TOML has no null")
-    if isinstance(value, dict):
-        return (
-            "{"
-            + ", ".join(_toml_pair(key, field_value) for key, field_value in value.items())
-            + "}"
-        )
-    if isinstance(value, list | tuple):
-        return "[" + ", ".join(map(_toml_value, value)) + "]"
-    return json.dumps(value, ensure_ascii=False)
+    return tomlkit.dumps(data)
 
 
 def parse_json(text: str, source: str) -> object:

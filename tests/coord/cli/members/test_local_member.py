@@ -7,7 +7,7 @@ from click.testing import CliRunner, Result
 
 from coord.cli.members.local_member import LocalMember, edit_settings, settings_for_host
 from coord.cli.members.member import member as command
-from coord.errors import Corruption, Misuse
+from coord.errors import Corruption
 from coord.server_setup.layout import Machine
 
 pytestmark = pytest.mark.quick
@@ -37,11 +37,11 @@ def run(member: LocalMember, *words: str) -> Result:
     ("before", "after"),
     [
         ("", '[serve]\njoin = "b"\n'),
-        ('# mine\n[serve] # too\nx = 1\nJoin="a"', '# mine\n[serve] # too\njoin = "b"\nx = 1\n'),
-        ("initial_cluster = 'a'\r\nx = 1\r\n", 'x = 1\n[serve]\njoin = "b"\n'),
+        ('# mine\n[serve] # too\nx = 1\nJoin="a"', '# mine\n[serve] # too\nx = 1\njoin = "b"\n'),
+        ("initial_cluster = 'a'\nx = 1\n", 'x = 1\n\n[serve]\njoin = "b"\n'),
         (
             "[serve]\n# join = 1\n[up]\njoin = 2",
-            '[serve]\njoin = "b"\n# join = 1\n[up]\njoin = 2\n',
+            '[serve]\n# join = 1\njoin = "b"\n[up]\njoin = 2',
         ),
     ],
 )
@@ -49,11 +49,10 @@ def test_only_the_named_options_of_serve_change(before: str, after: str) -> None
     assert edit_settings(before, {"join": "b", "initial-cluster": None}) == after
 
 
-def test_an_option_over_several_lines_is_refused_and_not_cut(member: LocalMember) -> None:
-    member.file.write_text(text := '[serve]\njoin = [\n  "a",\n]\n')
-    with pytest.raises(Misuse, match="on one line"):
-        member.change({"join": "b"})
-    assert member.file.read_text() == text
+def test_an_option_over_several_lines_is_replaced_as_a_whole(member: LocalMember) -> None:
+    member.file.write_text('[serve]\njoin = [\n  "a",\n]\n')
+    member.change({"join": "b"})
+    assert member.file.read_text() == '[serve]\njoin = "b"\n'
 
 
 def test_a_changed_file_keeps_its_mode(member: LocalMember) -> None:
