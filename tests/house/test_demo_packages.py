@@ -39,8 +39,7 @@ def test_demo_programs_import_with_only_the_listed_packages() -> None:
 
 def test_a_package_is_installed_on_the_same_systems_as_by_the_distribution() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    required = [*project["dependencies"], *project["optional-dependencies"]["demo"]]
-    markers = {name_of(line): line.partition(";")[2] for line in required}
+    markers = {name_of(line): line.partition(";")[2] for line in project["dependencies"]}
     for line in LINES:
         assert line.partition(";")[2] == markers.get(name_of(line), ""), line
 

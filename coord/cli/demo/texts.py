@@ -1,4 +1,4 @@
-"""The beginnings of some poems in the public domain, as files in common encodings."""
+"""The beginnings of some poems in the public domain, as files in UTF-8, UTF-16 and UTF-32."""
 
 from attrs import frozen
 
@@ -34,7 +34,7 @@ TEXTS = (
     Text(
         "goethe.txt",
         "Johann Wolfgang von Goethe, Ein Gleiches",
-        "cp1252",
+        "utf-8",
         "Über allen Gipfeln\r\nIst Ruh,\r\nIn allen Wipfeln\r\nSpürest du\r\nKaum einen Hauch;\r\n"
         "Die Vögelein schweigen im Walde.\r\nWarte nur, balde\r\nRuhest du auch.\r\n",
     ),
@@ -54,33 +54,33 @@ TEXTS = (
     Text(
         "kim-sowol.txt",
         "Kim Sowol, Azaleas",
-        "euc-kr",
+        "utf-8",
         "나 보기가 역겨워\n가실 때에는\n말없이 고이 보내 드리우리다.\n\n"
         "영변에 약산\n진달래꽃\n아름 따다 가실 길에 뿌리우리다.\n",
     ),
     Text(
         "lermontov.txt",
         "Mikhail Lermontov, The Sail",
-        "cp1251",
+        "utf-8",
         "Белеет парус одинокой\r\nВ тумане моря голубом!..\r\n"
         "Что ищет он в стране далекой?\r\nЧто кинул он в краю родном?..\r\n",
     ),
     Text(
         "li-bai.txt",
         "Li Bai, Quiet Night Thought",
-        "gb18030",
+        "utf-8",
         "床前明月光，\n疑是地上霜。\n举头望明月，\n低头思故乡。\n",
     ),
     Text(
         "matsuo-basho.txt",
         "Matsuo Bashō",
-        "shift_jis",
+        "utf-8",
         "古池や蛙飛びこむ水の音\r\n閑さや岩にしみ入る蝉の声\r\n夏草や兵どもが夢の跡\r\n",
     ),
     Text(
         "mickiewicz.txt",
         "Adam Mickiewicz, Pan Tadeusz",
-        "iso8859-2",
+        "utf-8",
         "Litwo! Ojczyzno moja! ty jesteś jak zdrowie;\nIle cię trzeba cenić, ten tylko się dowie,\n"
         "Kto cię stracił. Dziś piękność twą w całej ozdobie\n"
         "Widzę i opisuję, bo tęsknię po tobie.\n",
@@ -88,13 +88,13 @@ TEXTS = (
     Text(
         "mutanabbi.txt",
         "Al-Mutanabbi",
-        "cp1256",
+        "utf-8",
         "الخيل والليل والبيداء تعرفني\r\nوالسيف والرمح والقرطاس والقلم\r\n",
     ),
     Text(
         "pushkin.txt",
         "Alexander Pushkin, To ***",
-        "koi8-r",
+        "utf-8",
         "Я помню чудное мгновенье:\nПередо мной явилась ты,\n"
         "Как мимолетное виденье,\nКак гений чистой красоты.\n",
     ),
@@ -108,7 +108,7 @@ TEXTS = (
     Text(
         "wang-zhihuan.txt",
         "Wang Zhihuan, On the Stork Tower",
-        "big5",
+        "utf-8",
         "白日依山盡，\n黃河入海流。\n欲窮千里目，\n更上一層樓。\n",
     ),
 )

@@ -1,4 +1,4 @@
-"""`coord demo texts`: writes a small corpus in many scripts and encodings."""
+"""`coord demo texts`: writes a small corpus in many scripts."""
 
 from pathlib import Path
 
@@ -12,7 +12,7 @@ from coord.cli.demo.texts import PICTURE, TEXTS
 def texts(folder: Path) -> None:
     """Write sample files for the demo to DIR.
 
-    The files are a picture and some poems, each in a different language and encoding.
+    The files are a picture and poems in many languages.
 
     \b
     Example:

@@ -11,6 +11,8 @@ FILE = "name;job;date;time;args.text\na;push;01.03.2098;9:00;Größe\nb;push;01.
 
 def test_a_file_is_previewed_imported_listed_edited_and_exported(browser):
     body = {"file": base64.b64encode(FILE.encode("cp1252")).decode(), "zone": "Europe/Berlin"}
+    assert "choose its encoding" in browser.post(f"{CHANGES}/import", 422, **body)["error"]
+    body["encoding"] = "windows-1252"
     preview = browser.post(f"{CHANGES}/import/preview", **body)
     assert [(it["row"], it["is_new"]) for it in preview["changes"]] == [(2, True), (3, True)]
     done = browser.post(f"{CHANGES}/import", **body, fingerprint=preview["fingerprint"])

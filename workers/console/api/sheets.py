@@ -11,7 +11,7 @@ from coord.errors import Refused
 from coord.process.user import on_behalf_of
 from coord.workers.console.api.schedules import Name
 from coord.workers.console.console import Console, console_of, schedules_with_app
-from coord.workers.console.operation import Body, JsonObject, operation
+from coord.workers.console.operation import Body, operation
 from coord.workers.console.responses import read_request_catalog
 from coord.workers.schedules.bulk_actions.action_work import Progress
 from coord.workers.schedules.edits.edits import EditContext
@@ -46,9 +46,9 @@ class Checked(Body, frozen=True, kw_only=True):
 class Import(Checked, frozen=True):
     """A CSV or .xlsx `file` in base64. `zone` is the default time zone for new schedules.
 
-    `encoding` and `dates` (the order of day and month in 01/02/2027) are needed only if they
-    cannot be detected. `sheet` is needed if several sheets contain schedules. `choices` says, by
-    schedule name, which value to keep for the `conflicts` and `kept_edits` of a preview.
+    `encoding` is needed for a CSV file that is not in UTF, and `dates` if the file does not show
+    the order in 01/02/2027. `sheet` is needed if several sheets contain schedules. `choices` says,
+    by schedule name, which value to keep for the `conflicts` and `kept_edits` of a preview.
     With `overwrite`, the file's values replace edits in all other rows.
 
     `source` names the sheet, and stays the same for all versions of the file. `remove` lists the
@@ -100,7 +100,7 @@ class ChangePreview(msgspec.Struct):
 
     `absent` lists the schedules whose rows have been deleted from the sheet. `starting`, `stopping`
     and `continuing` tell which schedules will start, stop and keep sending. `other_sources` are
-    the sheets of which the file may be a renamed copy.
+    the sheets of which the file may be a renamed copy. `encoding` is that of a CSV file.
     """
 
     changes: tuple[RowChange, ...]
@@ -116,6 +116,7 @@ class ChangePreview(msgspec.Struct):
     stopping: tuple[str, ...]
     continuing: int
     other_sources: tuple[str, ...]
+    encoding: str
 
 
 class AppliedChanges(msgspec.Struct):
@@ -129,27 +130,41 @@ class AppliedChanges(msgspec.Struct):
     removed: int
 
 
-@operation("GET /schedule-template", answer={"file": bytes})
+class CsvFile(msgspec.Struct):
+    """A CSV `file` in base64."""
+
+    file: bytes
+
+
+class ChangeProgress(msgspec.Struct):
+    """How many schedules are done. `stage` is null unless this console is handling the request."""
+
+    stage: Stage | None
+    done: int
+    total: int
+
+
+@operation("GET /schedule-template")
 async def show_sheet_template(
     request: Request, job: str = "", zone: str = "UTC", separator: Separator = ","
-) -> JsonObject:
+) -> CsvFile:
     """Return a CSV file in base64 with the columns for a function, and a paused example row."""
-    return {"file": write_template(job, zone, await read_request_catalog(request), separator)}
+    return CsvFile(write_template(job, zone, await read_request_catalog(request), separator))
 
 
-@operation("GET /schedule-export", answer={"file": bytes})
+@operation("GET /schedule-export")
 async def export_schedules(
     request: Request,
     search: str = "",
     paused: bool | None = None,
     failed: bool = False,
     separator: Separator = ",",
-) -> JsonObject:
+) -> CsvFile:
     """Return the schedules that match as a CSV file in base64, without secrets."""
     store = schedules_with_app(request)
-    return {
-        "file": await store.export_csv(search, paused=paused, failed=failed, separator=separator)
-    }
+    return CsvFile(
+        await store.export_csv(search, paused=paused, failed=failed, separator=separator)
+    )
 
 
 @operation("POST /schedule-changes/import/recognize")
@@ -187,16 +202,10 @@ async def edit_many_schedules(request: Request, body: EditOfMany) -> AppliedChan
     return await _plan_and_apply(request, body)
 
 
-@operation(
-    "GET /schedule-changes/progress", answer={"stage": Stage | None, "done": int, "total": int}
-)
-async def show_progress_of_changes(request: Request, progress: str) -> JsonObject:
-    """Return the progress of an import or bulk edit.
-
-    There is a `stage` only if this console is handling the request with that `progress` value.
-    """
-    stage, done, total = console_of(request).progress.get(progress, (None, 0, 0))
-    return {"stage": stage, "done": done, "total": total}
+@operation("GET /schedule-changes/progress")
+async def show_progress_of_changes(request: Request, progress: str) -> ChangeProgress:
+    """Return the progress of the import or bulk edit with that `progress` value."""
+    return ChangeProgress(*console_of(request).progress.get(progress, (None, 0, 0)))
 
 
 async def _plan_changes(request: Request, body: Import | EditOfMany) -> ChangePlan:
@@ -248,6 +257,7 @@ def _to_preview(plan: ChangePlan) -> ChangePreview:
         stopping=plan.stopping,
         continuing=plan.continuing,
         other_sources=plan.other_sources,
+        encoding=plan.encoding,
     )
 
 

@@ -28,7 +28,7 @@ const ROWS_SHOWN = 50; // more on request
 const PROGRESS_MS = 250;
 const LONG_MS = 600_000; // for thousands of rows on a busy machine
 const ENCODINGS = {
-  "": "Detect automatically",
+  "": "Unicode (UTF-8, UTF-16)",
   "windows-1252": "Western (Windows)",
   macintosh: "Western (Mac)",
   gb18030: "Chinese, simplified",
@@ -82,6 +82,8 @@ export function importForm({ draw, go }) {
     const { elements } = event.currentTarget;
     const [file] = elements.file.files;
     if (!file) return;
+    // An encoding that was chosen for one file would garble the next.
+    if (event.target.name === "file" && elements.encoding) elements.encoding.value = "";
     const { encoding = "", dates = "", sheet = "" } = formValues(event.currentTarget);
     const recognize = async (work) => {
       work.file = null;
@@ -288,7 +290,7 @@ function resultOf({ action, created, changed, removed, warnings }, go) {
 const countRemoved = (work) => work.preview.absent.filter((row) => row.is_removed).length;
 
 function previewOf(work, draw) {
-  const { changes, bad_rows: bad, unchanged, warnings, conflicts, to_record: toRecord, absent } = work.preview;
+  const { changes, bad_rows: bad, unchanged, warnings, conflicts, to_record: toRecord, absent, encoding } = work.preview;
   const removed = countRemoved(work);
   const hasChanges = changes.length + removed > 0;
   const revise = (revised) => preview("import", async () => ({ ...work.body, ...revised }), draw);
@@ -314,6 +316,7 @@ function previewOf(work, draw) {
     bad.length
       ? h("h2", { class: "bad" }, `${plural(bad.length, "invalid row")}; nothing is changed until all are fixed`)
       : h("h2", null, hasChanges ? `${counts}, ${formatNumber(unchanged)} unchanged` : "Nothing would change"),
+    encoding && h("p", { class: "quiet" }, `Read as ${encoding}. If letters look wrong, choose another encoding.`),
     warningsOf(warnings.slice(conflicts.length)),
     !bad.length && conflictChoices(work, draw),
     !bad.length &&

@@ -1,6 +1,5 @@
 """Schedules as the rows of a spreadsheet: exports, imports and bulk edits.
 
-encodings   detects the encoding of a file (no I/O)
 csv_file    finds the table in a CSV file, and writes one in which no text is a formula (no I/O)
 cells       dates, times, days, numbers and truth values as spreadsheets write them (no I/O)
 workbook    finds the table in an .xlsx file (no I/O)

@@ -34,7 +34,6 @@ from coord.workers.schedules.sheets.csv_file import (
     read_table,
     text_cell,
 )
-from coord.workers.schedules.sheets.encodings import decode_file
 from coord.workers.schedules.sheets.excluded_days import EXCLUDE, exclude_cell, shared_days
 from coord.workers.schedules.sheets.exported_rows import Origin
 from coord.workers.schedules.sheets.form_columns import resolve_form_columns
@@ -193,6 +192,7 @@ class ChangePlan:
         other_sources: the sheets from which this one takes rows. If the file is a renamed copy of
             one of them, plan again with that `source`.
         is_export: whether the file has exported rows. A search may then have omitted `absent`.
+        encoding: the encoding in which a CSV file was read; otherwise "".
     """
 
     what: Literal["import", "edit"]
@@ -211,6 +211,7 @@ class ChangePlan:
     continuing: int = 0
     other_sources: tuple[str, ...] = ()
     is_export: bool = False
+    encoding: str = ""
 
     @property
     def removed(self) -> tuple[str, ...]:
@@ -327,6 +328,7 @@ class SheetPlanner:
             other_sources=tuple(other_sources),
             is_export=any(row.get(REVISION) for row in rows.values()),
             continuing=plan.continuing + staying_count,
+            encoding=table.encoding,
         )
 
     async def _absent_rows(
@@ -540,9 +542,8 @@ async def _read_file(data: bytes, options: ImportOptions) -> tuple[Table, _Reque
     if is_workbook(data):
         table, warnings = await read_workbook(data, options.sheet)
         return table, _Request("import", warnings=warnings)
-    text, recognized = decode_file(data, options.encoding)
-    warnings = [f"the file is not UTF-8, and was read as {recognized}"] if recognized else []
-    return read_table(text), _Request("import", warnings=warnings, is_lossy=bool(recognized))
+    table = read_table(data, options.encoding)
+    return table, _Request("import", is_lossy=not table.encoding.startswith("utf"))
 
 
 def _function_names(table: Table, stored: Mapping[str, Schedule]) -> set[str]:

@@ -1,4 +1,4 @@
-"""Finds the table in the text of a CSV file, and writes one. Pure functions.
+"""Finds the table in a CSV file, and writes one. Pure functions.
 
 A spreadsheet runs a cell that begins like a formula, and rewrites one that looks like a number or
 a date. Such a text is written with an apostrophe before it, which reading takes away again.
@@ -10,17 +10,20 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice
+from json import detect_encoding
 from typing import Literal, TypeAlias
 
 from attrs import frozen
 
 from coord.errors import Misuse
+from coord.process.text_files import decode_text
 from coord.workers.functions.catalog import guess
 
 Separator: TypeAlias = Literal[",", ";"]
 ROWS_MAX = 50_000  # as many as one action takes
 COLUMNS_MAX = 256
 TITLE_ROWS_MAX = 50
+_OLD_WORKBOOK = b"\xd0\xcf\x11\xe0"
 _FORMULA = r"[=+\-@\uff1d\uff0b\uff0d\uff20]"  # with the full-width forms
 _NO_TEXT = re.compile(
     rf"\s*{_FORMULA}|#[A-Z/0]+[!?]?\Z|[\d\s.,:/%$€£¥Ee+-]*\Z|(?i:true|false|wahr|falsch)\Z"
@@ -32,19 +35,31 @@ _MARK_AFTER_SEPARATOR = re.compile(rf"(?<=[,;\t\r\n])'(?=['\"]*{_FORMULA})")
 
 @frozen
 class Table:
-    """The headings of a file, its rows by their numbers in a spreadsheet, and its separator."""
+    """The cells of a file.
+
+    Attributes:
+        headings: the cells in its row of headings.
+        rows: the rows below it, by their numbers in a spreadsheet.
+        separator, encoding: those of a CSV file; "" for a workbook.
+    """
 
     headings: Sequence[str]
     rows: Mapping[int, Sequence[str]]
-    separator: str
+    separator: str = ""
+    encoding: str = ""
 
 
-def read_table(text: str) -> Table:
+def read_table(data: bytes, encoding: str = "") -> Table:
     """Return the table that begins at the first row with the heading "name", without empty rows.
 
+    Without `encoding`, the file must be in UTF-8, UTF-16 or UTF-32.
+
     Raises:
-        Misuse: there is no such row, a quotation mark is not closed, or the table is too large.
+        Misuse: it has another encoding, there is no such row, a quotation mark is not closed, or
+            the table is too large.
     """
+    encoding = encoding or detect_encoding(data)
+    text = _decode(data, encoding)
     headers = [header for separator in ",;\t|" if (header := _find_header(text, separator))]
     if not headers:
         raise Misuse("no row has the heading 'name'; an export shows the columns")
@@ -65,7 +80,7 @@ def read_table(text: str) -> Table:
             limit = csv.field_size_limit()
             problem = f"a cell has over {limit:,} characters, or lacks its closing quotation mark"
         raise Misuse(f"row {number + 1}: {problem}") from None
-    return Table(headings[:COLUMNS_MAX], rows, separator)
+    return Table(headings[:COLUMNS_MAX], rows, separator, encoding.lower().removesuffix("-sig"))
 
 
 def write_table(
@@ -102,6 +117,22 @@ def is_marked(cell: str) -> bool:
 def cell_text(cell: str) -> str:
     """Return the text of a cell, without the apostrophes that escape it."""
     return _MARK_AFTER_SEPARATOR.sub("", cell[1:] if is_marked(cell) else cell)
+
+
+def _decode(data: bytes, encoding: str) -> str:
+    """Return the text of a CSV file, or raise Misuse with advice for its author."""
+    if data.startswith(_OLD_WORKBOOK):
+        raise Misuse("the file is an .xls or encrypted workbook; save it as plain .xlsx")
+    examples = "such as windows-1252 (Western) or gb18030 (Chinese)"
+    try:
+        return decode_text(data, "the file", encoding=encoding)
+    except Misuse as error:
+        raise Misuse(
+            f"{error} or .xlsx, or choose its encoding, {examples}. Only UTF-8, UTF-16 and UTF-32 "
+            "are recognized, because a wrong guess would garble your texts"
+        ) from None
+    except (LookupError, ValueError):
+        raise Misuse(f"the encoding {encoding!r:.50} is unknown; choose one {examples}") from None
 
 
 def _needs_mark(text: str) -> bool:

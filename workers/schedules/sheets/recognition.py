@@ -16,7 +16,6 @@ from coord.workers.schedules.edits.edits import EditContext
 from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.sheets.cells import may_need_date_order
 from coord.workers.schedules.sheets.csv_file import Table, cell_text, read_table
-from coord.workers.schedules.sheets.encodings import decode_file
 from coord.workers.schedules.sheets.export import EXAMPLE_NAME
 from coord.workers.schedules.sheets.headings import setting_of
 from coord.workers.schedules.sheets.ownership import NO_SHEET, read_owners
@@ -103,14 +102,13 @@ async def _try_reading(
     try:
         if option == "sheet":
             table, other_worksheets = await read_workbook(data, sheet)
-            is_guessed = bool(other_worksheets)
+            is_offered = bool(other_worksheets)
         else:
-            text, legacy_encoding = decode_file(data, encoding)
-            table = read_table(text)
-            is_guessed = bool(legacy_encoding)
+            table = read_table(data, encoding)
+            is_offered = True
     except Misuse:
         return None, (option,)
-    options: list[ReadOption] = [option] if is_guessed else []
+    options: list[ReadOption] = [option] if is_offered else []
     if any(may_need_date_order(cell) for row in table.rows.values() for cell in row):
         options.append("dates")
     return table, tuple(options)

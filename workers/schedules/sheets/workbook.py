@@ -191,7 +191,7 @@ async def _read_sheet(sheet: Any, formulas: Any, is_calculated: bool) -> Table:
     _check_not_merged(
         sheet, {*range(len(headings))} - note_columns, heading_number + 1, max(rows, default=0)
     )
-    return Table(headings, rows, separator="")
+    return Table(headings, rows)
 
 
 def _check_width(row_number: int, cells: tuple[Any, ...], cell_count: int) -> None:

@@ -217,7 +217,7 @@ class BulkActions(ScheduleReads):
         Args:
             data: the file, with up to 50,000 rows.
             zone: for new schedules whose rows name none.
-            encoding: needed unless it is UTF-8, UTF-16, or clearly Windows-1252 or GB 18030.
+            encoding: of a CSV file that is not in UTF-8, UTF-16 or UTF-32, such as "windows-1252".
             dates: "dmy" or "mdy"; needed if dates such as 01/02/2027 do not show their order.
             sheet: the tab of an .xlsx workbook; needed if several have the heading "name".
             choices: "file" or "current" by name, for rows in `conflicts` and `kept_edits`.

@@ -2,13 +2,35 @@
 
 import os
 import sysconfig
+from enum import StrEnum
 from pathlib import Path
 
-from coord.cli.demo.index.decoding import LOOK_BYTES, NotText, Reason, decode
+from click import unstyle
+
 from coord.cli.demo.index.keys import Batch, Root
+from coord.errors import Misuse
+from coord.process.text_files import decode_text
 
 LEFT_OUT = frozenset({"site-packages", "dist-packages", "__pycache__"})
 FILE_BYTES_MAX = 64 * 1024 * 1024  # a worker needs several times the size of a file in memory
+
+
+class Reason(StrEnum):
+    """Why a file is not in the index."""
+
+    BINARY = "binary"
+    UNREADABLE = "unreadable"
+    TOO_LARGE = "too large"
+    UNKNOWN_ENCODING = "unknown encoding"
+
+
+class NotText(Exception):
+    """A file that is not indexed; `detail` may say more than the reason."""
+
+    def __init__(self, reason: Reason, detail: str = "") -> None:
+        super().__init__(reason, detail)
+        self.reason = reason
+        self.detail = detail
 
 
 def default_root() -> Root:
@@ -40,24 +62,25 @@ def files_of(root: Root) -> list[str]:
 
 
 def read_text(path: Path) -> str:
-    """Return the text of a file in any encoding.
+    """Return the text of a file in UTF-8, UTF-16 or UTF-32, without terminal colours.
 
     Raises:
         NotText: it is not text, is too large, or cannot be read.
     """
     try:
-        with path.open("rb") as file:
-            data = file.read(LOOK_BYTES)
-            if b"\0" in data:
-                decode(data)  # reads no more if it is an image or a video
-            data += file.read(FILE_BYTES_MAX + 1 - len(data))
+        if path.stat().st_size > FILE_BYTES_MAX:
+            raise NotText(Reason.TOO_LARGE, f"more than {FILE_BYTES_MAX} bytes")
+        data = path.read_bytes()
+        text = decode_text(data, "the file")
+    except Misuse:
+        raise NotText(Reason.BINARY if b"\0" in data else Reason.UNKNOWN_ENCODING) from None
     except IsADirectoryError:
         raise NotText(Reason.UNREADABLE, "a folder that cannot be listed") from None
     except OSError as error:
         raise NotText(Reason.UNREADABLE, error.strerror or str(error)) from None
-    if len(data) > FILE_BYTES_MAX:
-        raise NotText(Reason.TOO_LARGE, f"more than {FILE_BYTES_MAX} bytes")
-    return decode(data)
+    if "\0" in text:
+        raise NotText(Reason.BINARY)
+    return unstyle(text)
 
 
 def has_text(root: Root) -> bool:

@@ -11,8 +11,7 @@ from pathlib import Path
 
 from attrs import Factory, define
 
-from coord.cli.demo.index.corpus import read_text
-from coord.cli.demo.index.decoding import NotText
+from coord.cli.demo.index.corpus import NotText, read_text
 from coord.cli.demo.index.full_text import IndexSize
 from coord.cli.demo.index.keys import Root
 from coord.cli.demo.index.words import words_of

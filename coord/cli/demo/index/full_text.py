@@ -13,7 +13,7 @@ from pathlib import Path
 
 from attrs import frozen
 
-from coord.cli.demo.index.decoding import Reason
+from coord.cli.demo.index.corpus import Reason
 from coord.cli.demo.index.partials import LeftOut, ParsedFile, read_partial
 
 # `words_of` has already handled the different scripts; this tokenizer only splits at spaces.

@@ -9,8 +9,7 @@ from pathlib import Path
 
 import msgspec
 
-from coord.cli.demo.index.corpus import read_text
-from coord.cli.demo.index.decoding import NotText, Reason
+from coord.cli.demo.index.corpus import NotText, Reason, read_text
 from coord.cli.demo.index.keys import Root
 from coord.cli.demo.index.words import words_of
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from coord.cli.demo.index.decoding import Reason
+from coord.cli.demo.index.corpus import Reason
 from coord.cli.demo.index.partials import LeftOut
 from coord.cli.demo.index.search import Hit
 

@@ -22,7 +22,7 @@ REPORTED_MIN = 200  # fewer schedules take no noticeable time
 _ABSENT_ROWS_SHOWN = 20
 _JSON_FIELDS = (
     "changes", "bad_rows", "unchanged", "warnings", "conflicts", "kept_edits", "absent",
-    "starting", "stopping", "continuing",
+    "starting", "stopping", "continuing", "encoding",
 )  # fmt: skip
 
 
@@ -82,7 +82,9 @@ async def export(
 @click.option(
     "--zone", default="UTC", show_default=True, help="Time zone for new rows without one."
 )
-@click.option("--encoding", default="", help="Encoding of FILE, if it is not recognized.")
+@click.option(
+    "--encoding", default="", help="Encoding of a CSV file that is not UTF, such as windows-1252."
+)
 @click.option(
     "--dates",
     type=click.Choice(["dmy", "mdy"]),
@@ -254,6 +256,8 @@ def _still_sending(plan: ChangePlan) -> list[str]:
 
 def _print_summary(plan: ChangePlan, *, is_complete: bool) -> None:
     """Print what starts and stops sending. Suggest removals only if the file is a whole sheet."""
+    if plan.encoding:
+        click.echo(f"read as {plan.encoding}; to choose another, add --encoding", err=True)
     click.echo(
         f"{len(plan.starting)} will start sending, {len(plan.stopping)} will stop, "
         f"{plan.continuing} will keep sending",

@@ -14,12 +14,12 @@ def store():
         yield kit.schedules
 
 
-def recognize(text, encoding="utf-8"):
+def recognize(text):
     async def work():
         jobs = await app.store()
         store = ScheduleStore(jobs.client, jobs.places, jobs.job_space.timer)
         stored = [status.schedule for status in await store.list()]
-        return await recognize_file(store._context, stored, text.encode(encoding), "main")
+        return await recognize_file(store._context, stored, text.encode(), "main")
 
     return app.wait(work())
 
@@ -85,6 +85,6 @@ def test_an_export_releases_a_draft_and_its_pause_survives_the_sheet(store):
 
 
 def test_only_the_options_that_matter_are_offered(store):
-    assert recognize(sheet("a")).options == ()
-    assert recognize("name,date\na,2031-04-05\nb,5.4.2031").options == ()
-    assert recognize("name,date,text\na,4/5/2031,Größe", "cp1252").options == ("encoding", "dates")
+    assert recognize(sheet("a")).options == ("encoding",)
+    assert recognize("name,date\na,2031-04-05\nb,5.4.2031").options == ("encoding",)
+    assert recognize("name,date,text\na,4/5/2031,Größe").options == ("encoding", "dates")

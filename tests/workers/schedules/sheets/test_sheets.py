@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from coord.errors import Misuse
 from coord.workers import App, Calendar, Cron, Encryption, Every, Kit, Once, Pipeline, Stage, listed
 from coord.workers.errors import ScheduleChanged
-from coord.workers.schedules.sheets import cells, encodings
+from coord.workers.schedules.sheets import cells
 from coord.workers.schedules.sheets.csv_file import cell_text, text_cell, write_table
 from coord.workers.timetable.times import parse_time
 
@@ -47,7 +47,8 @@ def kit():
 
 
 def imported(kit, text, encoding="utf-8", **options):
-    plan = kit.schedules.plan_import(text.encode(encoding), **options)
+    named = "" if encoding.startswith("utf") else encoding
+    plan = kit.schedules.plan_import(text.encode(encoding), encoding=named, **options)
     return kit.schedules.apply_plan(plan)
 
 
@@ -125,9 +126,9 @@ def test_a_file_means_the_same_however_a_spreadsheet_has_saved_it(kit, encoding,
             b"name,title\na," + b"x" * 140_000, "row 2: a cell has over 131,072", id="cell"
         ),
         pytest.param(b"name" + b",x" * 100_000, "row 1 has over 256 columns", id="columns"),
-        ("name,title\na,Привет мир\n".encode("cp1251"), "name its encoding"),
-        ("name,title\na,Grüße für dich\n".encode("mac_roman"), "name its encoding"),
-        ("name,title\na,歡迎光臨本店優惠活動\n".encode("big5"), "name its encoding"),
+        ("name,title\na,Привет мир\n".encode("cp1251"), "choose its encoding"),
+        ("name,title\na,Grüße für dich\n".encode("mac_roman"), "choose its encoding"),
+        ("name,title\na,歡迎光臨本店優惠活動\n".encode("big5"), "choose its encoding"),
         ("name,title\na,schön\n".encode() + "b,schön\n".encode("cp1252"), "line 3"),
     ],
 )
@@ -136,18 +137,23 @@ def test_a_file_that_cannot_be_read_names_the_cause(kit, data, cause):
         kit.schedules.plan_import(data)
 
 
-@pytest.mark.parametrize("word", ["Größe", "Grüße", "süß", "it\u2019s", "20 °C", "«Été»", "1,50 €"])
-def test_short_western_texts_are_not_taken_for_chinese(word):
-    assert encodings.decode_file(f"a,{word}\n".encode("cp1252"))[0] == f"a,{word}\n"
+@pytest.mark.parametrize(
+    ("text", "encoding"),
+    [(text, "windows-1252") for text in ("Größe", "£5 off", "it\u2019s", "1,50 €")]
+    + [(text, "gb18030") for text in ("茶", "早餐", "满100减20", "VIP专享")],
+)
+def test_a_legacy_encoding_is_read_only_if_it_is_named(kit, text, encoding):
+    data = f'{HEAD}a,push,daily,9:00,"{text}"\n'.encode(encoding)
+    with pytest.raises(Misuse, match=r"line 2: not in UTF-8.*choose its encoding"):
+        kit.schedules.plan_import(data)
+    plan = kit.schedules.plan_import(data, encoding=encoding)
+    assert (plan.changes[0].text, plan.encoding) == (text, encoding)
 
 
-@pytest.mark.parametrize("word", ["早餐", "你好世界", "满100减20", "VIP专享", "今晚8点"])
-def test_short_chinese_texts_are_never_taken_for_western(word):
-    try:
-        text = encodings.decode_file(f"a,{word}\n".encode("gbk"))[0]
-    except Misuse:
-        text = encodings.decode_file(f"a,{word}\n".encode("gbk"), "gbk")[0]
-    assert text == f"a,{word}\n"
+@pytest.mark.parametrize("encoding", ["western", "hex", "\0"])
+def test_an_unknown_encoding_is_rejected(kit, encoding):
+    with pytest.raises(Misuse, match="unknown; choose one such as windows-1252"):
+        kit.schedules.plan_import(HEAD.encode(), encoding=encoding)
 
 
 def test_each_bad_row_is_named_and_nothing_is_changed(kit):

@@ -62,7 +62,7 @@ def test_the_index_is_complete_though_the_leader_and_a_worker_were_killed(
 
 
 @pytest.mark.campaign
-def test_poems_in_many_encodings_are_indexed_and_found(tmp_path: Path) -> None:
+def test_poems_in_many_scripts_are_indexed_and_found(tmp_path: Path) -> None:
     poems, kept = str(tmp_path / "poems"), str(tmp_path / "kept")
     subprocess.run(command(poems, name="texts"), check=True, timeout=30, capture_output=True)
     options = ("--corpus", poems, "--keep", kept, "--ask", "明月", "--deadline", "90")

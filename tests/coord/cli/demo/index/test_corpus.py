@@ -7,18 +7,18 @@ import pytest
 
 from coord.cli.demo.index.corpus import (
     FILE_BYTES_MAX,
+    NotText,
+    Reason,
     files_of,
     has_text,
     in_batches,
     read_text,
 )
 from coord.cli.demo.index.count import count_directly
-from coord.cli.demo.index.decoding import LOOK_BYTES, NotText, Reason
 from coord.cli.demo.index.full_text import IndexSize
 from coord.cli.demo.index.keys import Root
 from coord.cli.demo.index.partials import ParsedFile, parse_file
 from coord.cli.demo.texts import PICTURE, TEXTS
-from tests.coord.cli.demo.index.code_pages import needs_detector
 
 
 @pytest.fixture
@@ -56,26 +56,25 @@ def test_only_pictures_are_no_text_to_index(corpus: Path) -> None:
     assert not has_text(Root(str(corpus), "picture.*"))
 
 
-def test_a_file_larger_than_allowed_is_no_text(tmp_path: Path) -> None:
-    path = tmp_path / "large"
-    for begin, reason in ((b"x" * LOOK_BYTES, Reason.TOO_LARGE), (PICTURE, Reason.BINARY)):
-        with path.open("wb") as file:
-            file.write(begin)
-            file.truncate(FILE_BYTES_MAX + 1)
+def test_a_file_that_is_left_out_has_a_reason(corpus: Path) -> None:
+    with (corpus / "b" / "large.py").open("wb") as file:
+        file.truncate(FILE_BYTES_MAX + 1)
+    for name, reason in {
+        "large.py": Reason.TOO_LARGE,
+        "picture.py": Reason.BINARY,
+        "latin.py": Reason.UNKNOWN_ENCODING,
+    }.items():
         with pytest.raises(NotText) as refused:
-            read_text(path)
+            read_text(corpus / "b" / name)
         assert refused.value.reason is reason
 
 
-def test_a_character_may_stand_across_the_place_where_a_file_is_judged(tmp_path: Path) -> None:
-    text = "\n" + "𝄞" * LOOK_BYTES
-    for encoding in ("utf-8", "utf-16-le", "utf-16-be", "utf-16"):
-        (tmp_path / "a").write_bytes(text.encode(encoding))
-        assert read_text(tmp_path / "a") == text
+def test_colours_of_a_terminal_are_no_part_of_a_word(tmp_path: Path) -> None:
+    (tmp_path / "log").write_bytes(b"\x1b[32mok\x1b[0m 5 passed")
+    assert read_text(tmp_path / "log") == "ok 5 passed"
 
 
 @pytest.mark.parametrize("pattern", ["*.py", "*", "b/*.py"])
-@needs_detector
 def test_the_direct_count_agrees_with_the_parser(corpus: Path, pattern: str) -> None:
     for text in TEXTS:
         (corpus / f"{text.name}.py").write_bytes(text.content)
@@ -84,7 +83,7 @@ def test_the_direct_count_agrees_with_the_parser(corpus: Path, pattern: str) -> 
     words = [file.words.split() for file in parsed if isinstance(file, ParsedFile)]
     terms = Counter(word for each in words for word in each)
     assert count_directly([root]) == IndexSize(len(words), len(terms), terms.total())
-    assert len(parsed) == len(words) + 1
+    assert len(parsed) == len(words) + 3
 
 
 def test_batches_hold_every_file_once_in_order_and_of_one_root_each(corpus: Path) -> None:

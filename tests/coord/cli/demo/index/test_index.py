@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.cli.demo.index.decoding import Reason
+from coord.cli.demo.index.corpus import Reason
 from coord.cli.demo.index.files import digest_of
 from coord.cli.demo.index.full_text import (
     IndexSize,

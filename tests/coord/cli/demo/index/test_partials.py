@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.cli.demo.index.decoding import Reason
+from coord.cli.demo.index.corpus import Reason
 from coord.cli.demo.index.keys import Root
 from coord.cli.demo.index.partials import (
     LeftOut,

@@ -12,7 +12,6 @@ from coord.cli.demo.index.keys import Root
 from coord.cli.demo.index.partials import Parsed, ParsedFile, parse_file, write_partial
 from coord.cli.demo.index.search import NoIndex, newest_index, search
 from coord.cli.demo.texts import TEXTS
-from tests.coord.cli.demo.index.code_pages import needs_detector
 
 Indexed = Callable[[dict[str, bytes]], Path]
 
@@ -53,7 +52,6 @@ def indexed(tmp_path: Path) -> Indexed:
         ("ｔｙｇｅｒ", "blake.txt", 1, "Tyger Tyger, burning bright,"),
     ],
 )
-@needs_detector
 def test_a_word_is_found_in_any_script_and_encoding(
     indexed: Indexed, query: str, path: str, line: int, text: str
 ) -> None:
