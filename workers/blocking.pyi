@@ -426,7 +426,6 @@ class QuotaStore:
         /,
         places: Places | None = ...,
         timer: Timer | None = ...,
-        on_change: Callable[[], None] | None = ...,
     ) -> None: ...
     @property
     def activity(self) -> ActivityLog: ...
@@ -447,6 +446,8 @@ class ScheduleStore:
         timer: Timer | None = ...,
         app: Application | None = ...,
     ) -> None: ...
+    @property
+    def job_space(self) -> JobSpace: ...
     @property
     def activity(self) -> ActivityLog: ...
     @property

@@ -14,7 +14,6 @@ from coord.celery.beat_applications import Application, BeatKeys
 from coord.celery.beat_entries import EntryStore, beat_entries
 from coord.celery.keys import Keys, quoted
 from coord.celery.scheduler import Scheduler
-from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import WallTimer
 from coord.testing.local import LocalCluster
 from coord.workers import ScheduleStore, UnknownSchedule
@@ -233,7 +232,7 @@ def test_the_doctor_points_to_beat_if_one_of_its_schedules_is_overdue():
         (listed,) = await ScheduleStore(client).list()
         later_unix_ms = listed.next_unix_ms + 3_600_000
         timer = WallTimer()
-        space = JobSpace(client, Places(), timer, ExpiryLeases(client, timer))
+        space = JobSpace(client, Places(), timer)
         backlogs = await read_schedule_backlogs(space, [listed], later_unix_ms)
         (finding,) = stall_findings(backlogs, later_unix_ms)
         assert "`celery beat -S coord` is running" in finding.text

@@ -243,6 +243,11 @@ class _Names(ast.NodeTransformer):
         inside = _Names(self._stub, self._source, self._own, faced=self._taken, taken=self._taken)
         return ast.Subscript(self.visit(node.value), inside.visit(node.slice))
 
+    def visit_BinOp(self, node: ast.BinOp) -> ast.AST:
+        # Only an asyncio store accepts a job space instead of a client.
+        is_job_space = isinstance(node.right, ast.Name) and node.right.id == "JobSpace"
+        return self.visit(node.left) if is_job_space else self.generic_visit(node)
+
     def visit_Name(self, node: ast.Name) -> ast.expr:
         if node.id not in self._source.origins:
             assert hasattr(builtins, node.id), f"{self._source.name}: whose is {node.id}?"

@@ -43,21 +43,23 @@ class Stores(AppBase):
         """The journals of durable functions, with blocking versions of all methods of FlowStore."""
         from coord.workers.flows.store import FlowStore
 
-        return cast("blocking.FlowStore", self._get_blocking_store(FlowStore, self.codecs))
+        return cast("blocking.FlowStore", self._get_blocking_store(FlowStore, codecs=self.codecs))
 
     @property
     def schedules(self) -> "blocking.ScheduleStore":
         """The schedules, with blocking versions of all methods of ScheduleStore."""
         from coord.workers.schedules.store import ScheduleStore
 
-        return cast("blocking.ScheduleStore", self._get_blocking_store(ScheduleStore, self))
+        return cast("blocking.ScheduleStore", self._get_blocking_store(ScheduleStore, app=self))
 
     @property
     def pipelines(self) -> "blocking.PipelineStore":
         """The pipelines, with blocking versions of all methods of PipelineStore."""
         from coord.workers.pipelines.store import PipelineStore
 
-        store = self._get_blocking_store(PipelineStore, self.before_start, self.codecs)
+        store = self._get_blocking_store(
+            PipelineStore, before_start=self.before_start, codecs=self.codecs
+        )
         return cast("blocking.PipelineStore", store)
 
     @property
@@ -79,8 +81,7 @@ class Stores(AppBase):
         """The quotas, with blocking versions of all methods of QuotaStore."""
         from coord.workers.limits.quotas.store import QuotaStore
 
-        guard = self.wait(self.store()).job_space.quotas
-        return cast("blocking.QuotaStore", self._get_blocking_store(QuotaStore, guard.invalidate))
+        return cast("blocking.QuotaStore", self._get_blocking_store(QuotaStore))
 
     @property
     def before_start(self) -> Callable[[Pipeline], Pipeline] | None:
@@ -104,18 +105,17 @@ class Stores(AppBase):
         )
 
     def _get_blocking_store(
-        self, store_type: Callable[..., object], *extra_args: object
+        self, store_type: Callable[..., object], **options: object
     ) -> "BlockingProxy":
         """Return a blocking proxy for a store, which is created once per client and arguments."""
 
         async def get_or_create() -> object:
             jobs = await self.store()
             stores = self._stores.setdefault(jobs, {})
-            if (store_type, extra_args) not in stores:
-                stores[store_type, extra_args] = store_type(
-                    jobs.client, self.places, self.timer, *extra_args
-                )
-            return stores[store_type, extra_args]
+            key = store_type, tuple(options.values())
+            if key not in stores:
+                stores[key] = store_type(jobs.job_space, **options)
+            return stores[key]
 
         return self._wrap_as_blocking(self.wait(get_or_create()))
 

@@ -47,7 +47,7 @@ class Console:
 
     @schedules.default
     def _make_schedule_store(self) -> ScheduleStore:
-        return ScheduleStore(self.jobs.client, self.jobs.places, self.jobs.job_space.timer)
+        return ScheduleStore(self.jobs.job_space)
 
     @classmethod
     def of(cls, store: JobStore) -> Self:
@@ -57,17 +57,17 @@ class Console:
     @property
     def gates(self) -> GateStore:
         """A gate store with this user's permissions."""
-        return GateStore(self.jobs.client, self.jobs.places, self.jobs.job_space.timer)
+        return GateStore(self.jobs.job_space)
 
     @property
     def pipelines(self) -> PipelineStore:
         """A pipeline store with this user's permissions."""
-        return PipelineStore(self.jobs.client, self.jobs.places, self.jobs.job_space.timer)
+        return PipelineStore(self.jobs.job_space)
 
     @property
     def limits(self) -> LimitStore:
         """A limit store with this user's permissions."""
-        return LimitStore(self.jobs.client, self.jobs.places, self.jobs.job_space.timer)
+        return LimitStore(self.jobs.job_space)
 
     @property
     def cluster_user(self) -> str:
@@ -109,7 +109,7 @@ def schedules_with_app(request: Request, client: JobClient | None = None) -> Sch
     """Return a schedule store for the user that knows the console's application and codecs."""
     job_space = console_of(request).jobs.job_space
     app = request.app.state.application
-    return ScheduleStore(client or job_space.client, job_space.places, job_space.timer, app)
+    return ScheduleStore(job_space.through(client or job_space.client), app=app)
 
 
 def token_of(request: Request) -> str:

@@ -13,7 +13,6 @@ from coord.workers.overview.reader import read_overview_with_messages
 from coord.workers.overview.values import Overview, Rates, rates
 from coord.workers.schedules.bulk_actions.abandoned_actions import read_abandoned, settle_new
 from coord.workers.schedules.edits.edits import EditContext
-from coord.workers.schedules.keys import SchedulePlaces
 
 FRESH_MS = 250  # how long an overview is cached
 CACHE_FACTOR = 4  # a slow overview is cached for this multiple of its read time
@@ -69,7 +68,7 @@ class OverviewCache:
     async def _settle_actions(self) -> None:
         """Roll back abandoned imports with the user's permissions, which the steward may lack."""
         job_space = self._store.job_space
-        context = EditContext(job_space.client, SchedulePlaces(job_space.places), job_space.timer)
+        context = EditContext(job_space)
         with if_permitted():
             abandoned_actions = await read_abandoned(job_space.client, context.places)
             await settle_new(context, abandoned_actions, self._tried_actions)

@@ -52,12 +52,12 @@ async def find_unsealed(
         return functions is None or function in functions
 
     # Schedules create pipelines, and both create jobs, so this order overlooks nothing that moves.
-    for view in await ScheduleStore(store.client, store.places).list():
+    for view in await ScheduleStore(store.job_space).list():
         has_plain_params = not all(map(is_encoded, view.schedule.params.values()))
         for _, template in view.schedule.kinds_of_jobs:
             if is_chosen(template.name) and (SEAL not in template.args or has_plain_params):
                 yield Unsealed("schedule", view.schedule.name, template.name)
-    pipelines = PipelineStore(store.client, store.places, store.job_space.timer)
+    pipelines = PipelineStore(store.job_space)
     after = ""
     while page := await pipelines.list(after=after):
         for after, _ in page:

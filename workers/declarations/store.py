@@ -18,7 +18,6 @@ from coord.workers.reconcile.plan import Change
 from coord.workers.reconcile.reconciler import Reconciler, source_name
 from coord.workers.schedules.edits.edits import EditContext
 from coord.workers.schedules.edits.kind import ScheduleKind
-from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.store import ScheduleStore
 
 
@@ -28,14 +27,13 @@ class ManifestStore:
     def __init__(self, jobs: JobStore, catalog: Catalog) -> None:
         client = jobs.client
         places = jobs.places
-        timer = jobs.job_space.timer
-        self._store_args = client, places, timer
+        self._job_space = jobs.job_space
         self.client = client
         self.reconciler = Reconciler(client, places, jobs.activity)
         self.limits = LimitKind(client, places)
         self.quotas = QuotaKind(client, places)
-        self.gates = GateKind(client, places, timer)
-        self.schedules = ScheduleKind(EditContext(client, SchedulePlaces(places), timer), catalog)
+        self.gates = GateKind(client, places, jobs.job_space.timer)
+        self.schedules = ScheduleKind(EditContext(jobs.job_space), catalog)
 
     @property
     def kinds(self) -> tuple[Kind[Any], ...]:
@@ -79,9 +77,9 @@ class ManifestStore:
     async def stored(self, source: str | None = None) -> list[Definition[Any]]:
         """Return the stored definitions with their manual edits, optionally of one source."""
         source = source and source_name(source)
-        limits = await LimitStore(*self._store_args).list()
-        gates = await GateStore(*self._store_args).list()
-        schedules = await ScheduleStore(*self._store_args).list()
+        limits = await LimitStore(self._job_space).list()
+        gates = await GateStore(self._job_space).list()
+        schedules = await ScheduleStore(self._job_space).list()
         quotas, _ = await read_quotas(self.quotas.client, self.quotas.places)
         values: tuple[dict[str, Any], ...] = (
             {limit.name: limit.rule for limit in limits if limit.rule and not limit.pattern},

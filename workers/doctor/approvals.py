@@ -68,7 +68,7 @@ async def read_required_approvals(job_space: JobSpace, runs: RunHealth) -> list[
         if _is_required(closed_gate.gate.condition, closed_gate.signals)
         for signal in closed_gate.signals
     ]
-    pipelines = PipelineStore(job_space.client, job_space.places, job_space.timer)
+    pipelines = PipelineStore(job_space)
     unfinished = [(pipeline, run) for pipeline, run in runs.living if run.state not in RUN_ENDED]
     for pipeline_approvals in await with_each(
         unfinished, lambda id_and_run: read_pipeline_approvals(pipelines, *id_and_run)
@@ -79,7 +79,7 @@ async def read_required_approvals(job_space: JobSpace, runs: RunHealth) -> list[
 
 async def read_awaited_signals(job_space: JobSpace, ids: Sequence[str]) -> dict[str, list[str]]:
     """Return the signals that pipelines need now, by ID. Pipelines that need none are omitted."""
-    pipelines = PipelineStore(job_space.client, job_space.places, job_space.timer)
+    pipelines = PipelineStore(job_space)
 
     async def read_signals(pipeline: str) -> list[str]:
         with suppress(UnknownPipeline), if_permitted():

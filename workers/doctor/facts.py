@@ -289,7 +289,7 @@ async def _read_independent_facts(store: JobStore, now_unix_ms: int) -> Facts:
     places = store.places
     isolation = Isolation(job_space)
     read = isolation.read
-    quotas = QuotaStore(client, places, job_space.timer)
+    quotas = QuotaStore(job_space)
     format_level = FormatLevel(client, places)
     facts = Facts(
         unix_ms=now_unix_ms,

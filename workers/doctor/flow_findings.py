@@ -35,7 +35,7 @@ async def find_flow_findings(
     store: JobStore, queues: Iterable[str] | None = None
 ) -> tuple[Finding, ...]:
     """Return the findings about all durable jobs; `queues` are those with suspended ones."""
-    flows = FlowStore(store.client, store.places, store.job_space.timer)
+    flows = FlowStore(store.job_space)
     findings = list[Finding]()
     groups = await suspended_groups(
         store.job_space, await store.queues() if queues is None else queues

@@ -164,7 +164,7 @@ async def read_stage_backlogs(
     Pipelines that wait for a known time or were replaced are omitted. So are those with unfinished
     jobs, unless a queue of these jobs is among the subjects in `stalled`.
     """
-    pipelines = PipelineStore(job_space.client, job_space.places, job_space.timer)
+    pipelines = PipelineStore(job_space)
     live_runs = {(run.schedule, run.info.due_unix_ms) for _, run in runs.living if run.info}
 
     async def read_backlog(id_and_run: tuple[str, Run]) -> Backlog | None:

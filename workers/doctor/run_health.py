@@ -142,10 +142,10 @@ async def read_run_health(
     A caller that has already listed all schedules can pass them as `schedules`. For `all_runs`, see
     `read_outdated`.
     """
-    jobs = JobStore(job_space.client, job_space.places, job_space.timer)
-    pipelines = PipelineStore(job_space.client, job_space.places, job_space.timer)
+    jobs = JobStore(job_space)
+    pipelines = PipelineStore(job_space)
     if schedules is None:
-        schedules = await ScheduleStore(job_space.client, job_space.places, job_space.timer).list()
+        schedules = await ScheduleStore(job_space).list()
     isolation = Isolation(job_space)
     read = isolation.read
     live_runs = await read("pipelines", _read_live_pipelines(pipelines), ())
@@ -224,7 +224,7 @@ async def _read_gates(
     job_space: JobSpace,
 ) -> tuple[tuple[tuple[Gate, GateState], ...], tuple[GateExplanation, ...]]:
     """Return the gates that are open, and the explanations of the others."""
-    gates = GateStore(job_space.client, job_space.places, job_space.timer)
+    gates = GateStore(job_space)
 
     async def explain(name: str) -> GateExplanation | None:
         with suppress(UnknownGate):  # deleted meanwhile

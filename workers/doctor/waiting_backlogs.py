@@ -480,7 +480,7 @@ class _BacklogReader:
         """Return `head` with the reasons why its job waits, and with advice."""
         job_space = self._job_space
         queue = head.status.id.queue
-        pipelines = PipelineStore(job_space.client, job_space.places, job_space.timer)
+        pipelines = PipelineStore(job_space)
         reasons = [reason async for reason in reasons_of(pipelines, head.status)]
         blockers = [reason for reason in reasons if reason.what in ("order", "limit", "worker")]
         why = "; ".join(reason.words for reason in blockers)
@@ -516,7 +516,7 @@ class _BacklogReader:
         allowed wait is at least a day more than the longest of the gate's last three cycles.
         """
         job_space = self._job_space
-        gates = GateStore(job_space.client, job_space.places, job_space.timer)
+        gates = GateStore(job_space)
         try:
             explanation = self._closed_gates.get(name) or await gates.explain(name)
         except UnknownGate:  # deleted meanwhile

@@ -283,7 +283,7 @@ async def _scan_unfinished_jobs(job_space: JobSpace, find: Find) -> AsyncIterato
         return jobs
 
     ids: list[JobId] = []
-    async for job_id in FlowStore(job_space.client, job_space.places, job_space.timer).ids(2**63):
+    async for job_id in FlowStore(job_space).ids(2**63):
         if ids and (len(ids) == JOBS_AT_ONCE or job_id.queue != ids[0].queue):
             yield await read_durable_jobs(ids)
             ids = []

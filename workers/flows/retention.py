@@ -14,7 +14,6 @@ from coord.protocol.requests import TxnOp
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch
 from coord.recipes.parts.paging import Pages, ask
-from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import first_of
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.durable import FlowKeys, job_under
@@ -36,12 +35,9 @@ class RetentionChore:
 
     name = "retention"
 
-    def __init__(self, timer: Timer) -> None:
-        self._timer = timer
-
     async def run(self, tenure: Tenure) -> None:
         """Forward signals and delete histories until cancelled."""
-        cleaner = _Cleaner(tenure, JobStore(tenure.client, tenure.places, self._timer))
+        cleaner = _Cleaner(tenure, JobStore(tenure.job_space))
         await first_of(
             cleaner.follow_forwards(), cleaner.retry_forwards(), cleaner.follow_histories()
         )

@@ -58,6 +58,7 @@ from coord.workers.jobs.lifecycle.durable import (
     signal_name,
 )
 from coord.workers.jobs.lifecycle.transitions import EMPTY_TXN, PendingTxn
+from coord.workers.jobs.operations.cancellation import take
 from coord.workers.jobs.operations.ids import resolved
 from coord.workers.jobs.operations.old_children import (
     OldChild,
@@ -73,7 +74,7 @@ from coord.workers.jobs.queries.business_keys import build_replay_txn
 from coord.workers.jobs.queries.lookup import find_surely, range_replies
 from coord.workers.jobs.queries.restarts import Restart, build_restart_note_ops, why_replaced
 from coord.workers.jobs.queries.status import JobStatus
-from coord.workers.jobs.role_fallback import if_permitted, send
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 
@@ -185,7 +186,7 @@ class FlowStore:
 
     def __init__(
         self,
-        client: JobClient,
+        client: JobClient | JobSpace,
         places: Places | None = None,
         timer: Timer | None = None,
         codecs: Codecs | None = None,
@@ -193,7 +194,7 @@ class FlowStore:
         self._codecs = codecs
         self._values = Values(codecs, "")
         self._jobs = JobStore(client, places, timer)
-        self._client = client
+        self._client = self._jobs.client
         self._places = self._jobs.places
         self.activity: ActivityLog = self._jobs.activity
 
@@ -652,7 +653,7 @@ class FlowStore:
             ]
         guards = (*txn.compare, *extra_txn.compare)
         txn_ops = (*changes, *txn.ops, *extra_txn.ops)
-        return (await send(job_space.client, job_space.places, guards, txn_ops)).succeeded
+        return await take(job_space, PendingTxn(guards, txn_ops))
 
 
 async def suspended_lines(job_space: JobSpace, jobs: Sequence[JobStatus]) -> dict[JobId, str]:

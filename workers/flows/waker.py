@@ -20,7 +20,6 @@ from coord.protocol.model import KeyValue
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch
 from coord.recipes.parts.paging import Pages, read_keys
-from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import first_of
 from coord.workers.flows.suspensions import build_replay_txns, suspended_jobs
 from coord.workers.jobs.job import JobId, decode_job
@@ -43,12 +42,9 @@ class WakeChore:
 
     name = "wake"
 
-    def __init__(self, timer: Timer) -> None:
-        self._timer = timer
-
     async def run(self, tenure: Tenure) -> None:
         """Wake functions until cancelled."""
-        waker = _Waker(tenure, JobStore(tenure.client, tenure.places, self._timer))
+        waker = _Waker(tenure, JobStore(tenure.job_space))
         await first_of(
             waker.follow_signals(), waker.follow_jobs(), waker.follow_workers(), waker.work()
         )

@@ -27,7 +27,7 @@ async def explain_timeout(
     cause = ""
     try:
         async with asyncio.timeout(EXPLAIN_S):
-            pipelines = PipelineStore(store.client, store.places, store.job_space.timer)
+            pipelines = PipelineStore(store.job_space)
             explanation = "; ".join(
                 reason.words for reason in (await explain_job(pipelines, job_id)).reasons
             )

@@ -19,7 +19,6 @@ from coord.process.lazy_log import LazyLog
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Compare, Put, TxnOp
 from coord.recipes.mirror import Mirror
-from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import KeyStore, next_batch
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import until_set
@@ -36,7 +35,6 @@ from coord.workers.gates.released import (
     pass_released,
 )
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.events import EventType, LifecycleEvent, emit
 from coord.workers.jobs.lifecycle.transitions import unchanged_since
 from coord.workers.jobs.operations.filling import MARK_MS, RENEW_MS, CallKeys, read_filling
@@ -392,9 +390,7 @@ class GateUpdater:
         gate becomes prepared. The gate fails if a released job disappears with an unknown outcome.
         """
         client = self.tenure.client
-        job_space = JobSpace(
-            client, self.tenure.places, self.timer, ExpiryLeases(client, self.timer)
-        )
+        job_space = self.tenure.job_space
         awaited_ids = state.first or reading.arrived
         self.first.update(JobId.parse(job).item.encode() for job in awaited_ids)
         awaited_jobs = [await find(job_space, JobId.parse(job)) for job in awaited_ids]

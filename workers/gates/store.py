@@ -18,8 +18,8 @@ from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Compare
 from coord.recipes.errors import Contended
 from coord.recipes.mirror import read_all
-from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch, only
-from coord.recipes.parts.timer import Timer, WallTimer
+from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
+from coord.recipes.parts.timer import Timer
 from coord.workers.errors import GateFailed, UnknownGate
 from coord.workers.gates.chore import changing, forgetting, noting
 from coord.workers.gates.conditions import (
@@ -39,8 +39,8 @@ from coord.workers.gates.kind import GateKind
 from coord.workers.gates.released import has_held_back_jobs
 from coord.workers.jobs.activity import ActivityLog, is_person, recorded
 from coord.workers.jobs.fields.names import check_name
-from coord.workers.jobs.interfaces import user_of
-from coord.workers.jobs.job_space import TRIES_MAX
+from coord.workers.jobs.interfaces import JobClient, user_of
+from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import unchanged_since
 from coord.workers.jobs.operations.filling import read_filling
@@ -68,14 +68,15 @@ class GateStore:
     """The gates of one space, accessed through one client."""
 
     def __init__(
-        self, client: KeyStore, places: Places | None = None, timer: Timer | None = None
+        self, client: JobClient | JobSpace, places: Places | None = None, timer: Timer | None = None
     ) -> None:
-        self._client = client
-        self._places = GatePlaces(places or Places())
-        self._timer = timer or WallTimer()
-        self.activity: ActivityLog = ActivityLog(client, places or Places(), self._timer)
-        self._kind = partial(GateKind, client, self._places.space, self._timer)
-        self._reconciler = Reconciler(client, self._places.space, self.activity)
+        job_space = JobSpace.of(client, places, timer)
+        self._client = job_space.client
+        self._places = GatePlaces(job_space.places)
+        self._timer = job_space.timer
+        self.activity: ActivityLog = job_space.activity
+        self._kind = partial(GateKind, self._client, self._places.space, self._timer)
+        self._reconciler = Reconciler(self._client, self._places.space, self.activity)
 
     async def set(self, gate: Gate, by: str = "", *, keep: bool | None = None) -> None:
         """Define or redefine a gate. Programs can call this at every start.

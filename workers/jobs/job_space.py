@@ -1,9 +1,10 @@
 """What all parts of the job store share: client, keys, clock and leases."""
 
-from attrs import field, frozen
+from attrs import evolve, field, frozen
 
 from coord.recipes.parts.expiry import ExpiryLeases
-from coord.recipes.parts.timer import Timer
+from coord.recipes.parts.timer import Timer, WallTimer
+from coord.workers.jobs.activity import ActivityLog
 from coord.workers.jobs.admission.direct_admission import KnownLimits
 from coord.workers.jobs.admission.quota_guard import QuotaGuard
 from coord.workers.jobs.fleet.format_level import FormatLevel
@@ -15,15 +16,45 @@ TRIES_MAX = 100  # attempts that fail because of concurrent changes
 
 @frozen
 class JobSpace:
-    """One space of one cluster, accessed through one client."""
+    """One space of one cluster, accessed through one client.
+
+    It has the caches and the shared leases, so create one for each connection and pass it on.
+    Every store accepts it instead of a client, keys and a clock.
+    """
 
     client: JobClient
     places: Places
     timer: Timer
-    leases: ExpiryLeases
+    leases: ExpiryLeases = field()
+    activity: ActivityLog = field(init=False)
     levels: FormatLevel = field(init=False)
     quotas: QuotaGuard = field(init=False)
     limits: KnownLimits = field(init=False)
+
+    @staticmethod
+    def of(
+        source: "JobClient | JobSpace", places: Places | None = None, timer: Timer | None = None
+    ) -> "JobSpace":
+        """Return the job space for the arguments of a store: the given one, or a new one."""
+        if not isinstance(source, JobSpace):
+            return JobSpace(source, places or Places(), timer or WallTimer())
+        assert places in (None, source.places), "a job space has its own keys"
+        assert timer in (None, source.timer), "a job space has its own clock"
+        return source
+
+    def through(self, client: JobClient) -> "JobSpace":
+        """Return this space with the same leases, for a wrapper of its client."""
+        return self if client is self.client else evolve(self, client=client)
+
+    @leases.default
+    def _no_leases(self) -> ExpiryLeases:
+        """Create the shared leases, of which none is granted yet."""
+        return ExpiryLeases(self.client, self.timer)
+
+    @activity.default
+    def _activity_log(self) -> ActivityLog:
+        """Create the log of manual changes."""
+        return ActivityLog(self.client, self.places, self.timer)
 
     @levels.default
     def _no_levels(self) -> FormatLevel:

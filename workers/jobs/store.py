@@ -11,8 +11,7 @@ from contextlib import aclosing
 from functools import cache, partial
 
 from coord.aliases import Duration, refuses_bare_ms, to_ms, to_seconds
-from coord.recipes.parts.expiry import ExpiryLeases
-from coord.recipes.parts.timer import Timer, WallTimer
+from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.errors import UnknownJob
@@ -49,20 +48,17 @@ class JobStore:
 
     def __init__(
         self,
-        client: JobClient,
+        client: JobClient | JobSpace,
         places: Places | None = None,
         timer: Timer | None = None,
         *,
         seal: signals.Seal | None = None,
     ) -> None:
         self._seal = seal
-        timer = timer or WallTimer()
-        self.job_space: JobSpace = JobSpace(
-            client, places or Places(), timer, ExpiryLeases(client, timer)
-        )
+        self.job_space: JobSpace = JobSpace.of(client, places, timer)
         self._waits: Callable[[str], SharedWaits] = cache(partial(SharedWaits, self.job_space))
         self._newest: tuple[JobId | None, int] = None, 0
-        self.activity: ActivityLog = ActivityLog(client, self.job_space.places, timer)
+        self.activity: ActivityLog = self.job_space.activity
 
     @property
     def client(self) -> JobClient:

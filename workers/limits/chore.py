@@ -249,9 +249,7 @@ class _Admission:
         for name in names:
             del blocked_limits[name]
         idle_limits = [name for name in names if not any(usage.admitted([name]))]
-        blocked_limits.update(
-            dict.fromkeys(await remove_orphans(self._tenure, self._timer, idle_limits))
-        )
+        blocked_limits.update(dict.fromkeys(await remove_orphans(self._tenure, idle_limits)))
 
     async def _follow(self) -> None:
         """Apply every change under limit/ to the mirror, and schedule the resulting work."""

@@ -11,7 +11,6 @@ from coord.client import ops
 from coord.errors import Misuse
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import only
-from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.calls.order import job_in_line
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.transitions import PendingTxn
@@ -23,7 +22,7 @@ from coord.workers.steward.chore import Tenure, commit_txns
 LINES_MAX = 200  # per call
 
 
-async def remove_orphans(tenure: Tenure, timer: Timer, limits: Sequence[str]) -> list[str]:
+async def remove_orphans(tenure: Tenure, limits: Sequence[str]) -> list[str]:
     """Delete the first entry of each of these lines if it stands for no job; return those lines.
 
     Raises:
@@ -40,7 +39,7 @@ async def remove_orphans(tenure: Tenure, timer: Timer, limits: Sequence[str]) ->
     for limit, kv in heads.items():
         with suppress(Misuse):  # a malformed entry is deleted too
             jobs[limit] = job_in_line(kv)
-    store = JobStore(tenure.client, tenure.places, timer)
+    store = JobStore(tenure.job_space)
     existing_ids = await _find_waiting_or_dead(tenure, list(jobs.values()))
     orphans = {
         limit: kv

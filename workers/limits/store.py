@@ -11,11 +11,10 @@ from coord.client.reserve import using_reserve
 from coord.errors import MaybeDone, Misuse, Unavailable
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply, TxnOp, TxnReply
-from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.key_counts import count_by_folder
 from coord.recipes.parts.paging import Pages, read_each, read_keys
-from coord.recipes.parts.timer import Timer, WallTimer
+from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.admission.direct_admission import SEE_LEDGER
 from coord.workers.jobs.concurrently import with_each
@@ -357,13 +356,14 @@ class LimitStore:
     """The limits of one space, accessed through one client."""
 
     def __init__(
-        self, client: JobClient, places: Places | None = None, timer: Timer | None = None
+        self, client: JobClient | JobSpace, places: Places | None = None, timer: Timer | None = None
     ) -> None:
-        self._client = client
-        self._places = places or Places()
-        self._timer = timer or WallTimer()
-        self._kind = LimitKind(client, self._places)
-        self.activity: ActivityLog = ActivityLog(client, self._places, self._timer)
+        self._job_space = job_space = JobSpace.of(client, places, timer)
+        self._client = job_space.client
+        self._places = job_space.places
+        self._timer = job_space.timer
+        self._kind = LimitKind(self._client, self._places)
+        self.activity: ActivityLog = job_space.activity
 
     @recorded("limit")
     async def set(self, name: str, rule: Limit) -> None:
@@ -453,8 +453,7 @@ class LimitStore:
         Raises:
             UnknownJob: the ID is malformed, or belongs to an outbox row that has no job.
         """
-        leases = ExpiryLeases(self._client, self._timer)
-        job_id = await resolved(JobSpace(self._client, self._places, self._timer, leases), job_id)
+        job_id = await resolved(self._job_space, job_id)
         key = self._places.queue(job_id.queue).parked + job_id.item.encode()
         kv = only(await self._client.get(key))
         job = decode_job(kv.value) if kv else None

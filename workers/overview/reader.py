@@ -123,7 +123,7 @@ async def _read_progress(store: JobStore) -> dict[str, Progress]:
 
 async def _read_pipelines(store: JobStore) -> tuple[tuple[tuple[str, Run], ...], int]:
     """Return up to `PIPELINES_MAX` live pipelines, and the approximate number of all."""
-    pipelines = PipelineStore(store.client, store.places, store.job_space.timer)
+    pipelines = PipelineStore(store.job_space)
     runs = await pipelines.list(limit=PIPELINES_MAX)
     if len(runs) < PIPELINES_MAX:
         return tuple(runs), len(runs)
@@ -133,7 +133,7 @@ async def _read_pipelines(store: JobStore) -> tuple[tuple[tuple[str, Run], ...],
 
 async def _read_schedules(store: JobStore) -> tuple[tuple[Listed, ...], int]:
     """Return all schedules, and their number."""
-    schedules = ScheduleStore(store.client, store.places, store.job_space.timer)
+    schedules = ScheduleStore(store.job_space)
     listed_schedules = await schedules.list()
     return listed_schedules, len(listed_schedules)
 

@@ -11,10 +11,8 @@ import structlog
 from coord.client.concurrency.tasks import first_of
 from coord.errors import CoordError
 from coord.recipes.mirror import Mirror
-from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import until_set
-from coord.workers.jobs.job_space import JobSpace
 from coord.workers.pipelines.cache import PipelineCache
 from coord.workers.pipelines.cleanup import forget_for_ever
 from coord.workers.pipelines.keys import PipelinePlaces
@@ -38,9 +36,7 @@ class PipelineChore:
 
     async def run(self, tenure: Tenure) -> None:
         """Advance pipelines until cancelled."""
-        job_space = JobSpace(
-            tenure.client, tenure.places, self._timer, ExpiryLeases(tenure.client, self._timer)
-        )
+        job_space = tenure.job_space
         places = PipelinePlaces(tenure.places)
         async with Mirror(tenure.client, places.live) as runs:
             cache = PipelineCache(tenure.client, places, runs)

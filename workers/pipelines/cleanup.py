@@ -22,7 +22,6 @@ from coord.process.lazy_log import LazyLog
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.errors import NotLeader
-from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import read_keys
 from coord.recipes.parts.timer import Timer
@@ -63,7 +62,7 @@ async def _delete_expired_pipelines(
     tenure: Tenure, places: PipelinePlaces, earliest: EarliestDueWatch, timer: Timer
 ) -> None:
     """Process due expiry entries and sleep until the next one, until cancelled."""
-    job_space = JobSpace(tenure.client, tenure.places, timer, ExpiryLeases(tenure.client, timer))
+    job_space = tenure.job_space
     while True:
         earliest.clear()
         head = await tenure.client.get(places.forget, prefix=True, limit=PAGE_ENTRIES)

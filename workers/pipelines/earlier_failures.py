@@ -58,7 +58,8 @@ async def keep_failures(
 
     keys = [places.queue(job.queue).dead + job.item.encode() for job in jobs]
     kvs = await read_keys(job_space.client, keys)
-    await with_each([job for job, kv in zip(jobs, kvs, strict=True) if kv], keep)
+    dead_jobs = [job for job, kv in zip(jobs, kvs, strict=True) if kv]
+    await with_each(dead_jobs, lambda job_id: job_space.leases.retrying(lambda: keep(job_id)))
 
 
 async def read_earlier_failures(job_space: JobSpace, pipeline: str, stage: str) -> dict[str, str]:

@@ -296,33 +296,39 @@ class _CountedFacts(Facts):
 
 
 async def explain(
-    site: JobSpace, pipeline: str, spec: Pipeline, run: Run, *, brief: bool = False
+    job_space: JobSpace, pipeline: str, spec: Pipeline, run: Run, *, brief: bool = False
 ) -> PipelineExplanation:
     """Return an explanation of a pipeline from its jobs and signals; see `PipelineStore`."""
     names = [stage.name for stage in spec.stages]
     all_counts = await asyncio.gather(
-        *(count_stage(site, pipeline, name, brief=brief) for name in names)
+        *(count_stage(job_space, pipeline, name, brief=brief) for name in names)
     )
     counts = dict(zip(names, all_counts, strict=True))
     facts = await _read_facts(
-        job_space=site,
-        places=PipelinePlaces(site.places),
+        job_space=job_space,
+        places=PipelinePlaces(job_space.places),
         pipeline=pipeline,
         spec=spec,
         counts=counts,
         run=run,
     )
     has_open_jobs = any(stage_counts.open for stage_counts in all_counts)
-    live_workers = await read_worker_functions(site.client, site.places) if has_open_jobs else []
+    live_workers = (
+        await read_worker_functions(job_space.client, job_space.places) if has_open_jobs else []
+    )
     stages = []
     for stage in spec.stages:
         wait_reasons: tuple[str, ...] = ()
         if counts[stage.name].open:
-            wait_reasons = await _describe_unserved_jobs(site, pipeline, stage.name, live_workers)
-            wait_reasons += await _describe_blocked_jobs(site, pipeline, stage.name)
+            wait_reasons = await _describe_unserved_jobs(
+                job_space, pipeline, stage.name, live_workers
+            )
+            wait_reasons += await _describe_blocked_jobs(job_space, pipeline, stage.name)
         failed_ids = list(counts[stage.name].failed)
-        errors = await _read_failures(site, pipeline, stage.name, failed_ids) if failed_ids else ()
-        partitions = await read_partition_reports(site, pipeline, run, stage)
+        errors = (
+            await _read_failures(job_space, pipeline, stage.name, failed_ids) if failed_ids else ()
+        )
+        partitions = await read_partition_reports(job_space, pipeline, run, stage)
         stages.append(
             _explain_stage(
                 spec=spec,
@@ -336,11 +342,11 @@ async def explain(
         )
     stages = await asyncio.gather(
         *(
-            _with_history(site, pipeline, run, definition, stage)
+            _with_history(job_space, pipeline, run, definition, stage)
             for definition, stage in zip(spec.stages, stages, strict=True)
         )
     )
-    replacement = await read_replacement(site, pipeline, run)
+    replacement = await read_replacement(job_space, pipeline, run)
     return PipelineExplanation(pipeline, run, tuple(stages), replacement.run_id)
 
 

@@ -188,9 +188,7 @@ async def _explain_obstacles(
         return [*order_reasons, *queue_reasons]
     limit_statuses = [
         limit_status
-        for limit_status in await LimitStore(
-            job_space.client, job_space.places, job_space.timer
-        ).explain(status.id)
+        for limit_status in await LimitStore(job_space).explain(status.id)
         if not limit_status.limit.name.startswith(ORDER_LIMITS)
         or (limit_status.is_full and order_blocker is None)
     ]
@@ -282,7 +280,7 @@ async def _explain_queue(store: PipelineStore, status: JobStatus) -> AsyncIterat
 
 
 async def _explain_gate(store: PipelineStore, queue: str, name: str) -> Reason:
-    gates = GateStore(store.job_space.client, store.job_space.places, store.job_space.timer)
+    gates = GateStore(store.job_space)
     text = f"queue {queue} is closed by gate {name}"
     reason = Reason("gate", f"{text}, which this user may not read", name=name)
     try:

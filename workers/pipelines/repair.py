@@ -15,8 +15,9 @@ from coord.workers.jobs.interfaces import user_of
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import EMPTY_TXN, PendingTxn
+from coord.workers.jobs.operations.cancellation import take
 from coord.workers.jobs.operations.old_children import build_stop_children_txn
-from coord.workers.jobs.role_fallback import if_permitted, send
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import ERROR_CHARS_MAX, record_outcome
 from coord.workers.pipelines.dependents import collect_downstream_warnings
 from coord.workers.pipelines.keys import PipelinePlaces, group_of, start_revision
@@ -76,7 +77,7 @@ async def try_commit_retry(
         log_new_warnings(
             await collect_retry_warnings(job_space, retry), set() if said is None else said
         )
-    if (await send(job_space.client, job_space.places, guards, txn_ops)).succeeded:
+    if await take(job_space, PendingTxn(tuple(guards), tuple(txn_ops))):
         return True
     if not overlap:
         await check_no_overlap(job_space, retry)

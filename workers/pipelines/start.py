@@ -55,7 +55,7 @@ log = logging.getLogger("coord.workers")
 
 
 async def start(
-    site: JobSpace,
+    job_space: JobSpace,
     pipeline: Pipeline,
     once: str = "",
     *,
@@ -66,8 +66,8 @@ async def start(
     check(pipeline)
     if once:
         check_name("once", once)
-    await check_gates(site.client, site.places, pipeline)
-    if not await site.levels.is_reached(DEFAULTS_LEVEL):
+    await check_gates(job_space.client, job_space.places, pipeline)
+    if not await job_space.levels.is_reached(DEFAULTS_LEVEL):
         pipeline = without_patient_jobs(pipeline)
     if info is not None:
         pipeline = fix_times(pipeline, info.due_unix_ms, info.zone)
@@ -75,21 +75,21 @@ async def start(
         detail = f"pipeline {pipeline.name!r} waits for a RunTime or RunDone: pass `due`, or "
         detail += "schedule it"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
-    places = PipelinePlaces(site.places)
+    places = PipelinePlaces(job_space.places)
     try:
         queues = {call.queue for stage in pipeline.stages for call in stage.calls}
-        await refuse_if_full(site.client, site.places, queues)
+        await refuse_if_full(job_space.client, job_space.places, queues)
     except QuotaExceeded:
         # A repeated call with the same `once` key starts nothing, so it needs no quota.
-        if not (once and (await site.client.get(places.once(once), prefix=True)).kvs):
+        if not (once and (await job_space.client.get(places.once(once), prefix=True)).kvs):
             raise
-    run = build_initial_run(pipeline, site.timer.now_unix_ms(), hooked=hooked)
-    run = msgspec.structs.replace(run, once=once, info=info, user=await user_of(site.client))
+    run = build_initial_run(pipeline, job_space.timer.now_unix_ms(), hooked=hooked)
+    run = msgspec.structs.replace(run, once=once, info=info, user=await user_of(job_space.client))
     encoded = encode(pipeline)
     if len(encoded) <= SPEC_BYTES_MAX:
-        return await _start_small(site, places, encoded, run)
-    async with site.client.session(ttl=DRAFT_TTL_MS / 1000) as session:
-        return await _start_large(site, places, pipeline, run, session)
+        return await _start_small(job_space, places, encoded, run)
+    async with job_space.client.session(ttl=DRAFT_TTL_MS / 1000) as session:
+        return await _start_large(job_space, places, pipeline, run, session)
 
 
 async def _resolve_existing_pipeline(

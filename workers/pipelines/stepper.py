@@ -106,18 +106,18 @@ class Stepper:
     def __init__(
         self,
         tenure: Tenure,
-        site: JobSpace,
+        job_space: JobSpace,
         view: PipelineCache,
         children: RetryChildren | None = None,
     ) -> None:
         self._children = children
         self._tenure = tenure
-        self._job_space = site
+        self._job_space = job_space
         self._view = view
-        self._places = PipelinePlaces(site.places)
+        self._places = PipelinePlaces(job_space.places)
         self._cancel_requested: dict[str, set[str]] = {}
         self._limited_queues: set[str] = set()
-        self._notes = JobNotes(site)
+        self._notes = JobNotes(job_space)
         self._decoded_runs: dict[str, tuple[bytes, Run]] = {}
         """Each pipeline's last run with its encoded form, to avoid decoding it again."""
         self.looks: dict[str, int] = {}

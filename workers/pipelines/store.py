@@ -18,10 +18,9 @@ from coord.errors import CoordError, Misuse
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Put, SortOrder
 from coord.recipes.errors import Contended
-from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
 from coord.recipes.parts.paging import Pages
-from coord.recipes.parts.timer import Timer, WallTimer
+from coord.recipes.parts.timer import Timer
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.params import encode_run_params
 from coord.workers.errors import (
@@ -80,7 +79,7 @@ class PipelineStore:
 
     def __init__(
         self,
-        client: JobClient,
+        client: JobClient | JobSpace,
         places: Places | None = None,
         timer: Timer | None = None,
         before_start: Callable[[Pipeline], Pipeline] | None = None,
@@ -89,14 +88,9 @@ class PipelineStore:
         """Pass `app.before_start` and `app.codecs` to use an application's hooks and codecs."""
         self._codecs = codecs
         self._before_start = before_start
-        timer = timer or WallTimer()
-        self.job_space: JobSpace = JobSpace(
-            client, places or Places(), timer, ExpiryLeases(client, timer)
-        )
+        self.job_space: JobSpace = JobSpace.of(client, places, timer)
         self.places: PipelinePlaces = PipelinePlaces(self.job_space.places)
-        self.activity: ActivityLog = ActivityLog(
-            client, self.job_space.places, self.job_space.timer
-        )
+        self.activity: ActivityLog = self.job_space.activity
 
     @recorded("pipeline")
     async def start(

@@ -28,16 +28,16 @@ from coord.workers.pipelines.job_repair import retry_job
 from coord.workers.schedules.edits.retries import find_retry_objection
 
 
-async def replay(site: JobSpace, job_id: JobId, by: str = "", *, force: bool = False) -> None:
+async def replay(job_space: JobSpace, job_id: JobId, by: str = "", *, force: bool = False) -> None:
     """Put a dead, suspended or retrying job back into its queue; see `JobStore.replay`."""
     for _ in range(TRIES_MAX):
-        job_status = await find_moved(site, job_id)
+        job_status = await find_moved(job_space, job_id)
         job_id = job_status.id
-        keys = FlowKeys(site.places, job_id)
+        keys = FlowKeys(job_space.places, job_id)
         is_later = job_status.state is State.LATER
-        suspensions = (await site.client.get(keys.suspension)).kvs if is_later else ()
+        suspensions = (await job_space.client.get(keys.suspension)).kvs if is_later else ()
         if is_later and not suspensions and job_status.job and is_retrying(job_status.job):
-            await wake(site, job_id, by)
+            await wake(job_space, job_id, by)
             return
         if not (job_status.state is State.DEAD or suspensions) or job_status.job is None:
             hint = "; `coord job wake` runs it now" if job_status.state is State.LATER else ""
@@ -47,9 +47,9 @@ async def replay(site: JobSpace, job_id: JobId, by: str = "", *, force: bool = F
                 f"job {job_id} is {job_status.state.label}; only dead jobs can be replayed{hint}"
             )
         if job_status.state is State.DEAD:
-            await check_is_newest(site.client, site.places, job_id, job_status.job)
+            await check_is_newest(job_space.client, job_space.places, job_id, job_status.job)
         journal_ops = (
-            [keys.build_record_action_op(make_user_action(site, "retry", by))]
+            [keys.build_record_action_op(make_user_action(job_space, "retry", by))]
             if job_status.job.is_durable
             else []
         )
@@ -58,15 +58,17 @@ async def replay(site: JobSpace, job_id: JobId, by: str = "", *, force: bool = F
             journal_ops.append(ops.put(keys.prefix + DEAD.encode()))
         is_committed = None
         if job_status.job.is_staged and job_status.state is State.DEAD:
-            is_committed = await retry_job(site, job_status, tuple(journal_ops))
+            is_committed = await retry_job(job_space, job_status, tuple(journal_ops))
         if is_committed is None:
-            guards = [] if force or suspensions else await _read_retry_guards(site, job_status)
+            guards = [] if force or suspensions else await _read_retry_guards(job_space, job_status)
             # A run may wait for a worker again. A durable function must be able to finish.
             keeps_expiry = bool(guards) and not job_status.job.is_durable
             expires_unix_ms = job_status.job.expires_unix_ms if keeps_expiry else 0
-            txn = await build_resume_txn(site, job_status, expires_unix_ms=expires_unix_ms)
+            txn = await build_resume_txn(job_space, job_status, expires_unix_ms=expires_unix_ms)
             compare = (*txn.compare, *guards)
-            reply = await send(site.client, site.places, compare, (*txn.ops, *journal_ops))
+            reply = await send(
+                job_space.client, job_space.places, compare, (*txn.ops, *journal_ops)
+            )
             is_committed = reply.succeeded
         if is_committed:
             return

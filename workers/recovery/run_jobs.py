@@ -14,9 +14,7 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare
 from coord.recipes.mirror import Mirror
-from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.paging import Pages
-from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.errors import NotReplayable, UnknownJob
 from coord.workers.jobs.job import JobId, decode_job
@@ -36,14 +34,9 @@ class ResumeChore:
 
     name = "resumed runs"
 
-    def __init__(self, timer: Timer) -> None:
-        self._timer = timer
-
     async def run(self, tenure: Tenure) -> None:
         """Answer requests until cancelled."""
-        job_space = JobSpace(
-            tenure.client, tenure.places, self._timer, ExpiryLeases(tenure.client, self._timer)
-        )
+        job_space = tenure.job_space
         async with Mirror(tenure.client, SpawnedKeys(tenure.places).folder("resume")) as mirror:
             while True:
                 await with_each([*mirror.keys.values()], partial(_resume, tenure, job_space))

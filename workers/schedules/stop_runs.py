@@ -22,7 +22,7 @@ from coord.workers.jobs.job import JobId
 from coord.workers.jobs.operations.purge import newest_first, read_order_limits
 from coord.workers.jobs.queries.run_progress import read_progress
 from coord.workers.jobs.role_fallback import if_permitted
-from coord.workers.schedules.edits.edits import EditAuthor, EditContext, job_space_of
+from coord.workers.schedules.edits.edits import EditAuthor, EditContext
 from coord.workers.schedules.manual_runs.backfills import set_backfill_paused
 from coord.workers.schedules.scheduler.requested_runs import request_stop
 from coord.workers.schedules.scheduler.spawned_jobs import SpawnedBy
@@ -48,7 +48,7 @@ async def stop_runs(context: EditContext, wanted: Wanted, by: str) -> dict[str, 
     A schedule's backfill is paused first unless only one run is wanted, so that it starts no
     further runs. The steward stops the runs that this role may not cancel.
     """
-    job_space = job_space_of(context)
+    job_space = context.job_space
     author = await context.with_user(EditAuthor("stop", by))
     reason = f"{author.by or author.user} has stopped the runs of its schedule"
 
@@ -142,9 +142,7 @@ async def stop_or_report_runs(
             }
         # A program may remove thousands one by one, and should not search the queues for each.
         wanted = dict.fromkeys(names, ALL_RUNS)
-        jobs = (
-            await sample_started(job_space_of(context), wanted) if names and is_person(by) else {}
-        )
+        jobs = await sample_started(context.job_space, wanted) if names and is_person(by) else {}
         warnings = await with_each(
             names, lambda name: _describe_unfinished_work(context, name, jobs.get(name, ()))
         )
@@ -170,7 +168,7 @@ async def _describe_unfinished_work(
 ) -> list[str]:
     """Return warnings about a schedule's runs, spawned `jobs` and backfill that continue."""
     warnings = []
-    if runs := await read_unfinished_runs(job_space_of(context), name):
+    if runs := await read_unfinished_runs(context.job_space, name):
         ids = ", ".join(run.id for run in runs[-IDS_LISTED:])
         subject = "1 run has" if len(runs) == 1 else f"{len(runs)} runs have"
         warnings.append(f"{subject} not ended, and will continue unless you stop its runs: {ids}")

@@ -19,6 +19,7 @@ from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import until_set
 from coord.workers.jobs.interfaces import JobClient
+from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.bulk_transitions import Bulk, moved
 from coord.workers.jobs.lifecycle.transitions import PendingTxn
@@ -45,17 +46,25 @@ class Tenure:
     """The period during which one worker is the steward.
 
     Attributes:
-        client: connection to the store.
-        places: the keys of the space.
+        job_space: the connection, keys and leases that all chores share.
         office: the leadership, won in an election.
         lost: set when this process learns that it is no longer the steward. That can be late, so
             use `guard()` to protect writes.
     """
 
-    client: JobClient
-    places: Places
+    job_space: JobSpace
     office: Office
     lost: asyncio.Event = field(factory=asyncio.Event)
+
+    @property
+    def client(self) -> JobClient:
+        """The connection to the store."""
+        return self.job_space.client
+
+    @property
+    def places(self) -> Places:
+        """The keys of the space."""
+        return self.job_space.places
 
     def guard(self) -> Compare:
         """Return the condition that every transaction must contain."""

@@ -17,11 +17,9 @@ from attrs import define, frozen
 from coord.client import ops
 from coord.errors import Misuse
 from coord.protocol.model import KeyValue
-from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.paging import read_keys
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_job
-from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import attempts
 from coord.workers.jobs.lifecycle.expiries import Expiries
@@ -61,10 +59,9 @@ class _Expiring(PendingTxn):
 class DueSteps:
     """Reads the jobs of due entries, and builds a transaction for each entry."""
 
-    def __init__(self, tenure: Tenure, timer: Timer, leases: ExpiryLeases) -> None:
+    def __init__(self, tenure: Tenure, timer: Timer) -> None:
         self._tenure = tenure
         self._timer = timer
-        self._leases = leases
 
     async def of(self, entries: Sequence[Due]) -> list[PendingTxn]:
         """Build one transaction per entry. All entries must belong to different jobs."""
@@ -106,8 +103,7 @@ class DueSteps:
         if due.kind is DueKind.FORGET_UNIQUE:
             return forget_unique(places, due)
         if due.kind is DueKind.FORGET_MOVE:
-            job_space = JobSpace(self._tenure.client, places, self._timer, self._leases)
-            return await review_record(job_space, due)
+            return await review_record(self._tenure.job_space, due)
         if kv is None:
             return drop_due(places, due)
         job = decode_job(kv.value)
@@ -139,7 +135,7 @@ class DueSteps:
             tags=job.tags,
             history=job.history,
         )
-        lease = await self._leases.lease_for(job.kept_ms) if job.kept_ms else 0
+        lease = await self._tenure.job_space.leases.lease_for(job.kept_ms) if job.kept_ms else 0
         txn = end_waiting(
             places=self._tenure.places, job_id=due.job, kv=kv, job=job, ending=outcome, lease=lease
         )
@@ -165,7 +161,7 @@ class DueChore:
         await watch.run(lambda: self._sweep_forever(tenure, watch))
 
     async def _sweep_forever(self, tenure: Tenure, watch: EarliestDueWatch) -> None:
-        steps = DueSteps(tenure, self._timer, ExpiryLeases(tenure.client, self._timer))
+        steps = DueSteps(tenure, self._timer)
         while True:
             watch.clear()
             sweep = await self._sweep(tenure, steps)

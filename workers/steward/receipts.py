@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, cast
 from coord.client import ops
 from coord.errors import Misuse
 from coord.protocol.model import KeyValue
-from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch
 from coord.recipes.parts.paging import Pages
 from coord.recipes.parts.timer import Timer
@@ -47,7 +46,7 @@ class ReceiptChore:
         timer = self._timer
         client = tenure.client
         prefix = tenure.places.outbox
-        job_space = JobSpace(client, tenure.places, timer, ExpiryLeases(client, timer))
+        job_space = tenure.job_space
         while True:
             if not self._failed:
                 await timer.until((timer.now_unix_ms() // EVERY_MS + 1) * EVERY_MS)

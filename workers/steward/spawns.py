@@ -14,7 +14,6 @@ from msgspec.structs import replace
 
 from coord.client import ops
 from coord.protocol.model import KeyValue
-from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.paging import Pages, read_keys
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.calls.new_job import NewJob, Origin
@@ -63,9 +62,7 @@ class SpawnChore:
         await watch.run(lambda: self._sweep_forever(tenure, watch))
 
     async def _sweep_forever(self, tenure: Tenure, watch: EarliestDueWatch) -> None:
-        job_space = JobSpace(
-            tenure.client, tenure.places, self._timer, ExpiryLeases(tenure.client, self._timer)
-        )
+        job_space = tenure.job_space
         while True:
             watch.clear()
             outcomes = await _sweep(tenure, job_space)

@@ -22,6 +22,7 @@ from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.timer import RECHECK_S, Timer
 from coord.recipes.parts.waits import while_kept
 from coord.workers.jobs.interfaces import JobClient
+from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import Places
 from coord.workers.steward.chore import Chore, Tenure
 
@@ -39,7 +40,7 @@ class Steward:
 
     def __init__(
         self,
-        client: JobClient,
+        client: JobClient | JobSpace,
         session: KeptLease,
         places: Places,
         timer: Timer,
@@ -59,13 +60,13 @@ class Steward:
             name: the display name of this process.
             office: the role for which it is a candidate.
         """
-        self._client = client
+        self._job_space = JobSpace.of(client, places, timer)
         self._session = session
-        self._places = places
         self._timer = timer
         self._chores = tuple(chores)
         self._name = name
-        self._election = Election(client, places.steward if office == "steward" else places.waker)
+        key = places.steward if office == "steward" else places.waker
+        self._election = Election(self._job_space.client, key)
         self._role = office
         self.is_in_office = False
         """Whether it was elected and is doing the chores."""
@@ -96,7 +97,7 @@ class Steward:
     async def _serve_tenure(self, leadership: Leadership) -> None:
         """Run the chores until the leadership ends, and then stop them and resign."""
         log.info(f"became {self._role}", worker=self._name, token=leadership.token)
-        tenure = Tenure(self._client, self._places, leadership)
+        tenure = Tenure(self._job_space, leadership)
         chores_task = asyncio.create_task(self._run_chores(tenure))
         self.is_in_office = True
         try:
@@ -149,6 +150,8 @@ class Steward:
         """Run a chore, and restart it whenever it fails."""
         backoff = _Backoff(self._timer)
         while True:
+            # The store may have lost a lease, or the clock that tells when it expires was set back.
+            tenure.job_space.leases.forget()
             try:
                 return await chore.run(tenure)
             except NotLeader:

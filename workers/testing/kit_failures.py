@@ -139,6 +139,6 @@ class Failures(WorkerCounters):
 
 async def _read_journal_error(job_space: JobSpace, job_id: JobId) -> str:
     """Return why a durable function is suspended, or repeats a step; "" if it only waits."""
-    view = await FlowStore(job_space.client, job_space.places, job_space.timer).view(job_id)
+    view = await FlowStore(job_space).view(job_id)
     records = [view.suspension, *(record for _, record in view.waiting())]
     return next((record.error for record in records if record and record.error), "")

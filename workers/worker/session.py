@@ -86,7 +86,7 @@ class WorkerSession:
         self._held = context.held
         self._pool = pool
         self._name = settings.name
-        store = JobStore(client, settings.places, timer)
+        store = JobStore(context.job_space)
         self._runaways = runaways = RunawayGuard(store)
         self._previous = pool.owner if isinstance(pool.owner, WorkerSession) else None
         """The lost session whose jobs this one has yet to take over."""

@@ -15,6 +15,7 @@ from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.job import Job
+from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle import retry_time
 from coord.workers.statistics.writer import StatisticsWriter
@@ -98,6 +99,9 @@ class SessionContext:
     shutdown: Shutdown = Factory(Shutdown)
     group: asyncio.TaskGroup | None = None
     _background: list[asyncio.Task[None]] = Factory(list)
+    job_space: JobSpace = Factory(
+        lambda self: JobSpace(self.client, self.places, self.timer), takes_self=True
+    )
 
     @property
     def places(self) -> Places:

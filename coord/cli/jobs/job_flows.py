@@ -39,7 +39,7 @@ _BY = click.option("--by", default="", help="Name to record for this change. [de
 
 def flows_of(store: JobStore) -> FlowStore:
     """Return the journals of the same space."""
-    return FlowStore(store.client, store.places, store.job_space.timer, named_codecs())
+    return FlowStore(store.job_space, codecs=named_codecs())
 
 
 async def checked_value(

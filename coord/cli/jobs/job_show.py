@@ -96,9 +96,7 @@ async def reasons(store: JobStore, found: JobStatus) -> AsyncIterator[str]:
         yield f"progress  {count}{progress.message}".rstrip()
     if found.state not in WAITING:
         return
-    async for reason in reasons_of(
-        PipelineStore(store.client, store.places, store.job_space.timer), found
-    ):
+    async for reason in reasons_of(PipelineStore(store.job_space), found):
         if reason.what == "fix":
             continue  # the lines of its journal have it, with the commands that help
         words = reason.words

@@ -56,7 +56,7 @@ async def check_future_jobs(store: JobStore, app: App, is_wanted: IsWanted) -> A
         yield work
     async for work in _check_schedules(store, app, is_wanted):
         yield work
-    pipelines = PipelineStore(store.client, store.places)
+    pipelines = PipelineStore(store.job_space)
     after = ""
     while page := await pipelines.list(after=after):
         for after, run in page:

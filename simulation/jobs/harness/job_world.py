@@ -132,7 +132,7 @@ async def at_work(
 ) -> AsyncIterator[JobWorld]:
     """Run chores in one term within a block; they must not end before it."""
     client = client or world.cluster.client()
-    tenure = await new_term(client, world.places)
+    tenure = await new_term(client, world.places, world.timer)
     running = [asyncio.create_task(chore(world.timer).run(tenure)) for chore in chores]
     await settle()
     try:

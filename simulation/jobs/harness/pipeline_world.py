@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 from attrs import define, evolve, field
 
 from coord.testing.local import LocalClient, LocalCluster, settle
+from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.chore import PipelineChore
@@ -42,9 +43,9 @@ class PipelineWorld:
     @asynccontextmanager
     async def steward(self, client: LocalClient | None = None) -> AsyncIterator[asyncio.Task[None]]:
         """Run the chore within a block; an earlier steward then loses its office."""
-        tenure = await new_term(self.client, self.places)
+        tenure = await new_term(self.client, self.places, self.timer)
         if client is not None:
-            tenure = evolve(tenure, client=client)
+            tenure = evolve(tenure, job_space=JobSpace(client, self.places, self.timer))
         running = asyncio.create_task(PipelineChore(self.timer).run(tenure))
         await settle()
         try:

@@ -13,6 +13,7 @@ from coord.recipes.errors import NotLeader
 from coord.recipes.parts.timer import Timer
 from coord.testing.local import LocalClient, LocalCluster, settle
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_job
+from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import end_held
 from coord.workers.jobs.states import State
@@ -53,8 +54,9 @@ class ScheduleWorld:
     ) -> asyncio.Task[None]:
         """Start a steward, in a new term unless one is given; earlier ones lose their office."""
         tenure = tenure or await new_term(self.client, PLACES)
-        tenure = evolve(tenure, client=client or self.cluster.client())
-        chore = ScheduleChore(timer or self.timer)
+        job_space = JobSpace(client or self.cluster.client(), PLACES, timer or self.timer)
+        tenure = evolve(tenure, job_space=job_space)
+        chore = ScheduleChore(job_space.timer)
         task = asyncio.create_task(chore.run(tenure))
         self._stewards[task] = None
         await settle()

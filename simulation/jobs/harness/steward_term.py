@@ -2,7 +2,9 @@
 
 from coord.client import ops
 from coord.protocol.requests import Compare
+from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.interfaces import JobClient
+from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import Places
 from coord.workers.steward.chore import Tenure
 
@@ -19,9 +21,9 @@ class HeldOffice:
         return ops.created(self.key, "==", self._token)
 
 
-async def new_term(client: JobClient, places: Places) -> Tenure:
-    """Start a term; an earlier term in the same space ends."""
+async def new_term(client: JobClient, places: Places, timer: Timer | None = None) -> Tenure:
+    """Start a term with the timer of its chores; an earlier term in the same space ends."""
     key = places.steward + b"test"
     await client.txn(success=[ops.delete(key)])
     reply = await client.put(key)
-    return Tenure(client, places, HeldOffice(key, reply.revision))
+    return Tenure(JobSpace.of(client, places, timer), HeldOffice(key, reply.revision))

@@ -80,7 +80,7 @@ class Campaign:
 
 
 async def run_steward(jobs, timer, is_done):
-    term = await new_term(jobs.client, jobs.places)
+    term = await new_term(jobs.client, jobs.places, timer)
     steward = asyncio.create_task(ScheduleChore(timer).run(term))
     try:
         await until_async(is_done)

@@ -41,7 +41,7 @@ async def prepare(jobs, outage_unix_ms, count, failed):
     await with_each(range(count), create)
     timer.advance(1000)
     steward = asyncio.create_task(
-        ScheduleChore(timer).run(await new_term(jobs.client, jobs.places))
+        ScheduleChore(timer).run(await new_term(jobs.client, jobs.places, timer))
     )
     try:
         await until_async(have_failed)

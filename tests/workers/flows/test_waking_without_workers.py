@@ -46,7 +46,7 @@ async def register(world: JobWorld, entries: list[WorkerEntry]) -> None:
 async def test_a_queue_without_workers_is_woken_only_by_a_deployment(
     staying: list[WorkerEntry], joining: list[WorkerEntry], is_woken: bool
 ) -> None:
-    async with at_work(JobWorld(), WakeChore) as world:
+    async with at_work(JobWorld(), lambda _: WakeChore()) as world:
         await register(world, [worker("steward"), worker("leaving", "q"), *staying])
         job_id = await world.enqueue(Job("render", due_unix_ms=world.in_ms(DAY_MS)))
         suspension = encode_record(Record(Kind.SUSPENSION, Status.WAITING, cause="NameError"))

@@ -214,7 +214,9 @@ async def test_many_jobs_of_one_instant_all_stand_ready_in_their_order(
 async def test_a_steward_replaced_without_knowing_moves_nothing() -> None:
     world = JobWorld()
     client = world.cluster.client()
-    old = asyncio.create_task(DueChore(world.timer).run(await new_term(client, PLACES)))
+    old = asyncio.create_task(
+        DueChore(world.timer).run(await new_term(client, PLACES, world.timer))
+    )
     await settle()
     job_id = await world.enqueue(Job("f", due_unix_ms=world.in_ms(5)))
     await settle()
@@ -229,7 +231,9 @@ async def test_a_steward_replaced_without_knowing_moves_nothing() -> None:
 async def test_a_lost_answer_ends_the_chore_and_the_next_run_finds_what_was_done() -> None:
     world = JobWorld()
     client = _LosesOneMove(world.cluster)
-    running = asyncio.create_task(DueChore(world.timer).run(await new_term(client, PLACES)))
+    running = asyncio.create_task(
+        DueChore(world.timer).run(await new_term(client, PLACES, world.timer))
+    )
     await settle()
     job_id = await world.enqueue(Job("f", due_unix_ms=world.in_ms(5)))
     await world.advance(5)

@@ -151,7 +151,7 @@ async def _send_signal(
     job_space = console.jobs.job_space
     seal = make_sealer(await _choose_codecs(request, body))
     status = await find_if_allowed(job_space, JobId.parse(job))
-    await JobStore(client, job_space.places, job_space.timer, seal=seal).signal(
+    await JobStore(job_space.through(client), seal=seal).signal(
         job, body.name, body.value, by=console.person
     )
     warnings = (signal_warning(status, body.name), *rounding_warnings(request))
@@ -226,4 +226,4 @@ async def _choose_codecs(request: Request, body: JobSignal | StepBody) -> Codecs
 
 def _make_flow_store(console: Console, codecs: Codecs | None = None) -> FlowStore:
     jobs = console.jobs
-    return FlowStore(jobs.client, jobs.places, jobs.job_space.timer, codecs)
+    return FlowStore(jobs.job_space, codecs=codecs)

@@ -460,7 +460,7 @@ async def _search(
     queues = sorted(match.queue or await console.jobs.queues())
     states = allowed_states & set(match.state) if match.state else allowed_states
     return await search(
-        site=console.jobs.job_space,
+        job_space=console.jobs.job_space,
         queues=queues,
         states=states,
         wanted=match,

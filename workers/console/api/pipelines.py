@@ -305,9 +305,7 @@ async def get_pipeline(request: Request, id: Id, wait: Wait = 0) -> Pipeline:
 async def get_stage_results(request: Request, id: Id, stage: str) -> StageResults:
     """Return the results of a stage, up to a total size of 32 MB."""
     job_space = console_of(request).jobs.job_space
-    store = PipelineStore(
-        job_space.client, job_space.places, job_space.timer, codecs=decoding_codecs(request)
-    )
+    store = PipelineStore(job_space, codecs=decoding_codecs(request))
     stages = (await store.status(id)).stages
     if stage not in stages:
         raise Misuse(f"no stage {stage!r:.100}; available stages: {', '.join(stages)}")
@@ -446,9 +444,7 @@ async def _apply_once(
     app = request.app.state.application
 
     def change_with_client(client: JobClient) -> Awaitable[str | None]:
-        return change(
-            PipelineStore(client, job_space.places, job_space.timer, codecs=app and app.codecs)
-        )
+        return change(PipelineStore(job_space.through(client), codecs=app and app.codecs))
 
     if not idempotency_key:
         return await change_with_client(job_space.client)

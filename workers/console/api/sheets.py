@@ -171,7 +171,7 @@ async def export_schedules(
 async def recognize_sheet(request: Request, body: ChosenFile) -> RecognizedFile:
     """Return the sheet that owns the rows of a file, to pass as the `source` of its import."""
     store = console_of(request).schedules
-    context = EditContext(store.client, store.places, store.timer)
+    context = EditContext(store.job_space)
     stored = [status.schedule for status in await store.list()]
     return await recognize_file(
         context, stored, body.file, body.name, encoding=body.encoding, sheet=body.sheet

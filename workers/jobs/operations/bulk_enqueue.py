@@ -171,9 +171,9 @@ def _place_like(model: _PreparedJob, index: int, new_job: NewJob) -> _PreparedJo
     return _PreparedJob(index, new_job, model.move, value, model.keys_bytes, model.limits)
 
 
-async def enqueue_many(site: JobSpace, news: Iterable[NewJob]) -> list[JobId]:
+async def enqueue_many(job_space: JobSpace, news: Iterable[NewJob]) -> list[JobId]:
     """Enqueue many jobs in order; see `JobStore.enqueue_many`."""
-    batch = _Batch(site, await with_held_legacy_keys(site, news))
+    batch = _Batch(job_space, await with_held_legacy_keys(job_space, news))
     count = len(batch.pending)
     conflicts = 0
     tries_max = (

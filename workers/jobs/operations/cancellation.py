@@ -34,7 +34,7 @@ UNDONE = "it was dead, and retried to run its undos"
 
 
 async def cancel(
-    site: JobSpace,
+    job_space: JobSpace,
     job_id: JobId,
     reason: str,
     now: bool = False,
@@ -44,9 +44,11 @@ async def cancel(
 ) -> State:
     """Cancel a job; see `JobStore.cancel`. With `stops_run`, its run keeps a spawned job."""
     for _ in range(TRIES_MAX):
-        status = await find_moved(site, job_id)
+        status = await find_moved(job_space, job_id)
         job_id = status.id
-        if state := await try_cancel(site, status, reason, now=now, by=by, stops_run=stops_run):
+        if state := await try_cancel(
+            job_space, status, reason, now=now, by=by, stops_run=stops_run
+        ):
             return state
     raise Contended
 
@@ -149,7 +151,7 @@ async def build_undo_txn(
 
 
 async def cancelled(
-    site: JobSpace,
+    job_space: JobSpace,
     found: JobStatus,
     reason: str,
     log: str = "",
@@ -176,7 +178,7 @@ async def cancelled(
     job = replace(found.job, result_ttl_ms=0, tags=(), history=()) if is_bare else found.job
     if is_bare and not (found.job.was_started or found.job.history or found.attempt):
         job = replace(job, _stage_note=None)  # it has had no effect, so it needs no item record
-    now_unix_ms = site.timer.now_unix_ms()
+    now_unix_ms = job_space.timer.now_unix_ms()
     outcome = JobOutcome(
         State.CANCELLED,
         job.name,
@@ -191,10 +193,10 @@ async def cancelled(
         saved_job=save_job(attempts.parked(job, found.kv)) if is_requested else None,
     )
     kept_ms = job.kept_ms
-    lease = await site.leases.lease_for(kept_ms) if kept_ms else 0
+    lease = await job_space.leases.lease_for(kept_ms) if kept_ms else 0
     keeps_copy = job.is_staged and not is_bare  # only the repair of a pipeline reads it
     return end_waiting(
-        places=site.places,
+        places=job_space.places,
         job_id=found.id,
         kv=found.kv,
         job=job,
@@ -204,15 +206,15 @@ async def cancelled(
     )
 
 
-async def take(site: JobSpace, move: PendingTxn) -> bool:
+async def take(job_space: JobSpace, move: PendingTxn) -> bool:
     """Commit a transaction that stores an outcome, and return whether it succeeded.
 
     The shared lease for outcomes may have expired, such as after this machine was suspended. Then
     the result is False, and the next outcome gets a new lease.
     """
     try:
-        return (await send(site.client, site.places, move.compare, move.ops)).succeeded
+        return (await send(job_space.client, job_space.places, move.compare, move.ops)).succeeded
     except Refused as error:
-        if not site.leases.forget_if_lost(error):
+        if not job_space.leases.forget_if_lost(error):
             raise
         return False

@@ -57,16 +57,16 @@ _POLICIES = tuple(WhenTaken)
 _DROPPED_AT_ONCE = 250  # nested transactions share the limit of operations with their parent
 
 
-async def enqueue(site: JobSpace, new: NewJob) -> JobId:
+async def enqueue(job_space: JobSpace, new: NewJob) -> JobId:
     """Enqueue one job; see `JobStore.enqueue`."""
     conflicts = 0
     room_wait = None
     while conflicts < TRIES_MAX:
         try:
-            job_id = await try_enqueue(site, new)
+            job_id = await try_enqueue(job_space, new)
         except NotDone as error:
-            explain_denial(error, site.places, (new,))
-            room_wait = room_wait or RoomWait(site.timer)
+            explain_denial(error, job_space.places, (new,))
+            room_wait = room_wait or RoomWait(job_space.timer)
             await room_wait.pause(error, new.quota_wait_ms)
             continue
         if job_id is not None:
@@ -151,7 +151,7 @@ async def _send_enqueue(job_space: JobSpace, new_job: NewJob, txn: PendingTxn) -
     )
 
 
-def enqueuing(site: JobSpace, new: NewJob) -> PendingTxn:
+def enqueuing(job_space: JobSpace, new: NewJob) -> PendingTxn:
     """Validate a job, and build the transaction that enqueues it.
 
     Raises:
@@ -160,7 +160,7 @@ def enqueuing(site: JobSpace, new: NewJob) -> PendingTxn:
     """
     if new.origin is None:
         _check_new_job(new)
-    return build_enqueue_txn(site.places, new, site.timer.now_unix_ms())
+    return build_enqueue_txn(job_space.places, new, job_space.timer.now_unix_ms())
 
 
 def _check_new_job(new_job: NewJob) -> None:
@@ -222,11 +222,11 @@ def _apply_origin(places: Places, new_job: NewJob, txn: PendingTxn) -> PendingTx
     return PendingTxn((*txn.compare, *origin.compare), tuple(operations))
 
 
-def obstacles(site: JobSpace, new: NewJob) -> list[TxnOp]:
+def obstacles(job_space: JobSpace, new: NewJob) -> list[TxnOp]:
     """Build the reads that explain a failed enqueue: the queue's limit, then the unique key."""
-    reads: list[TxnOp] = [_build_limit_read(site.places.queue(new.queue))]
+    reads: list[TxnOp] = [_build_limit_read(job_space.places.queue(new.queue))]
     if new.job.unique:
-        reads.append(ops.get(site.places.unique(new.job.unique), prefix=True, limit=1))
+        reads.append(ops.get(job_space.places.unique(new.job.unique), prefix=True, limit=1))
     return reads
 
 

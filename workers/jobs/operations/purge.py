@@ -55,14 +55,18 @@ NOT_UNDONE = (
 
 
 async def purge(
-    site: JobSpace, queue: str, state: State, until_revision: int = 0, warn: Warn = None
+    job_space: JobSpace, queue: str, state: State, until_revision: int = 0, warn: Warn = None
 ) -> int:
     """Remove the jobs of one state from a queue; see `JobStore.purge`."""
     if state is State.RUNNING:
         detail = "cancel running jobs instead"
         raise Misuse(f"cannot purge jobs in the state {state.value!r}: {detail}")
     return await _sweep(
-        site, queue, [state], lambda status: not 0 < until_revision < status.kv.mod_revision, warn
+        job_space,
+        queue,
+        [state],
+        lambda status: not 0 < until_revision < status.kv.mod_revision,
+        warn,
     )
 
 
@@ -260,17 +264,17 @@ async def delete(
         raise Refused("the job has changed in the meantime; try again")
 
 
-async def drop(site: JobSpace, chunk: Sequence[JobStatus], warn: Warn = None) -> int:
+async def drop(job_space: JobSpace, chunk: Sequence[JobStatus], warn: Warn = None) -> int:
     """Remove at most 64 jobs as `purge` does; return how many were removed."""
-    chunk = [status for status in chunk if not await leads_to_job(site, status)]
+    chunk = [status for status in chunk if not await leads_to_job(job_space, status)]
     # Read this first, because the journals are deleted with the jobs.
-    with_skipped_undos = await skipped_by_removal(site, chunk)
-    removed = await _drop_with_retries(site, chunk)
+    with_skipped_undos = await skipped_by_removal(job_space, chunk)
+    removed = await _drop_with_retries(job_space, chunk)
     for job_id in removed:
         if job_id in with_skipped_undos:
             text = f"the planned undos of job {job_id} have not run, and can no longer be run"
             (warn or log.warning)(text)
-    await _delete_logs(site, [status for status in chunk if status.id in removed])
+    await _delete_logs(job_space, [status for status in chunk if status.id in removed])
     return len(removed)
 
 

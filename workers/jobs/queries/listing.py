@@ -32,10 +32,10 @@ class Page:
     after: str
 
 
-async def list_jobs(site: JobSpace, queue: str, state: State, limit: int, after: str) -> Page:
+async def list_jobs(job_space: JobSpace, queue: str, state: State, limit: int, after: str) -> Page:
     """Return a page of a queue's jobs of one state; see `JobStore.list`."""
     jobs: list[JobStatus] = []
-    async for status, cursor in _scan(site, queue, {state}, after):
+    async for status, cursor in _scan(job_space, queue, {state}, after):
         if len(jobs) == limit:
             return Page(tuple(jobs), after)
         jobs.append(status)
@@ -43,14 +43,14 @@ async def list_jobs(site: JobSpace, queue: str, state: State, limit: int, after:
     return Page(tuple(jobs), "")
 
 
-async def every_job(site: JobSpace, queue: str, state: State) -> AsyncIterator[JobStatus]:
+async def every_job(job_space: JobSpace, queue: str, state: State) -> AsyncIterator[JobStatus]:
     """Yield a queue's jobs of one state; each page is as of the time when it is read."""
-    async for status, _ in _scan(site, queue, {state}, ""):
+    async for status, _ in _scan(job_space, queue, {state}, ""):
         yield status
 
 
 async def first_jobs(
-    site: JobSpace,
+    job_space: JobSpace,
     queue: str,
     states: Iterable[State],
     limit: int,
@@ -61,7 +61,7 @@ async def first_jobs(
     The states of ended jobs share one place, which is read only once for all of them.
     """
     jobs: list[JobStatus] = []
-    for _, group in groupby(states, key=lambda state: place_of(site, queue, state)):
+    for _, group in groupby(states, key=lambda state: place_of(job_space, queue, state)):
         jobs_by_state: dict[State, list[JobStatus]] = {state: [] for state in group}
         first_state = next(iter(jobs_by_state))
         searched_states = set(jobs_by_state)
@@ -69,7 +69,7 @@ async def first_jobs(
         if not remaining_count:
             break
         listed_ids = {status.id for status in jobs}  # these may have changed state since
-        async for status, _ in _scan(site, queue, searched_states, "", remaining_count):
+        async for status, _ in _scan(job_space, queue, searched_states, "", remaining_count):
             if status.id not in listed_ids and wanted(status):
                 jobs_by_state[status.state].append(status)
                 if len(jobs_by_state[status.state]) == remaining_count:
@@ -151,13 +151,13 @@ async def _scan(
             limit = min(2 * limit, PAGE_JOBS_MAX) if has_no_match else limit
 
 
-def place_of(site: JobSpace, queue: str, state: State) -> bytes:
+def place_of(job_space: JobSpace, queue: str, state: State) -> bytes:
     """Return the key prefix for a queue's jobs of one state.
 
     Raises:
         Misuse: the name of the queue or the state is invalid.
     """
-    queue_keys = site.places.queue(check_name("queue", queue))
+    queue_keys = job_space.places.queue(check_name("queue", queue))
     places = {
         State.READY: queue_keys.ready,
         State.RUNNING: queue_keys.held,

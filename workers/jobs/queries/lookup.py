@@ -41,26 +41,26 @@ def ended(job_id: JobId, kv: KeyValue) -> JobStatus:
     return JobStatus(job_id, outcome.state if outcome else State.DONE, kv, None, outcome)
 
 
-async def find(site: JobSpace, job_id: JobId) -> JobStatus | None:
+async def find(job_space: JobSpace, job_id: JobId) -> JobStatus | None:
     """Read a job's current status; None if it never existed or its outcome has expired."""
-    status, _ = await find_at(site, job_id)
+    status, _ = await find_at(job_space, job_id)
     return status
 
 
-async def find_at(site: JobSpace, job_id: JobId) -> tuple[JobStatus | None, int]:
+async def find_at(job_space: JobSpace, job_id: JobId) -> tuple[JobStatus | None, int]:
     """Return the result of `find`, and its revision."""
-    (status,), revision = await _read_statuses(site, [job_id])
+    (status,), revision = await _read_statuses(job_space, [job_id])
     return status, revision
 
 
-async def find_all(site: JobSpace, job_ids: Sequence[JobId]) -> list[JobStatus | None]:
+async def find_all(job_space: JobSpace, job_ids: Sequence[JobId]) -> list[JobStatus | None]:
     """Return the results of `find` for several jobs of one queue.
 
     Up to FIND_JOBS of them are read at one revision.
     """
     statuses: list[JobStatus | None] = []
     for start in range(0, len(job_ids), FIND_JOBS):
-        statuses += (await _read_statuses(site, job_ids[start : start + FIND_JOBS]))[0]
+        statuses += (await _read_statuses(job_space, job_ids[start : start + FIND_JOBS]))[0]
     return statuses
 
 
@@ -133,13 +133,13 @@ async def leads_to_job(job_space: JobSpace, status: JobStatus) -> bool:
     return bool(moved_to) and await find(job_space, JobId.parse(moved_to)) is not None
 
 
-async def find_surely(site: JobSpace, job_id: JobId) -> JobStatus:
+async def find_surely(job_space: JobSpace, job_id: JobId) -> JobStatus:
     """Return a job as it is now.
 
     Raises:
         UnknownJob: the job is unknown, or no longer known.
     """
-    status = await find(site, job_id)
+    status = await find(job_space, job_id)
     if status is None:
         raise UnknownJob(job_id)
     return status

@@ -56,18 +56,18 @@ class QueueView:
     heads: tuple[KeyValue, ...] = field(default=(), eq=False, repr=False)
 
 
-async def queues(site: JobSpace) -> list[str]:
+async def queues(job_space: JobSpace) -> list[str]:
     """Return the names of all queues with data or a worker, or those that the user's roles name."""
     try:
-        stored = await stored_queues(site.client, site.places)
+        stored = await stored_queues(job_space.client, job_space.places)
     except Refused as error:
-        return await _list_permitted_queues(site, error)
-    return sorted({*stored, *await served_queues(site.client, site.places)})
+        return await _list_permitted_queues(job_space, error)
+    return sorted({*stored, *await served_queues(job_space.client, job_space.places)})
 
 
-async def view(site: JobSpace, queue: str) -> QueueView:
+async def view(job_space: JobSpace, queue: str) -> QueueView:
     """Read one queue's job counts, limit and closed state, at one revision."""
-    queue_keys = site.places.queue(check_name("queue", queue))
+    queue_keys = job_space.places.queue(check_name("queue", queue))
     counted_prefixes = (
         queue_keys.ready,
         queue_keys.held,
@@ -80,7 +80,7 @@ async def view(site: JobSpace, queue: str) -> QueueView:
     reads: list[TxnOp] = [
         ops.get(place, prefix=True, count_only=True) for place in counted_prefixes
     ]
-    reply = await site.client.txn(success=[*reads, *_build_detail_reads(queue_keys).values()])
+    reply = await job_space.client.txn(success=[*reads, *_build_detail_reads(queue_keys).values()])
     answers = iter(range_replies(reply))
     counts = {place: next(answers).count for place in counted_prefixes}
     details = {
@@ -223,20 +223,20 @@ def waited_ms(queue: QueueView, now_unix_ms: int) -> int:
     return max(0, now_unix_ms - min(filter(None, ready_times_ms), default=now_unix_ms))
 
 
-async def pause(site: JobSpace, queue: str, reason: str) -> None:
+async def pause(job_space: JobSpace, queue: str, reason: str) -> None:
     """Pause a queue; see `JobStore.pause`."""
-    queue_keys = site.places.queue(check_name("queue", queue))
-    user = await user_of(site.client)
+    queue_keys = job_space.places.queue(check_name("queue", queue))
+    user = await user_of(job_space.client)
     pauser_op = ops.put(queue_keys.pauser, user) if user else ops.delete(queue_keys.pauser)
     with using_reserve():
-        await site.client.txn(success=[ops.put(queue_keys.shut + PAUSE, reason), pauser_op])
+        await job_space.client.txn(success=[ops.put(queue_keys.shut + PAUSE, reason), pauser_op])
 
 
-async def resume(site: JobSpace, queue: str) -> bool:
+async def resume(job_space: JobSpace, queue: str) -> bool:
     """Resume a queue; return whether it was paused."""
-    queue_keys = site.places.queue(check_name("queue", queue))
+    queue_keys = job_space.places.queue(check_name("queue", queue))
     key = queue_keys.shut + PAUSE
-    reply = await site.client.txn(
+    reply = await job_space.client.txn(
         [ops.exists(key)], [ops.delete(key), ops.delete(queue_keys.pauser)]
     )
     return reply.succeeded

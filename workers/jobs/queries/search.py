@@ -33,7 +33,7 @@ PLACES: tuple[frozenset[State], ...] = (
 
 
 async def search(
-    site: JobSpace,
+    job_space: JobSpace,
     queues: Iterable[str],
     states: Set[State],
     wanted: Callable[[JobStatus], bool],
@@ -45,7 +45,7 @@ async def search(
     Waiting jobs are in the order in which they will run, ended ones newest first.
 
     Args:
-        site: the store to search.
+        job_space: the space to search.
         queues: the names of the queues, in ascending order.
         states: the states to search.
         wanted: returns whether a job matches.
@@ -60,9 +60,9 @@ async def search(
     queues = list(queues)
     while True:
         with UntilCompacted():
-            revision = (await site.client.txn()).revision
+            revision = (await job_space.client.txn()).revision
             return await _search_at(
-                job_space=site,
+                job_space=job_space,
                 revision=revision,
                 queues=queues,
                 states=states,

@@ -66,12 +66,12 @@ IndexedOutcome = tuple[int, JobOutcome | CoordError | TimeoutError]
 """The index of a job in the request, and its outcome or the reason why that is unknown."""
 
 
-async def wait_for_new(site: JobSpace, job_id: JobId) -> JobOutcome:
+async def wait_for_new(job_space: JobSpace, job_id: JobId) -> JobOutcome:
     """Like `wait`, for a job that was enqueued a moment ago."""
     enqueue_revision = int(job_id.item[1:17], 16)
     try:
         async with asyncio.timeout(SOON_S):
-            outcome = await _follow(site, job_id, enqueue_revision)
+            outcome = await _follow(job_space, job_id, enqueue_revision)
         if outcome.state is State.DONE:  # final; others may be replayed
             return outcome
     except TimeoutError:
@@ -79,20 +79,20 @@ async def wait_for_new(site: JobSpace, job_id: JobId) -> JobOutcome:
     except Refused as error:
         if error.code is not ErrorCode.COMPACTED:
             raise
-    return await wait(site, job_id)
+    return await wait(job_space, job_id)
 
 
-async def wait(site: JobSpace, job_id: JobId) -> JobOutcome:
+async def wait(job_space: JobSpace, job_id: JobId) -> JobOutcome:
     """Wait until a job has ended and return its outcome; see `JobStore.wait`."""
     while True:
-        status, revision = await find_at(site, job_id)
+        status, revision = await find_at(job_space, job_id)
         if status is None:
             raise UnknownJob(job_id)
         if (outcome := outcome_of(status)) is not None:
             return outcome
         # If the watch was overtaken by compaction, read the job again.
         with UntilCompacted():
-            return await _follow(site, job_id, revision)
+            return await _follow(job_space, job_id, revision)
 
 
 def outcome_of(found: JobStatus) -> JobOutcome | None:
@@ -184,10 +184,10 @@ class SharedWaits:
     reads the outcomes of newly awaited jobs in batches, and starts watches for the rest.
     """
 
-    def __init__(self, site: JobSpace, queue: str) -> None:
-        self._job_space = site
+    def __init__(self, job_space: JobSpace, queue: str) -> None:
+        self._job_space = job_space
         self._queue = queue
-        self._queue_keys = site.places.queue(queue)
+        self._queue_keys = job_space.places.queue(queue)
         self._futures: dict[bytes, asyncio.Future[JobOutcome]] = {}
         self._waiters: Counter[bytes] = Counter()
         self._unread_items: deque[bytes] = deque()

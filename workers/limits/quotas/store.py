@@ -1,12 +1,13 @@
 """QuotaStore: sets quotas, and reads them with their usage."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 from coord.client import ops
-from coord.recipes.parts.timer import Timer, WallTimer
+from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.admission.quota_usage import read_quotas, read_views
 from coord.workers.jobs.interfaces import JobClient
+from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.quota import Quota, QuotaView, check_quota_name
 from coord.workers.limits.quotas.kind import QuotaKind
@@ -18,17 +19,16 @@ class QuotaStore:
 
     def __init__(
         self,
-        client: JobClient,
+        client: JobClient | JobSpace,
         places: Places | None = None,
         timer: Timer | None = None,
-        on_change: Callable[[], None] | None = None,
     ) -> None:
-        """Create the store. `on_change` is called after each change made through it."""
-        self._client = client
-        self._places = places or Places()
-        self._kind = QuotaKind(client, self._places)
-        self._on_change = on_change or (lambda: None)
-        self.activity: ActivityLog = ActivityLog(client, self._places, timer or WallTimer())
+        job_space = JobSpace.of(client, places, timer)
+        self._client = job_space.client
+        self._places = job_space.places
+        self._kind = QuotaKind(self._client, self._places)
+        self._guard = job_space.quotas
+        self.activity: ActivityLog = job_space.activity
 
     @recorded("quota")
     async def set(self, name: str, quota: Quota) -> None:
@@ -45,14 +45,14 @@ class QuotaStore:
         if not collect(self._kind.definition(name, quota)):
             txn = await self._kind.write(name, None, quota, by="", why="")
             await self._client.txn(success=txn.ops)
-            self._on_change()
+            self._guard.invalidate()
 
     @recorded("quota")
     async def remove(self, name: str) -> bool:
         """Remove a quota, and return whether it existed; raise Misuse for an invalid name."""
         key = self._places.quota(check_quota_name(name))
         reply = await self._client.txn([ops.exists(key)], [ops.delete(key)])
-        self._on_change()
+        self._guard.invalidate()
         return reply.succeeded
 
     async def list(self) -> Sequence[QuotaView]:

@@ -11,7 +11,6 @@ from coord.process.lazy_log import LazyLog
 from coord.protocol.requests import TxnOp
 from coord.recipes.mirror import Mirror, read_all
 from coord.recipes.parts.interfaces import KeyStore
-from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.schedules.bulk_actions.action_plans import Planner
 from coord.workers.schedules.bulk_actions.action_records import (
@@ -21,7 +20,7 @@ from coord.workers.schedules.bulk_actions.action_records import (
     read_names,
 )
 from coord.workers.schedules.bulk_actions.action_work import ActionWork
-from coord.workers.schedules.edits.edits import EditAuthor, EditContext, job_space_of
+from coord.workers.schedules.edits.edits import EditAuthor, EditContext
 from coord.workers.schedules.edits.history import read_history
 from coord.workers.schedules.edits.kind import ScheduleKind
 from coord.workers.schedules.keys import SchedulePlaces
@@ -58,15 +57,20 @@ async def settle(context: EditContext, planner: Planner, action: str, since: int
             log.error("a bulk action on schedules is incomplete", id=action, cause=str(error))
             if error.code is ErrorCode.PERMISSION_DENIED:
                 steps = []  # its mark stays, for the doctor and for the next editor
-    if record := await find_action(context.client, places, action):
-        steps.append(
-            await build_store_record_op(job_space_of(context), replace(record, state=state))
-        )
+    record = await find_action(context.client, places, action)
     # The action's own process may be rolling it back concurrently. The guard keeps "interrupted"
     # from overwriting its "rolled back".
     guards = [ops.exists(places.action_mark(action))] if state == "interrupted" else []
-    with if_permitted():
-        await context.client.txn(guards, steps)
+
+    async def close() -> None:
+        job_space = context.job_space
+        puts = (
+            [await build_store_record_op(job_space, replace(record, state=state))] if record else []
+        )
+        with if_permitted():
+            await context.client.txn(guards, [*steps, *puts])
+
+    await context.job_space.leases.retrying(close)
     return state == "rolled back"
 
 
@@ -113,16 +117,13 @@ class AbandonedActionChore:
 
     name = "abandoned actions"
 
-    def __init__(self, timer: Timer) -> None:
-        self._timer = timer
-
     async def run(self, tenure: Tenure) -> None:
         """Follow the actions that run, until cancelled.
 
         It needs no guard: a second steward that settles the same action changes nothing.
         """
         places = SchedulePlaces(tenure.places)
-        context = EditContext(tenure.client, places, self._timer)
+        context = EditContext(tenure.job_space)
         tried: set[str] = set()
         async with Mirror(tenure.client, places.open_actions) as mirror:
             while True:

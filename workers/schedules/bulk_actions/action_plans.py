@@ -32,7 +32,7 @@ from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.reconcile.merge import merge
 from coord.workers.schedules.bulk_actions.action_records import ScheduleAction, find_action
 from coord.workers.schedules.checks import as_meant, check_schedule
-from coord.workers.schedules.edits.edits import Change, EditContext, job_space_of, there
+from coord.workers.schedules.edits.edits import Change, EditContext, there
 from coord.workers.schedules.edits.history import (
     Pause,
     Version,
@@ -487,7 +487,7 @@ class Planner:
             if later.edit.what == "unskip" or (later.edit.what == "skip" and is_repeated):
                 return evolve(plan, left=describe_edit(later, "changed the skips of"))
         snapshot = await known_schedule(self.context, plan.name)
-        series = await read_series(job_space_of(self.context), snapshot.schedule, snapshot.state)
+        series = await read_series(self.context.job_space, snapshot.schedule, snapshot.state)
         editor = OccurrenceEditor(series)
         reasons = editor.undo([version.edit for version in history[: index + 1]])
         if editor.schedule == snapshot.schedule:

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 from coord.client import ops
 from coord.errors import Unavailable
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import PutReply, TxnOp
+from coord.protocol.requests import PutReply, TxnOp, TxnReply
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.errors import NothingToUndo
@@ -127,22 +127,28 @@ class OpenAction:
         """Store a new action and its names; with `is_whole`, a crash causes a rollback."""
         places = SchedulePlaces(job_space.places)
         id_prefix = scope.encode()
-        record_lease = await job_space.leases.lease_for(KEPT_MS)
-        alive_lease = await job_space.leases.lease_for(ALIVE_MS)
-        reply = await job_space.client.txn(
-            success=[
-                ops.put(
-                    places.actions + id_prefix,
-                    msgspec.json.encode(record),
-                    lease=record_lease,
-                    sequence=True,
-                ),
-                ops.put(
-                    places.action_marks + id_prefix, ALL_OR_NOTHING * is_whole, same_sequence=True
-                ),
-                ops.put(places.live_actions + id_prefix, lease=alive_lease, same_sequence=True),
-            ]
-        )
+
+        async def write() -> TxnReply:
+            record_lease = await job_space.leases.lease_for(KEPT_MS)
+            alive_lease = await job_space.leases.lease_for(ALIVE_MS)
+            return await job_space.client.txn(
+                success=[
+                    ops.put(
+                        places.actions + id_prefix,
+                        msgspec.json.encode(record),
+                        lease=record_lease,
+                        sequence=True,
+                    ),
+                    ops.put(
+                        places.action_marks + id_prefix,
+                        ALL_OR_NOTHING * is_whole,
+                        same_sequence=True,
+                    ),
+                    ops.put(places.live_actions + id_prefix, lease=alive_lease, same_sequence=True),
+                ]
+            )
+
+        reply = await job_space.leases.retrying(write)
         put = reply.replies[0]
         assert isinstance(put, PutReply)
         action = cls(job_space, replace(record, id=_action_id_of(places, put.key)), reply.revision)

@@ -50,7 +50,6 @@ from coord.workers.schedules.edits.edits import (
     Change,
     EditAuthor,
     EditContext,
-    job_space_of,
     report_warnings,
 )
 from coord.workers.schedules.manual_runs.run_arguments import Day
@@ -258,7 +257,7 @@ class Actions:
 
     @property
     def _job_space(self) -> JobSpace:
-        return job_space_of(self.context)
+        return self.context.job_space
 
     def _create_work(
         self, opened: OpenAction | None, plans: Mapping[str, Planned] | None = None
@@ -332,9 +331,7 @@ class Actions:
                     return
                 await (await self._receipts(name, key, request)).once(
                     places.firings(name) if action_kind == "run" else places.history(name),
-                    lambda client: work.carry_out(
-                        evolve(work.context, client=client), name, decide
-                    ),
+                    lambda client: work.carry_out(work.context.through(client), name, decide),
                 )
             except CoordError as error:
                 if error.code in LOG_IN_ERRORS:
@@ -468,9 +465,12 @@ class Actions:
         return ActionResult(done=stopped_names, left=reasons_unchanged, warnings=tuple(warnings))
 
     async def _record_undo(self, record: ScheduleAction, by_action: str) -> None:
-        put = await build_store_record_op(self._job_space, replace(record, undone_by=by_action))
-        with if_permitted():  # a role for some schedules leaves the records of others alone
-            await self.context.client.txn(success=[put])
+        async def write() -> None:
+            put = await build_store_record_op(self._job_space, replace(record, undone_by=by_action))
+            with if_permitted():  # a role for some schedules leaves the records of others alone
+                await self.context.client.txn(success=[put])
+
+        await self._job_space.leases.retrying(write)
 
 
 @contextmanager

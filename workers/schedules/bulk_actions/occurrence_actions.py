@@ -20,7 +20,6 @@ from coord.workers.jobs.run_info import local_time
 from coord.workers.schedules.bulk_actions.action_plans import LOG_IN_ERRORS, Planned
 from coord.workers.schedules.bulk_actions.actions import Actions
 from coord.workers.schedules.checks import not_permitted
-from coord.workers.schedules.edits.edits import job_space_of
 from coord.workers.schedules.edits.occurrence_edits import OccurrenceEditor
 from coord.workers.schedules.edits.occurrence_status import (
     is_in_backfill,
@@ -152,7 +151,7 @@ class OccurrenceWork:
     def __init__(self, actions: Actions, request: OccurrenceRequest, ids: Iterable[str]) -> None:
         self._actions = evolve(actions, affected_runs=self._affected_runs)
         self._context = actions.context
-        self._job_space = job_space_of(actions.context)
+        self._job_space = actions.context.job_space
         self._request = request
         self._warnings: list[str] = []
         self._own_revisions: dict[str, int] = {}  # of the edits that this request has made

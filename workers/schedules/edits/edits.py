@@ -14,10 +14,9 @@ settings, or only future days of the calendar, does not affect those times.
 import logging
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial
-from typing import cast
 
 import msgspec
-from attrs import evolve, frozen
+from attrs import evolve, field, frozen
 
 from coord.client import ops
 from coord.errors import ERROR_TEXT, ErrorCode, Misuse, Refused, Unavailable, error_from
@@ -25,8 +24,7 @@ from coord.process.user import this_person
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, SortOrder, TxnOp
 from coord.recipes.errors import Contended
-from coord.recipes.parts.expiry import ExpiryLeases
-from coord.recipes.parts.interfaces import KeyStore, only
+from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.timer import Timer
 from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import ScheduleChanged, UnknownSchedule
@@ -118,16 +116,33 @@ class EditAuthor:
 
 @frozen
 class EditContext:
-    """The client, keys, clock and optional application codecs that edits need.
+    """The job space and the optional application codecs that edits need.
 
     If `action` is set, the edits are part of the bulk action with that ID.
     """
 
-    client: KeyStore
-    places: SchedulePlaces
-    timer: Timer
+    job_space: JobSpace
     codecs: Codecs | None = None
     action: str = ""
+    places: SchedulePlaces = field(init=False)
+
+    @places.default
+    def _schedule_places(self) -> SchedulePlaces:
+        return SchedulePlaces(self.job_space.places)
+
+    @property
+    def client(self) -> JobClient:
+        """The client of the job space."""
+        return self.job_space.client
+
+    @property
+    def timer(self) -> Timer:
+        """The clock for the times of edits."""
+        return self.job_space.timer
+
+    def through(self, client: JobClient) -> "EditContext":
+        """Return this context for a wrapper of its client."""
+        return evolve(self, job_space=self.job_space.through(client))
 
     async def edit(
         self, name: str, signed: EditAuthor, change: Change, revision: int | None = None
@@ -236,7 +251,7 @@ class EditContext:
         if new.pipeline is not None:
             by_name = {schedule.name: schedule for schedule in declared}
             check_item_periods(old, new, self.timer.now_unix_ms())
-            await check_upstream_coverage(job_space_of(self), old, new, by_name)
+            await check_upstream_coverage(self.job_space, old, new, by_name)
             names = {new.name, *by_name}
             await check_gates(self.client, self.places.space, new.pipeline, names)
         report_warnings(new.name, await self.warnings(old, new), warn)
@@ -252,9 +267,7 @@ class EditContext:
         warnings += coverage_warnings(old, rescheduled, self.timer.now_unix_ms())
         if old is None:
             return warnings
-        if not old.starts_the_same(new) and await read_unfinished_runs(
-            job_space_of(self), old.name
-        ):
+        if not old.starts_the_same(new) and await read_unfinished_runs(self.job_space, old.name):
             warnings.append(OLD_RUNS)
         elif await self._orphans_unfinished_run(old, new):
             warnings.append(_LEFT_RUN)
@@ -280,7 +293,7 @@ class EditContext:
         loses_gaps = not {*gaps_of(old.rule)} <= {*gaps_of(new.rule)}
         if not (changes_times(old.rule, new.rule) or (loses_gaps and next_period is not False)):
             return Rescheduled(new)
-        job_space = job_space_of(self)
+        job_space = self.job_space
         series = await read_series(job_space, old, state)
         return reschedule(series, new, next_period=next_period)
 
@@ -315,9 +328,7 @@ class EditContext:
         new_rule = with_gaps(new.rule, ())
         if not isinstance(old_rule, Once):
             new_rule = msgspec.structs.replace(old_rule, calendar=new_rule.calendar)
-        runs = (
-            await read_unfinished_runs(job_space_of(self), old.name) if new_rule != old_rule else []
-        )
+        runs = await read_unfinished_runs(self.job_space, old.name) if new_rule != old_rule else []
         times = (run.due_unix_ms for run in runs)
         return any(
             next_due(old_rule, due - 1) == due != next_due(new_rule, due - 1) for due in times
@@ -508,14 +519,6 @@ class EditContext:
             await self.client.txn([always_false], steps)
             return True
         return False
-
-
-def job_space_of(context: EditContext) -> JobSpace:
-    """Return a `JobSpace` for reading and cancelling the jobs of schedules."""
-    client = cast(JobClient, context.client)  # every client is one; edits alone need less
-    return JobSpace(
-        client, context.places.space, context.timer, ExpiryLeases(client, context.timer)
-    )
 
 
 def report_warnings(

@@ -23,7 +23,6 @@ from coord.workers.schedules.checks import as_meant, check_schedule, decode_sche
 from coord.workers.schedules.edits.edits import (
     EditAuthor,
     EditContext,
-    job_space_of,
     report_warnings,
 )
 from coord.workers.schedules.edits.history import pauses_in_force, read_history
@@ -210,7 +209,7 @@ class ScheduleKind(Kind[Schedule]):
         """Validate a declared change and log its warnings; return its unsent transaction."""
         if new is not None:
             await self.context.check_storable(old, new, declared=self.stored_together)
-            await check_own_input(job_space_of(self.context), old, new, self.catalog)
+            await check_own_input(self.context.job_space, old, new, self.catalog)
         if old is not None and new is not None:
             report_warnings(name, (await self.context.reschedule(old, new)).warnings, None)
         author = EditAuthor("set" if new else "remove", by, why, is_declared=True, next_period=None)

@@ -40,7 +40,7 @@ from coord.workers.pipelines.gating.outdated import OutdatedSearch
 from coord.workers.pipelines.retries import prepare_retry
 from coord.workers.pipelines.retry_plan import RetryRequest
 from coord.workers.pipelines.store import PipelineStore, stage_names
-from coord.workers.schedules.edits.edits import EditContext, job_space_of
+from coord.workers.schedules.edits.edits import EditContext
 from coord.workers.schedules.edits.occurrence_status import (
     read_series,
 )
@@ -131,7 +131,7 @@ async def select_due_times(
     check_whole("the end of a backfill, unix ms", until, 0, UNIX_MS_MAX)
     if not after < until <= context.timer.now_unix_ms():
         raise Misuse("a backfill needs a start before its end, and an end in the past")
-    job_space = job_space_of(context)
+    job_space = context.job_space
     series = await read_series(job_space, snapshot.schedule, snapshot.state, all_runs=True)
     firings = series.firings
     rerun = evolve(
@@ -263,7 +263,7 @@ async def find_live_repairs(
     """Return the unfinished pipelines that `failed` or `outdated` selects, by their time."""
     if not (request.failed or request.outdated):
         return {}
-    job_space = job_space_of(context)
+    job_space = context.job_space
     search = OutdatedSearch(job_space)
     repairs = {}
     for due, pipeline in (await _read_live_runs(context, schedule, request)).items():
@@ -293,7 +293,7 @@ async def _read_live_runs(
     ]
     return {
         run.due_unix_ms: run.id
-        for run in await read_runs(job_space_of(context), schedule, runs_in_period)
+        for run in await read_runs(context.job_space, schedule, runs_in_period)
         if not run.has_ended and not isinstance(run.id, JobId)
     }
 
@@ -301,11 +301,7 @@ async def _read_live_runs(
 async def _has_failure(job_space: JobSpace, pipeline: str) -> bool:
     """Tell whether a pipeline has a failed stage, or a failed job that will fail its stage."""
     with suppress(Refused):  # there is nothing to retry, or it was deleted
-        if not (
-            await PipelineStore(job_space.client, job_space.places, job_space.timer).status(
-                pipeline
-            )
-        ).causes:
+        if not (await PipelineStore(job_space).status(pipeline)).causes:
             await prepare_retry(job_space, pipeline, RetryRequest(), None)
         return True
     return False

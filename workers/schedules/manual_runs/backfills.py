@@ -35,7 +35,7 @@ from coord.workers.jobs.interfaces import user_of
 from coord.workers.jobs.job_space import TRIES_MAX
 from coord.workers.pipelines.retry_plan import RetryRequest
 from coord.workers.pipelines.store import PipelineStore, repair, stage_names
-from coord.workers.schedules.edits.edits import EditContext, job_space_of, report_warnings
+from coord.workers.schedules.edits.edits import EditContext, report_warnings
 from coord.workers.schedules.manual_runs.backfill_plan import (
     BackfillRequest,
     find_live_repairs,
@@ -89,8 +89,8 @@ async def start_backfill(
     # mistaken for an unfinished run that needs repair.
     live_repairs = await find_live_repairs(context, schedule, request)
     times = set(await _store_backfill(context, name, request, warn))
-    job_space = job_space_of(context)
-    pipelines = PipelineStore(job_space.client, job_space.places, job_space.timer)
+    job_space = context.job_space
+    pipelines = PipelineStore(job_space)
     for due, unfinished in live_repairs.items():
         if due in times:  # it has ended meanwhile
             continue
@@ -143,7 +143,7 @@ async def _store_backfill(
                 f"{len(new_backfill.intervals)} due times have parameters or a run to continue, "
                 "which is too much for one backfill; choose a shorter period"
             )
-        await job_space_of(context).levels.check(new_backfill)
+        await context.job_space.levels.check(new_backfill)
         # A removed schedule must not get a backfill, and the progress of a concurrent backfill must
         # not be overwritten.
         guards = [
@@ -263,7 +263,7 @@ async def set_backfill_paused(context: EditContext, name: str, *, paused: bool) 
 async def cancel_backfill(context: EditContext, name: str) -> int:
     """Delete a backfill, cancel its unfinished runs, and return the number of those runs."""
     key = context.places.backfill(name)
-    job_space = job_space_of(context)
+    job_space = context.job_space
     cancelled_ids = set[str]()
     for _ in range(TRIES_MAX):
         # Paused first and deleted last, so that an interrupted call leaves it stopped and visible.

@@ -17,7 +17,7 @@ from coord.workers.pipelines.gating.approve import approve, without_replaced
 from coord.workers.pipelines.gating.run_gates import signal_prefixes
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.repair import format_decision
-from coord.workers.schedules.edits.edits import EditContext, job_space_of
+from coord.workers.schedules.edits.edits import EditContext
 from coord.workers.schedules.manual_runs.lookup import intervals, known_schedule
 from coord.workers.schedules.manual_runs.run_arguments import Day, span
 from coord.workers.schedules.schedule import encode
@@ -78,7 +78,7 @@ async def signal(
     if schedule.pipeline and signal_name in schedule.pipeline.approvals:
         pipeline = await find_run_to_review(context, name, due)
         await approve(
-            job_space_of(context),
+            context.job_space,
             pipeline,
             signal_name,
             record,
@@ -147,7 +147,7 @@ async def find_run_to_review(context: EditContext, name: str, due: Day) -> str:
     unfinished_ids = [pipeline for pipeline, kv in zip(run_ids, kvs, strict=True) if kv]
     if not unfinished_ids:
         raise Refused(f"nothing was changed, because {name} has no unfinished run for {due}")
-    unfinished_ids = await without_replaced(job_space_of(context), unfinished_ids)
+    unfinished_ids = await without_replaced(context.job_space, unfinished_ids)
     if len(unfinished_ids) > 1:
         raise Refused(
             f"nothing was changed, because {name} has {len(unfinished_ids)} unfinished runs for "
@@ -160,7 +160,7 @@ async def mark_done(
     context: EditContext, name: str, first: Day, last: Day, reason: str, by: str
 ) -> list[IntervalRecord]:
     """Let the holes of a period count as done, and return them; see `ScheduleStore.mark_done`."""
-    job_space = job_space_of(context)
+    job_space = context.job_space
     decision_text = await format_decision(job_space, "marked as done", reason, by)
     marked = list[IntervalRecord]()
     tries = 0

@@ -10,7 +10,7 @@ from coord.workers.errors import (
     UnknownSchedule,
 )
 from coord.workers.jobs.fields.names import check_name
-from coord.workers.schedules.edits.edits import EditContext, job_space_of
+from coord.workers.schedules.edits.edits import EditContext
 from coord.workers.schedules.edits.history import Version, read_history
 from coord.workers.schedules.manual_runs.run_arguments import Day, period
 from coord.workers.schedules.schedule import (
@@ -93,7 +93,7 @@ async def intervals(
     starts = timeline_of(schedule, history, firings).interval_starts(after, until, BACKFILL_MAX + 1)
     if len(starts) > BACKFILL_MAX:
         raise Misuse(f"more than {BACKFILL_MAX} intervals; choose a shorter period")
-    return await read_intervals(job_space_of(context), snapshot, firings, starts)
+    return await read_intervals(context.job_space, snapshot, firings, starts)
 
 
 def waits_for_itself(schedule: Schedule) -> bool:

@@ -11,7 +11,7 @@ from coord.workers.codecs.params import decode_run_params, encode_run_params, re
 from coord.workers.jobs.fields.encoded import is_encoded
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import plain_params
-from coord.workers.schedules.edits.edits import EditContext, job_space_of
+from coord.workers.schedules.edits.edits import EditContext
 from coord.workers.schedules.schedule import (
     Schedule,
 )
@@ -61,7 +61,7 @@ async def validate_params(
     overrides = encode_run_params(codecs, overrides, schedule.params)
     if overrides and codecs and codecs.seals:
         with if_permitted():
-            runs = await read_fired(context.client, job_space_of(context).places, schedule.name)
+            runs = await read_fired(context.client, context.job_space.places, schedule.name)
             earlier = (run.firing.params or {} for run in runs)
             overrides = reuse_stored_forms(codecs, overrides, [schedule.params, *earlier])
     plain_params(schedule.params | overrides)

@@ -7,6 +7,7 @@ backfill, except with `cancel_old`.
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import nullcontext, suppress
+from functools import partial
 from itertools import islice
 from typing import Any
 
@@ -32,7 +33,7 @@ from coord.workers.pipelines.repair import collect_retry_warnings, try_commit_re
 from coord.workers.pipelines.retries import PreparedRetry, prepare_retry
 from coord.workers.pipelines.retry_plan import RetryRequest
 from coord.workers.pipelines.store import stage_names
-from coord.workers.schedules.edits.edits import EditContext, job_space_of, report_warnings
+from coord.workers.schedules.edits.edits import EditContext, report_warnings
 from coord.workers.schedules.edits.occurrence_status import (
     is_in_backfill,
     read_series,
@@ -175,11 +176,13 @@ async def run(
 ) -> StartedId:
     """Start one run of a schedule; `given` are `RunOptions`. See `ScheduleStore.run`."""
     options = RunOptions(**given)
-    job_space = job_space_of(context)
+    job_space = context.job_space
     for _ in range(TRIES_MAX):
         decision = await _decide_run(context, name, options)
         if decision.fire is not None:
-            run_id = await _start(context, decision, decision.fire)
+            run_id = await job_space.leases.retrying(
+                partial(_start, context, decision, decision.fire)
+            )
         else:
             assert decision.retry is not None
             is_done = await try_commit_retry(job_space, decision.retry, overlap=True, is_quiet=True)
@@ -210,7 +213,7 @@ async def _decide_run(context: EditContext, name: str, options: RunOptions) -> _
     """
     options.check()
     snapshot = await known_schedule(context, name, options.revision)
-    job_space = job_space_of(context)
+    job_space = context.job_space
     schedule = snapshot.schedule
     now = context.timer.now_unix_ms()
     overlap = options.overlap
@@ -329,7 +332,7 @@ async def _decide_for_now(
     without extra parameters counts as that occurrence's run. A `repair` also replaces an overdue
     occurrence.
     """
-    job_space = job_space_of(context)
+    job_space = context.job_space
     schedule = snapshot.schedule
     additional_run = _RunDecision(snapshot, interval, None, options.overlap)
     series = await read_series(job_space, schedule, snapshot.state)
@@ -395,7 +398,7 @@ async def _start(
     """
     snapshot = decision.known
     overlap = decision.overlap
-    job_space = job_space_of(context)
+    job_space = context.job_space
     name = snapshot.schedule.name
     now = context.timer.now_unix_ms()
     now = interval.due_unix_ms if interval.is_for_now else now
@@ -473,7 +476,7 @@ async def _read_interval(
     """Return the record of one interval, ignoring a run that a backfill has yet to start."""
     snapshot = evolve(snapshot, backfill=None)
     return (
-        await read_intervals(job_space_of(context), snapshot, firings, {due_unix_ms: start_unix_ms})
+        await read_intervals(context.job_space, snapshot, firings, {due_unix_ms: start_unix_ms})
     )[0]
 
 

@@ -23,13 +23,11 @@ from coord.client import ops
 from coord.client.concurrency.tasks import first_of
 from coord.errors import Misuse, Refused
 from coord.protocol.requests import TxnOp
-from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.timer import Timer
 from coord.workers.errors import NothingToRetry, PipelineStillRunning
 from coord.workers.gates.condition_watches import ConditionWatches
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.events import emit
 from coord.workers.jobs.lifecycle.transitions import PendingTxn, ask_to_end
 from coord.workers.jobs.operations.cancellation import WAITING, build_undo_txn, cancelled
@@ -107,8 +105,7 @@ class _Scheduler:
         self._tenure = tenure
         self._timer = timer
         self._places = SchedulePlaces(tenure.places)
-        self._leases = ExpiryLeases(tenure.client, timer)
-        self._job_space = JobSpace(tenure.client, tenure.places, timer, self._leases)
+        self._job_space = tenure.job_space
         self._agenda = CheckTimes()
         self._registered_revisions: dict[str, int] = {}
         self._wakeup = asyncio.Event()
@@ -332,8 +329,6 @@ class _Scheduler:
             assert active_run is not None
             txn = await cancel_previous(
                 self._tenure,
-                self._timer,
-                self._leases,
                 active_run,
                 txn,
                 hard=snapshot.schedule.hard_cancel,
@@ -441,7 +436,7 @@ class _Scheduler:
             if type(error) is not Refused:
                 raise
             log.warning("steps refused", error=str(error))
-            self._leases.forget_if_lost(error)
+            self._job_space.leases.forget_if_lost(error)
             return [False] * len(txns)
 
     def _finish_step(self, snapshot: ScheduleSnapshot, *, done: bool) -> None:
@@ -502,8 +497,6 @@ class _Scheduler:
 
 async def cancel_previous(
     tenure: Tenure,
-    timer: Timer,
-    leases: ExpiryLeases,
     job_id: str,
     move: PendingTxn,
     *,
@@ -518,7 +511,7 @@ async def cancel_previous(
             tenure.client, PipelinePlaces(tenure.places), job_id, WHY, hard=hard
         )
         return PendingTxn((*move.compare, *cancellation.compare), (*move.ops, *cancellation.ops))
-    job_space = JobSpace(tenure.client, tenure.places, timer, leases)
+    job_space = tenure.job_space
     job_status = await find(job_space, job_id)
     if job_status is None or job_status.job is None:
         return move

@@ -19,7 +19,6 @@ import structlog
 from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
-from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.paging import read_keys
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.job_space import JobSpace
@@ -64,9 +63,7 @@ class DeadlineChore:
         self, tenure: Tenure, places: SchedulePlaces, earliest: EarliestDueWatch
     ) -> None:
         """Check the deadlines that have arrived and sleep until the next, in an endless loop."""
-        job_space = JobSpace(
-            tenure.client, tenure.places, self._timer, ExpiryLeases(tenure.client, self._timer)
-        )
+        job_space = tenure.job_space
         while True:
             earliest.clear()
             first_page = await tenure.client.get(

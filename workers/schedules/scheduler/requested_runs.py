@@ -29,9 +29,7 @@ from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.errors import Contended, NotLeader
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import next_batch, only
-from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.unknown_fields import decode_as
 from coord.workers.jobs.interfaces import JobClient
@@ -205,13 +203,16 @@ async def _write_request(
     guards: Sequence[Compare],
 ) -> int:
     """Write a request with proof of edit rights; return its revision, or 0 if a guard fails."""
-    put = ops.put(
-        key, msgspec.json.encode(request), lease=await job_space.leases.lease_for(KEPT_MS)
-    )
     proof = ops.put(SchedulePlaces(job_space.places).state(name), state)
-    with as_editor(name):
-        reply = await job_space.client.txn(guards, [put, proof])
-    return reply.revision if reply.succeeded else 0
+
+    async def write() -> int:
+        lease = await job_space.leases.lease_for(KEPT_MS)
+        put = ops.put(key, msgspec.json.encode(request), lease=lease)
+        with as_editor(name):
+            reply = await job_space.client.txn(guards, [put, proof])
+        return reply.revision if reply.succeeded else 0
+
+    return await job_space.leases.retrying(write)
 
 
 async def _wait_for_answer(client: JobClient, key: bytes, revision: int) -> bytes | None:
@@ -232,14 +233,9 @@ class RunRequestChore:
 
     name = "requested runs"
 
-    def __init__(self, timer: Timer) -> None:
-        self._timer = timer
-
     async def run(self, tenure: Tenure) -> None:
         """Answer requests until cancelled."""
-        job_space = JobSpace(
-            tenure.client, tenure.places, self._timer, ExpiryLeases(tenure.client, self._timer)
-        )
+        job_space = tenure.job_space
         async with Mirror(tenure.client, SchedulePlaces(tenure.places).receipts) as mirror:
             written_kvs = list(mirror.keys.values())
             while True:

@@ -270,7 +270,5 @@ async def cancel_run(job_space: JobSpace, run_id: str, reason: str) -> State | N
     with suppress(UnknownJob, UnknownPipeline, PipelineEnded):  # it has just ended
         if isinstance(run_id, JobId):
             return await cancel(job_space, run_id, reason, stops_run=True)
-        await PipelineStore(job_space.client, job_space.places, job_space.timer).cancel(
-            run_id, reason
-        )
+        await PipelineStore(job_space).cancel(run_id, reason)
     return None

@@ -7,7 +7,6 @@ from datetime import datetime
 from coord.workers.jobs.activity import recorded
 from coord.workers.jobs.run_info import local_time
 from coord.workers.pipelines.dependents import DownstreamWarning, with_downstream
-from coord.workers.schedules.edits.edits import job_space_of
 from coord.workers.schedules.manual_runs import backfill_plan, backfills, lookup, run_arguments
 from coord.workers.schedules.manual_runs.backfill_plan import BackfillRequest
 from coord.workers.schedules.manual_runs.lookup import known_schedule
@@ -170,7 +169,7 @@ class Backfills(ScheduleReads):
         zone = (await self.find(name)).schedule.rule.zone
         start_unix_ms = run_arguments.span(first, zone)[0]
         times_by_schedule = {}
-        for schedule in await with_downstream(job_space_of(self._context), name):
+        for schedule in await with_downstream(self.job_space, name):
             # A daily run may wait for an upstream run that is due later on the same day.
             since = first if schedule == name else local_time(start_unix_ms, zone).date()
             records = await lookup.intervals(

@@ -9,7 +9,7 @@ from coord.workers.schedules.bulk_actions.action_plans import ManyAction, Planne
 from coord.workers.schedules.bulk_actions.action_records import ScheduleAction, newest_actions
 from coord.workers.schedules.bulk_actions.action_work import Progress
 from coord.workers.schedules.bulk_actions.actions import ActionResult
-from coord.workers.schedules.edits.edits import Change, job_space_of
+from coord.workers.schedules.edits.edits import Change
 from coord.workers.schedules.manual_runs.run_arguments import Day
 from coord.workers.schedules.queries.listing import (
     Search,
@@ -184,7 +184,7 @@ class BulkActions(ScheduleReads):
         Pipelines are omitted, and secret and encoded values are "(hidden)". With the separator
         ";", numbers have a decimal comma.
         """
-        matches = await find_all(job_space_of(self._context), Search(text, paused, failed))
+        matches = await find_all(self.job_space, Search(text, paused, failed))
         catalog = await self._catalog()
         origin = await origin_of(self._context)
         return await export_schedules(matches, catalog, separator, self.timer.now_unix_ms(), origin)

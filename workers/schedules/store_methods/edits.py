@@ -19,7 +19,7 @@ from coord.workers.schedules.argument_types import (
 )
 from coord.workers.schedules.bulk_actions.action_plans import Planned
 from coord.workers.schedules.checks import as_meant, check_schedule, not_permitted
-from coord.workers.schedules.edits.edits import EditAuthor, job_space_of, report_warnings, there
+from coord.workers.schedules.edits.edits import EditAuthor, report_warnings, there
 from coord.workers.schedules.edits.input_checks import check_own_input
 from coord.workers.schedules.job_settings import with_declared_options, without_declared_retry
 from coord.workers.schedules.manual_runs.run_arguments import Day
@@ -99,7 +99,7 @@ class ScheduleEdits(ScheduleReads):
         schedule = without_declared_retry(schedule, declared)
         await self._context.check_storable(old, schedule)
         if schedule.pipeline is not None:
-            await check_own_input(job_space_of(self._context), old, schedule, await self._catalog())
+            await check_own_input(self.job_space, old, schedule, await self._catalog())
         if old is not None:
             effect = await self._context.reschedule(old, schedule)
             report_warnings(schedule.name, effect.warnings, None)
@@ -392,7 +392,7 @@ class ScheduleEdits(ScheduleReads):
 
         The steward does this automatically, unless its role may not edit schedules.
         """
-        job_space = job_space_of(self._context)
+        job_space = self.job_space
         names = []
         for listed in await self.list():
             name = listed.schedule.name

@@ -12,20 +12,22 @@ from coord.protocol.model import EventKind
 from coord.recipes.mirror import Mirror, read_all
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import read_keys
-from coord.recipes.parts.timer import Timer, WallTimer
+from coord.recipes.parts.timer import Timer
 from coord.workers.errors import UnknownSchedule
 from coord.workers.functions.catalog import Application, Catalog, read_catalog
 from coord.workers.jobs.activity import ActivityLog
 from coord.workers.jobs.calls.checks import check_whole
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields.names import check_name
+from coord.workers.jobs.interfaces import JobClient
+from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import Places
 from coord.workers.reconcile.plan import Drift
 from coord.workers.reconcile.reconciler import Reconciler, drift
 from coord.workers.schedules.bulk_actions.action_plans import Planner
 from coord.workers.schedules.bulk_actions.actions import Actions
 from coord.workers.schedules.checks import decode_schedule
-from coord.workers.schedules.edits.edits import EditAuthor, EditContext, job_space_of
+from coord.workers.schedules.edits.edits import EditAuthor, EditContext
 from coord.workers.schedules.edits.history import Version, read_history
 from coord.workers.schedules.edits.kind import ScheduleKind
 from coord.workers.schedules.edits.removed import RemovedPage, read_removed
@@ -104,7 +106,7 @@ class ScheduleReads:
 
     def __init__(
         self,
-        client: KeyStore,
+        client: JobClient | JobSpace,
         places: Places | None = None,
         timer: Timer | None = None,
         app: Application | None = None,
@@ -115,14 +117,10 @@ class ScheduleReads:
         the functions that workers publish.
         """
         self._app = app
-        self._context = EditContext(
-            client,
-            SchedulePlaces(places or Places()),
-            timer or WallTimer(),
-            app.codecs if app else None,
-        )
-        self.activity: ActivityLog = ActivityLog(client, places or Places(), self._context.timer)
-        self._reconciler = Reconciler(client, self.places.space, self.activity)
+        self.job_space: JobSpace = JobSpace.of(client, places, timer)
+        self._context = EditContext(self.job_space, app.codecs if app else None)
+        self.activity: ActivityLog = self.job_space.activity
+        self._reconciler = Reconciler(self.client, self.places.space, self.activity)
 
     @property
     def client(self) -> KeyStore:
@@ -200,7 +198,7 @@ class ScheduleReads:
             limit: how many a page has at most.
         """
         check_whole("limit", limit, 1, 1_000)
-        job_space = job_space_of(self._context)
+        job_space = self.job_space
         matches = await find_matches(job_space, Search(text, paused, failed), sort, after, limit)
         names = [kv.key.removeprefix(self.places.specs).decode() for kv in matches.specs]
         states = await read_keys(self.client, [self.places.state(name) for name in names])
@@ -228,7 +226,7 @@ class ScheduleReads:
         self, text: str = "", *, paused: bool | None = None, failed: bool = False
     ) -> tuple[str, ...]:
         """Return the names of all schedules that `search` finds, for a bulk action."""
-        matches = await find_all(job_space_of(self._context), Search(text, paused, failed))
+        matches = await find_all(self.job_space, Search(text, paused, failed))
         return tuple(schedule.name for schedule, _ in matches)
 
     async def day(
@@ -338,7 +336,7 @@ class ScheduleReads:
 
     @cached_property
     def _days(self) -> DayList:
-        return DayList(job_space_of(self._context))
+        return DayList(self.job_space)
 
     async def _catalog(self) -> Catalog:
         return await read_catalog(self.client, self.places.space, self._app)

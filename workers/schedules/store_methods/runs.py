@@ -4,8 +4,6 @@ from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Seque
 from datetime import datetime
 from typing import Any
 
-from attrs import evolve
-
 from coord.protocol.model import EventKind
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import only
@@ -20,7 +18,7 @@ from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import plain_params
 from coord.workers.pipelines.store import stage_names
 from coord.workers.schedules import stop_runs
-from coord.workers.schedules.edits.edits import EditContext, job_space_of
+from coord.workers.schedules.edits.edits import EditContext
 from coord.workers.schedules.edits.history import last_schedule
 from coord.workers.schedules.keys import FIRINGS_KEPT
 from coord.workers.schedules.manual_runs import days, lookup, run_arguments, single_run
@@ -125,7 +123,7 @@ class ScheduleRuns(ScheduleReads):
         }
         if idempotency_key is None:
             return await self._run(name, self._context, options | {"warn": warn})
-        job_space = job_space_of(self._context)
+        job_space = self.job_space
         codecs = self._context.codecs
         receipts = Receipts.of(
             job_space,
@@ -136,9 +134,7 @@ class ScheduleRuns(ScheduleReads):
         )
         receipt = await receipts.once(
             self.places.firings(name),
-            lambda client: self._run(
-                name, evolve(self._context, client=client), options | {"warn": warn}
-            ),
+            lambda client: self._run(name, self._context.through(client), options | {"warn": warn}),
         )
         assert receipt is not None
         return started_id(created_id(receipt))
@@ -277,7 +273,7 @@ class ScheduleRuns(ScheduleReads):
             Refused: the run has no such jobs, or its scheduled time was run again since.
         """
         await self.find(name)
-        job_space = job_space_of(self._context)
+        job_space = self.job_space
         kind: ResumeKind = "failed" if failed else "stopped"
         fired = await find_resumable_run(job_space, name, run, kind)
         with if_permitted():
@@ -295,7 +291,7 @@ class ScheduleRuns(ScheduleReads):
         check_whole("limit", limit, 1, 2**31)
         schedule = (await self.find(name)).schedule
         firings = await self._last_firings(name, limit)
-        job_space = job_space_of(self._context)
+        job_space = self.job_space
         runs = await read_runs(job_space, schedule, firings)
         return tuple(await with_progress(job_space, name, runs))
 
@@ -327,7 +323,7 @@ class ScheduleRuns(ScheduleReads):
         snapshot = await known_schedule(self._context, name)
         records = await lookup.intervals(self._context, snapshot, first, last)
         if outdated:
-            records = await with_outdated(job_space_of(self._context), snapshot.schedule, records)
+            records = await with_outdated(self.job_space, snapshot.schedule, records)
         records += await self._skipped_intervals(snapshot.schedule, first, last)
         records.sort(key=lambda record: record.due_unix_ms)
         is_all = not (holes or outdated)
@@ -354,7 +350,7 @@ class ScheduleRuns(ScheduleReads):
         """Return the waiting and running runs in a schedule's history, even if it was removed."""
         schedule = (await self._context.read(name))[0] or last_schedule(await self.history(name))
         zone = schedule.rule.zone if schedule else "UTC"
-        return tuple(await read_unfinished_runs(job_space_of(self._context), name, zone))
+        return tuple(await read_unfinished_runs(self.job_space, name, zone))
 
     async def standing(self, name: str) -> StartedId | None:
         """Return the ID of a schedule's unfinished run; None if it has none or allows overlap."""

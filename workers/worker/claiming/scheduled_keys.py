@@ -15,11 +15,9 @@ from functools import partial
 from coord.client import ops
 from coord.client.retrying import until_answered
 from coord.errors import Misuse
-from coord.recipes.parts.expiry import ExpiryLeases
 from coord.workers.jobs.calls.options import Unique
 from coord.workers.jobs.fields.headers import SCHEDULE_NO_KEY, SCHEDULE_RULE
 from coord.workers.jobs.job import Job, JobId, own_args
-from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.queries.business_keys import key_holder
 from coord.workers.jobs.queries.lookup import find
 from coord.workers.jobs.role_fallback import if_permitted
@@ -71,10 +69,8 @@ async def _try_take(context: SessionContext, prefix: bytes, job_id: JobId) -> bo
 
 async def _has_ended(context: SessionContext, job_id: JobId) -> bool:
     """Tell whether a job has ended; False if this worker's role may not read it."""
-    leases = ExpiryLeases(context.client, context.timer)
-    job_space = JobSpace(context.client, context.places, context.timer, leases)
     with if_permitted():
-        status = await find(job_space, job_id)
+        status = await find(context.job_space, job_id)
         return status is None or status.state in ENDED
     return False
 

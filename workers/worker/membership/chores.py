@@ -32,21 +32,21 @@ def all_chores(timer: Timer) -> Sequence[Chore]:
         SpawnChore(timer),
         FanOutChore(timer),
         RunJobsChore(timer),
-        ResumeChore(timer),
+        ResumeChore(),
         EventChore(timer),
         AdmissionChore(timer),
         GateChore(timer),
         PipelineChore(timer, retry_children),
         ScheduleChore(timer),
         DeadlineChore(timer),
-        RunRequestChore(timer),
-        AbandonedActionChore(timer),
+        RunRequestChore(),
+        AbandonedActionChore(),
         QuotaChore(timer),
         ReceiptChore(timer),
         LogRetentionChore(timer),
     )
 
 
-def waker_chores(timer: Timer) -> Sequence[Chore]:
+def waker_chores() -> Sequence[Chore]:
     """Return all chores of the waker."""
-    return WakeChore(timer), RetentionChore(timer)
+    return WakeChore(), RetentionChore()

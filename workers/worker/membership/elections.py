@@ -4,8 +4,7 @@ import asyncio
 from functools import partial
 
 from coord.recipes.parts.interfaces import KeptLease
-from coord.recipes.parts.timer import Timer
-from coord.workers.jobs.interfaces import JobClient
+from coord.workers.jobs.job_space import JobSpace
 from coord.workers.steward.steward import Steward
 from coord.workers.worker.children.child_pool import ChildPool
 from coord.workers.worker.membership.chore_import import imported_chores
@@ -17,13 +16,13 @@ class Elections:
 
     def __init__(
         self,
-        client: JobClient,
+        job_space: JobSpace,
         session: KeptLease,
         settings: WorkerSettings,
         pool: ChildPool,
-        timer: Timer,
     ) -> None:
-        self._create_candidate = partial(Steward, client, session, settings.places, timer)
+        timer = job_space.timer
+        self._create_candidate = partial(Steward, job_space, session, job_space.places, timer)
         self._settings = settings
         self._pool = pool
         self._timer = timer
@@ -45,7 +44,7 @@ class Elections:
     async def run_for_waker(self) -> None:
         """Campaign until cancelled, once the application is known to have durable functions."""
         # Not after the wait, by which time the code on disk may have been upgraded.
-        chores = (await imported_chores()).waker_chores(self._timer)
+        chores = (await imported_chores()).waker_chores()
         self.check_for_flows()
         await self._has_flows.wait()
         await self._create_candidate(chores, self._settings.name, office="waker").run()

@@ -26,7 +26,7 @@ class Member:
         )
         self.rules = RulesMirror(client, settings.places, pool)
         self.exit_rules = ExitRules(settings, context.counters, context.held.by_claim)
-        self.elections = Elections(client, context.lease, settings, pool, context.timer)
+        self.elections = Elections(context.job_space, context.lease, settings, pool)
         self._context = context
         self._registration: Registration | None = None
 

@@ -102,7 +102,7 @@ async def known_limits(store: JobStore, name: str) -> set[str]:
     Templates are returned as patterns. `name` is included if it matches a known pattern, or if it
     is itself a pattern that matches a known limit.
     """
-    limits = LimitStore(store.client, store.places, store.job_space.timer)
+    limits = LimitStore(store.job_space)
     known = {view.name for view in await limits.list()}
     if limited_queue := queue_of(name):
         known |= {f"queue.{queue}" for queue in await known_queues(store, limited_queue)}

@@ -2,7 +2,7 @@
 
 import functools
 from collections.abc import Callable, Coroutine
-from typing import Any
+from typing import Any, cast
 
 import click
 
@@ -11,6 +11,7 @@ from coord.cli.output import Format, print_json, print_table
 from coord.cli.recipes.connection import with_aio_client
 from coord.process.user import this_person as this_person
 from coord.recipes.parts.interfaces import SessionStore
+from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.keys import Places
 from coord.workers.schedules.queries.listing import Search
 from coord.workers.schedules.store import ScheduleStore
@@ -28,7 +29,9 @@ def with_schedules(command: Command) -> Callable[..., int]:
     @with_aio_client
     @functools.wraps(command)
     async def run(client: SessionStore, *args: Any, places: Places, **kwargs: Any) -> None:
-        store = ScheduleStore(client, places, app=loaded.app if (loaded := named_app()) else None)
+        store = ScheduleStore(
+            cast(JobClient, client), places, app=loaded.app if (loaded := named_app()) else None
+        )
         async with store.activity.acting("command"):
             await command(store, *args, **kwargs)
 

@@ -421,4 +421,4 @@ async def _lacking(pipelines: PipelineStore, name: str, run: Run) -> str:
 
 
 def _pipelines(store: JobStore) -> PipelineStore:
-    return PipelineStore(store.client, store.places, store.job_space.timer, codecs=named_codecs())
+    return PipelineStore(store.job_space, codecs=named_codecs())

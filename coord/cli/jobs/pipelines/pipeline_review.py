@@ -56,7 +56,7 @@ async def approve(
         coord pipeline approve nightly release --period 2026-11-20
     """
     id_ = await _find_pipeline(store, id_, due, period)
-    pipelines = PipelineStore(store.client, store.places, store.job_space.timer)
+    pipelines = PipelineStore(store.job_space)
     check_is_approval(await pipelines.spec(id_), name)
     by = by or await user_of(store.client) or this_person()
     await pipelines.signal(
@@ -97,7 +97,7 @@ async def reject(
         coord pipeline reject ID release --reason "north has sent last week's file"
     """
     id_ = await _find_pipeline(store, id_, due, period)
-    pipelines = PipelineStore(store.client, store.places, store.job_space.timer)
+    pipelines = PipelineStore(store.job_space)
     await pipelines.reject(id_, name, reason, by=by or this_person(), if_retries=if_retries)
     _print_decision(form, id_, name, "rejected")
 
@@ -106,7 +106,7 @@ async def _find_pipeline(store: JobStore, id_: str, due: str | None, period: str
     """Return `id_`, or with a day the unfinished run of the schedule that has this name."""
     if due is None and period is None:
         return id_
-    schedules = ScheduleStore(store.client, store.places)
+    schedules = ScheduleStore(store.job_space)
     day = await resolve_due(schedules, id_, due, period)
     return await find_run_to_review(schedules._context, id_, day)
 

@@ -51,7 +51,7 @@ async def show(store: JobStore, form: Format, id_: str, watch: bool) -> None:
         coord pipeline show ID
         coord pipeline show ID -w json
     """
-    pipelines = PipelineStore(store.client, store.places, store.job_space.timer)
+    pipelines = PipelineStore(store.job_space)
 
     async def show_now() -> PipelineExplanation:
         explanation = await pipelines.explain(id_, brief=form is not Format.JSON)
@@ -94,7 +94,7 @@ async def wait(
     Example:
         coord pipeline wait ID --progress
     """
-    pipelines = PipelineStore(store.client, store.places, store.job_space.timer)
+    pipelines = PipelineStore(store.job_space)
     try:
         async with asyncio.timeout(None if wait_ms is None else wait_ms / 1000):
             run = await (_wait_with_progress(pipelines, id_) if progress else pipelines.wait(id_))

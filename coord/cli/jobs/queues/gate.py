@@ -289,7 +289,7 @@ async def remove(store: JobStore, name: str, yes: bool) -> None:
 
 
 def _gates(store: JobStore) -> GateStore:
-    return GateStore(store.client, store.places, store.job_space.timer)
+    return GateStore(store.job_space)
 
 
 async def _warn_unknown_gate(gates: GateStore, name: str) -> None:

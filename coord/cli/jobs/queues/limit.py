@@ -173,14 +173,14 @@ async def explain(store: JobStore, form: Format, job_id: JobId) -> None:
     else:
         for status in standings:
             click.echo(_sentence(status))
-        pipelines = PipelineStore(store.client, store.places, store.job_space.timer)
+        pipelines = PipelineStore(store.job_space)
         for reason in (await explain_job(pipelines, job_id)).reasons:
             if reason.what in ("order", "gate", "pause"):
                 click.echo(reason.words)
 
 
 def _limits(store: JobStore) -> LimitStore:
-    return LimitStore(store.client, store.places, store.job_space.timer)
+    return LimitStore(store.job_space)
 
 
 def _print(views: Sequence[LimitView], form: Format) -> None:

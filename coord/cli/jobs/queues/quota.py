@@ -106,7 +106,7 @@ async def list_(store: JobStore, form: Format) -> None:
 
 
 def _quotas(store: JobStore) -> QuotaStore:
-    return QuotaStore(store.client, store.places, store.job_space.timer)
+    return QuotaStore(store.job_space)
 
 
 def _print(views: Sequence[QuotaView], form: Format) -> None:

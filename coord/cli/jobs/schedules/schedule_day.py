@@ -12,7 +12,6 @@ from coord.cli.output import Format, print_json, print_table, write_out
 from coord.workers.doctor.approvals import describe_awaited_signals
 from coord.workers.formatting.run_text import progress_text
 from coord.workers.jobs.run_info import local_time
-from coord.workers.schedules.edits.edits import job_space_of
 from coord.workers.schedules.queries.day_list import OUTCOMES, DayPage, DueTime
 from coord.workers.schedules.store import ScheduleStore
 
@@ -67,7 +66,7 @@ async def day(store: ScheduleStore, form: Format, day: str, zone: str, **filters
     page = await read_day(store, day, zone, **filters)
     occurrences = page.due_times
     states = ((line.id, line.outcome) for line in occurrences)
-    notes = await describe_awaited_signals(job_space_of(store._context), states)
+    notes = await describe_awaited_signals(store.job_space, states)
     rows = [
         _row(evolve(line, note=notes.get(line.id, line.note)), page.zone) for line in occurrences
     ]

@@ -32,7 +32,6 @@ from coord.workers.formatting.run_text import (
 from coord.workers.functions.json_form import as_json
 from coord.workers.jobs.lifecycle.durable import WITH_NEW_KEYS
 from coord.workers.jobs.run_info import due_text
-from coord.workers.schedules.edits.edits import job_space_of
 from coord.workers.schedules.schedule import BACKFILL_MAX
 from coord.workers.schedules.scheduler.intervals import IntervalRecord
 from coord.workers.schedules.store import ScheduleStore
@@ -144,7 +143,7 @@ async def runs(store: ScheduleStore, form: Format, name: str, limit: int) -> Non
         return
     if form is Format.TABLE:
         states = ((record.id, record.state) for record in records)
-        notes = await describe_awaited_signals(job_space_of(store._context), states)
+        notes = await describe_awaited_signals(store.job_space, states)
         print_table(COLUMNS, (record_row(record, notes.get(record.id, "")) for record in records))
     else:
         for record in records:

@@ -249,8 +249,8 @@ async def test_an_action_that_makes_progress_outlives_its_lease(world: ScheduleW
 
 
 async def run_steward(world: ScheduleWorld) -> None:
-    tenure = await new_term(world.client, PLACES)
-    chore = asyncio.create_task(AbandonedActionChore(world.timer).run(tenure))
+    tenure = await new_term(world.client, PLACES, world.timer)
+    chore = asyncio.create_task(AbandonedActionChore().run(tenure))
     for _ in range(5):
         await settle()
     assert not chore.done()

@@ -9,7 +9,6 @@ import pytest
 import coord
 import coord.aio
 from coord.client.concurrency.tasks import first_of
-from coord.recipes.parts.timer import WallTimer
 from coord.testing.local_cluster import started_cluster
 from coord.workers import roles
 from coord.workers.doctor.missed_runs import read_lost_due_times
@@ -77,7 +76,7 @@ def test_a_role_for_one_schedule_resends_only_its_own_occurrences(tmp_path):
             coord.aio.connect(endpoints, user="root", password=ROOT_PASSWORD) as root,
             coord.aio.connect(endpoints, user="mia", password="mia") as mia,
         ):
-            steward = RunRequestChore(WallTimer()).run(await new_term(root, Places()))
+            steward = RunRequestChore().run(await new_term(root, Places()))
             await first_of(steward, resend(root, mia))
 
     pytest.importorskip("starlette")

@@ -11,6 +11,7 @@ from attrs import evolve
 from coord.errors import MaybeDone, Misuse
 from coord.testing.local import settle
 from coord.workers import EventType, Kit, LifecycleEvent, Pipeline, Signal, Stage, listed
+from coord.workers.jobs.job_space import JobSpace
 from coord.workers.schedules.scheduler.deadlines import DeadlineChore
 from simulation.jobs.harness.faulty_client import Fault
 from simulation.jobs.harness.schedule_world import (
@@ -135,7 +136,9 @@ async def test_each_miss_of_an_outage_is_emitted_once_while_stewards_die(
     for fault in (*Fault, None):
         client = world.faulty_client()
         client.faults.update({2: fault} if fault else {})
-        tenure = evolve(await new_term(world.client, PLACES), client=client)
+        tenure = evolve(
+            await new_term(world.client, PLACES), job_space=JobSpace(client, PLACES, world.timer)
+        )
         chore = asyncio.create_task(DeadlineChore(world.timer).run(tenure))
         await settle(500)
         chore.cancel()

@@ -28,7 +28,6 @@ from coord.workers.pipelines.chore import PipelineChore
 from coord.workers.pipelines.spec import JobTemplate
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.bulk_actions.abandoned_actions import settle_abandoned
-from coord.workers.schedules.edits.edits import job_space_of
 from coord.workers.schedules.scheduler import requested_runs, unfinished_runs
 from coord.workers.schedules.scheduler.firing import read_schedule
 from coord.workers.schedules.scheduler.requested_runs import (
@@ -77,7 +76,7 @@ async def acting(endpoints: str, user: str, *new: str) -> AsyncIterator[Schedule
 async def steward(endpoints: str) -> AsyncIterator[None]:
     async with coord.aio.connect(endpoints, user="worker", password="worker") as client:
         tenure = await new_term(client, Places())
-        chore = asyncio.create_task(RunRequestChore(WallTimer()).run(tenure))
+        chore = asyncio.create_task(RunRequestChore().run(tenure))
         yield
         assert not chore.done()
         chore.cancel()
@@ -186,7 +185,7 @@ def test_the_role_continues_a_failed_pipeline_but_no_other(endpoints: str) -> No
             assert known is not None
             (fired,) = await store.firings("push-e")
             other = msgspec.structs.replace(fired.firing, continues=failed["wages"])
-            job_space = job_space_of(store._context)
+            job_space = store.job_space
             assert await requested_runs.request_run(job_space, known, other, overlap=True) is None
             assert await store.run("push-e", due=far_day(2020)) == failed["push-e"]
             assert [it.job_id for it in await store.firings("push-e")] == [failed["push-e"]] * 2
