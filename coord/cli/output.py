@@ -2,16 +2,19 @@
 
 Simple output is bytes, exactly as stored. In JSON, keys and values are base64 and numbers are
 numbers, so scripts written for etcdctl can read it. Unlike in etcdctl, empty fields are included.
+
+A command passes its result to `show`, which chooses the format.
 """
 
 import base64
 import json
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from enum import StrEnum
-from typing import Any
+from typing import Any, TypeAlias
 
 import click
+from attrs import frozen
 
 from coord.process.terminal import escaped, escaped_for
 from coord.protocol.model import KeyValue
@@ -25,6 +28,67 @@ class Format(StrEnum):
     SIMPLE = "simple"
     JSON = "json"
     TABLE = "table"
+
+
+@frozen
+class Table:
+    """The column headings and rows of a table."""
+
+    columns: Iterable[str]
+    rows: Iterable[Iterable[object]]
+
+
+Text: TypeAlias = "str | Table | Iterable[Text] | Callable[[], Text] | None"
+"""Output for people: a line, a table, several of them, or a function that returns or prints it."""
+
+
+def show(form: Format, data: object, text: Text, table: Text = None) -> None:
+    """Print the result of a command in the chosen format.
+
+    Generators and functions are evaluated only for their own format, so use them for costly parts.
+
+    Args:
+        form: the value of `--write-out`.
+        data: the JSON document, an iterator over the items of a list, or a function returning one.
+        text: the simple output.
+        table: the output for `-w table`, if it is not `text`.
+    """
+    if form is Format.JSON:
+        document = data() if callable(data) else data
+        print_json(list(document) if isinstance(document, Iterator) else document)
+    else:
+        note(form, text, table)
+
+
+async def read_and_show(
+    form: Format,
+    data: Callable[[], Awaitable[object]],
+    text: Callable[[], Awaitable[Text]],
+    table: Callable[[], Awaitable[Text]] | None = None,
+) -> None:
+    """Like `show`, for a command whose formats need different reads."""
+    if form is Format.JSON:
+        show(form, await data(), None)
+    else:
+        note(form, await (table if table and form is Format.TABLE else text)())
+
+
+def note(form: Format, text: Text, table: Text = None) -> None:
+    """Like `show`, for output that is only for people. With JSON, nothing is printed."""
+    if form is not Format.JSON:
+        _print_text(table if table is not None and form is Format.TABLE else text)
+
+
+def _print_text(text: Text) -> None:
+    if isinstance(text, str):
+        click.echo(text)
+    elif isinstance(text, Table):
+        print_table(text.columns, text.rows)
+    elif callable(text):
+        _print_text(text())
+    else:
+        for part in text or ():
+            _print_text(part)
 
 
 def write_out(
