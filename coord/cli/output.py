@@ -3,7 +3,7 @@
 Simple output is bytes, exactly as stored. In JSON, keys and values are base64 and numbers are
 numbers, so scripts written for etcdctl can read it. Unlike in etcdctl, empty fields are included.
 
-A command passes its result to `show`, which chooses the format.
+A command passes its result to `print_result`, which chooses the format.
 """
 
 import base64
@@ -42,7 +42,7 @@ Text: TypeAlias = "str | Table | Iterable[Text] | Callable[[], Text] | None"
 """Output for people: a line, a table, several of them, or a function that returns or prints it."""
 
 
-def show(form: Format, data: object, text: Text, table: Text = None) -> None:
+def print_result(form: Format, data: object, text: Text, table: Text = None) -> None:
     """Print the result of a command in the chosen format.
 
     Generators and functions are evaluated only for their own format, so use them for costly parts.
@@ -57,24 +57,24 @@ def show(form: Format, data: object, text: Text, table: Text = None) -> None:
         document = data() if callable(data) else data
         print_json(list(document) if isinstance(document, Iterator) else document)
     else:
-        note(form, text, table)
+        print_note(form, text, table)
 
 
-async def read_and_show(
+async def read_and_print(
     form: Format,
     data: Callable[[], Awaitable[object]],
     text: Callable[[], Awaitable[Text]],
     table: Callable[[], Awaitable[Text]] | None = None,
 ) -> None:
-    """Like `show`, for a command whose formats need different reads."""
+    """Like `print_result`, for a command whose formats need different reads."""
     if form is Format.JSON:
-        show(form, await data(), None)
+        print_result(form, await data(), None)
     else:
-        note(form, await (table if table and form is Format.TABLE else text)())
+        print_note(form, await (table if table and form is Format.TABLE else text)())
 
 
-def note(form: Format, text: Text, table: Text = None) -> None:
-    """Like `show`, for output that is only for people. With JSON, nothing is printed."""
+def print_note(form: Format, text: Text, table: Text = None) -> None:
+    """Like `print_result`, for output that is only for people. With JSON, nothing is printed."""
     if form is not Format.JSON:
         _print_text(table if table is not None and form is Format.TABLE else text)
 

@@ -1,10 +1,10 @@
-"""`show` prints a result in one format, and evaluates only what that format needs."""
+"""`print_result` prints a result in one format, and evaluates only what that format needs."""
 
 import asyncio
 
 import pytest
 
-from coord.cli.output import Format, Table, note, read_and_show, show
+from coord.cli.output import Format, Table, print_note, print_result, read_and_print
 
 pytestmark = pytest.mark.quick
 
@@ -14,21 +14,23 @@ def unused():
 
 
 def test_json_is_one_line(capsys):
-    show(Format.JSON, ({"n": n} for n in range(2)), unused, unused)
-    show(Format.JSON, lambda: {"a": None}, unused)
-    note(Format.JSON, unused)
+    print_result(Format.JSON, ({"n": n} for n in range(2)), unused, unused)
+    print_result(Format.JSON, lambda: {"a": None}, unused)
+    print_note(Format.JSON, unused)
     assert capsys.readouterr().out == '[{"n":0},{"n":1}]\n{"a":null}\n'
 
 
 def test_text_is_printed_line_by_line(capsys):
-    show(Format.SIMPLE, unused, ["a", (line for line in ("", "b")), lambda: "c", None], unused)
+    print_result(
+        Format.SIMPLE, unused, ["a", (line for line in ("", "b")), lambda: "c", None], unused
+    )
     assert capsys.readouterr().out == "a\n\nb\nc\n"
 
 
 def test_a_table_replaces_the_text_if_there_is_one(capsys):
-    show(Format.TABLE, unused, "plain")
+    print_result(Format.TABLE, unused, "plain")
     assert capsys.readouterr().out == "plain\n"
-    show(Format.TABLE, unused, unused, Table(["heading"], [["cell"]]))
+    print_result(Format.TABLE, unused, unused, Table(["heading"], [["cell"]]))
     assert {"heading", "cell"} <= {*capsys.readouterr().out.split()}
 
 
@@ -44,6 +46,6 @@ def test_only_the_chosen_format_is_read(capsys, form, expected):
         return name
 
     asyncio.run(
-        read_and_show(form, lambda: read("data"), lambda: read("text"), lambda: read("table"))
+        read_and_print(form, lambda: read("data"), lambda: read("text"), lambda: read("table"))
     )
     assert (capsys.readouterr().out, len(reads)) == (expected + "\n", 1)
