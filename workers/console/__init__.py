@@ -15,6 +15,7 @@ The HTTP API:
 
 The data that pages show:
   live_feed, overview_cache  reads and watches that all pages of a user share
+  registry_cache             the workers and their functions, for enqueuing and searching
   needs, offers              the problems on the overview, and the actions offered for them
   match, job_times           the filters of a job search; how long jobs wait and run
   chart_marks                the changes that concern a chart

@@ -13,6 +13,7 @@ from starlette.requests import Request
 from coord.process.user import on_behalf_of, this_person
 from coord.workers.console.live_feed import LiveFeed
 from coord.workers.console.overview_cache import OverviewCache
+from coord.workers.console.registry_cache import RegistryCache
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.activity import is_person
 from coord.workers.jobs.interfaces import JobClient
@@ -36,6 +37,7 @@ class Console:
     feed: LiveFeed
     overviews: OverviewCache
     statistics: StatisticsReader = field()
+    registry: RegistryCache = field()
     schedules: ScheduleStore = field(init=False)
     """One schedule store for all requests, because it caches reads for the calendar."""
     progress: dict[str, tuple[str, int, int]] = field(factory=dict)
@@ -48,6 +50,15 @@ class Console:
     @schedules.default
     def _make_schedule_store(self) -> ScheduleStore:
         return ScheduleStore(self.jobs.job_space)
+
+    @registry.default
+    def _make_registry_cache(self) -> RegistryCache:
+        return RegistryCache(self.jobs.job_space)
+
+    def stop(self) -> None:
+        """End the live updates of pages, and close all watches."""
+        self.feed.stop()
+        self.registry.stop()
 
     @classmethod
     def of(cls, store: JobStore) -> Self:

@@ -1,27 +1,49 @@
-"""The filters of a job search in the console."""
+"""The filters of a job search in the console.
+
+A search sees a job as its page shows it, so hidden values never match.
+"""
 
 import re
-from collections.abc import Callable, Iterator
-from functools import cached_property
+from collections.abc import Callable, Iterator, Mapping
+from functools import cache
 from typing import Annotated
 
 import msgspec
+from attrs import frozen
 
 from coord.protocol.model import KeyValue
 from coord.workers.formatting.redaction import redacted
-from coord.workers.functions.json_form import as_json
+from coord.workers.jobs.fields.secret_patterns import HIDDEN, hide_secrets
 from coord.workers.jobs.lifecycle.error_kinds import kind_of
-from coord.workers.jobs.queries.status import JobStatus
+from coord.workers.jobs.queries.status import JobStatus, worker_of
 from coord.workers.jobs.states import State
 
+SEARCH_CHARS_MAX = 2_000
 _ITEM_CHARS = 21  # the part of a job's ID after its queue
 _ID_PART = re.compile(f".*:[0-9a-f]*|[0-9a-f]{{{_ITEM_CHARS}}}")
 _DECIMAL = re.compile(r"-?[0-9]+\.[0-9]+")
+_GAP = "\0"  # replaces "(hidden)", so that no part of this word matches
+_CONDITION = re.compile(
+    r"""
+      "[^"]*"                                    # other quoted text is no condition
+    | (?<![^\s,;]) (?P<name>[^\W\d][\w.]*) \s*==?\s*
+      (?: (?P<quote>["']) (?P<quoted>.*?) (?P=quote) (?![^\s,;])
+        | (?P<plain>.*?) (?= [\s,;]+ [^\W\d][\w.]* \s*= | $) )
+    """,
+    re.VERBOSE,
+)
+_SEPARATOR = re.compile(r"[\s,;]+")
+_REWRITTEN = re.compile(r'[\s"\\:,{}\x00-\x1f]+')  # these may differ between a page and the store
+_STORED_NAME = re.compile(r'"name":"([^"]*)"')
 Argument = Annotated[str, msgspec.Meta(pattern="^[^=]+=", examples=["customer=42"])]
+Defaults = Callable[[str], Mapping[str, object]]
+"""Returns the default arguments of a function."""
 
 
-class Match(msgspec.Struct, frozen=True, forbid_unknown_fields=True, dict=True):
+class Match(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A search for jobs. A job must match all filters. Empty filters are ignored.
+
+    Spaces around a filter are dropped. A filter that has only spaces is not an empty one.
 
     Attributes:
         queue: its queue is one of these.
@@ -36,6 +58,7 @@ class Match(msgspec.Struct, frozen=True, forbid_unknown_fields=True, dict=True):
         until_revision: it has not changed since this revision, such as that of a count; 0 for all.
         argument: for each NAME=VALUE, an argument or a field within one has this name and this
             whole value, ignoring case. A final * in VALUE stands for any text.
+        search: a search as typed in the console, with text and NAME=VALUE conditions.
     """
 
     queue: tuple[str, ...] = ()
@@ -49,55 +72,203 @@ class Match(msgspec.Struct, frozen=True, forbid_unknown_fields=True, dict=True):
     error: str = ""
     until_revision: int = 0
     argument: tuple[Argument, ...] = ()
+    search: Annotated[str, msgspec.Meta(max_length=SEARCH_CHARS_MAX)] = ""
+
+    def __post_init__(self) -> None:
+        for name in ("name", "worker", "tag", "text", "error", "search"):
+            text = getattr(self, name)
+            msgspec.structs.force_setattr(self, name, text.strip() or text)
 
     @property
     def is_plain(self) -> bool:
         """Whether the search filters only by queue and state, so the store can count its jobs."""
         return self == Match(self.queue, self.state)
 
-    def __call__(self, found: JobStatus) -> bool:
+
+@frozen
+class _Condition:
+    """NAME=VALUE, case-folded.
+
+    In `city=New York full`, the value may end after any word, and the rest is then text to find.
+    `readings` has each such pair of a value and a text, the shortest value first.
+    """
+
+    name: str
+    readings: tuple[tuple[str, str], ...]
+
+    def find_texts(self, args: Mapping[str, object]) -> list[str]:
+        """Return the text of each reading whose value is among the redacted arguments."""
+        values = [value for path, value in _iter_values(args) if path.endswith(f".{self.name}")]
+        return [
+            text
+            for wanted, text in self.readings
+            if any(_is_wanted(value, wanted) for value in values)
+        ]
+
+    def make_prefilter(self) -> Callable[[str], bool]:
+        """Return a test that the case-folded JSON of a job passes if its arguments may match."""
+        key = re.escape(_REWRITTEN.split(self.name.rpartition(".")[2])[-1])
+        word, star, _ = _REWRITTEN.split(self.readings[0][0])[0].partition("*")
+        value = re.escape(_strip_zeros(word)) + ("" if star else r"\.?0*(?![0-9a-z])")
+        find_field = re.compile(rf'{key}":"?{value}').search
+        find_list = re.compile(rf'{key}":\[').search
+        find_element = re.compile(rf'[\[,]"?{value}').search
+        return lambda stored: bool(
+            find_field(stored) or (find_list(stored) and find_element(stored))
+        )
+
+
+class JobFilter:
+    """A parsed `Match`. Lists, counts and bulk actions all use it, so they find the same jobs."""
+
+    def __init__(self, match: Match, defaults: Defaults = lambda _: {}) -> None:
+        self.match = match
+        self._defaults = cache(defaults)
+        self._text = _fold(match.text) or match.text
+        self._arguments = [
+            _Condition(name, ((value, ""),))
+            for name, _, value in (text.casefold().partition("=") for text in match.argument)
+        ]
+        search = _fold(match.search)
+        self._conditions, self._phrases = _parse_search(search)
+        if match.search and not self._conditions and not self._phrases:
+            self._phrases = [f'"{match.search}"']  # punctuation alone must not match everything
+        # A pasted error may contain NAME=VALUE too. It may be cut off, but `id=4` is not `id=42`.
+        error = search.removesuffix("…").removesuffix("*") if self._conditions else ""
+        end = r"(?!\w)" if error == search else ""
+        self._pasted_error = re.compile(rf"(?<!\w){re.escape(error)}{end}") if error else None
+        texts = [self._text, *self._phrases]
+        self._key_end = None if any(map(_ID_PART.fullmatch, texts)) else -_ITEM_CHARS
+        self._required_parts = _split_stored(self._text, match.name, match.tag, match.worker)
+        self._phrase_parts = _split_stored(*self._phrases)
+        self._error_parts = _split_stored(error)
+        self._may_have_arguments = [self._make_prefilter(each) for each in self._arguments]
+        self._may_meet_conditions = [self._make_prefilter(each) for each in self._conditions]
+
+    def __call__(self, status: JobStatus) -> bool:
         """Whether a job matches; its queue and state are not checked."""
-        worker = found.worker or (found.ending.worker if found.ending else "")
+        match = self.match
         return (
-            (not self.name or found.name == self.name)
-            and (not self.worker or worker == self.worker)
-            and (not self.tag or self.tag in found.tags)
-            and self.since_unix_ms <= found.created_unix_ms
-            and (not self.until_unix_ms or found.created_unix_ms <= self.until_unix_ms)
-            and (not self.until_revision or found.kv.mod_revision <= self.until_revision)
-            and (not self.error or _is_in_error_group(found, self.error))
-            and (not (self.text or self.argument) or self.may_match(found.kv))
-            and (not self.text or self.text.casefold() in _build_searchable_text(found, self.text))
-            and all(_has_argument(found, condition) for condition in self.argument)
+            (not match.name or status.name == match.name)
+            and (not match.worker or worker_of(status) == match.worker)
+            and (not match.tag or match.tag in status.tags)
+            and match.since_unix_ms <= status.created_unix_ms
+            and (not match.until_unix_ms or status.created_unix_ms <= match.until_unix_ms)
+            and (not match.until_revision or status.kv.mod_revision <= match.until_revision)
+            and (not match.error or _is_in_error_group(status, match.error))
+            and (not (match.text or match.argument or match.search) or self._has_content(status))
         )
 
-    @cached_property
-    def may_match(self) -> Callable[[KeyValue], bool]:
+    def may_match(self, kv: KeyValue) -> bool:
         """A cheap test on an undecoded job. It has false positives, but no false negatives."""
-        values = (
-            _strip_zeros(condition.partition("=")[2].removesuffix("*"))
-            for condition in self.argument
-        )
-        return _make_prefilter(
-            self.text or max(values, key=len, default="") or self.tag or self.worker or self.name
-        )
+        if not kv.value.startswith(b"{"):  # msgpack
+            return True
+        value = kv.value.decode(errors="replace")
+        stored = (value + kv.key[: self._key_end].decode(errors="replace")).casefold()
+        for part in self._required_parts:
+            if part not in stored:
+                return False
+        for may_have in self._may_have_arguments:
+            if not may_have(value, stored):
+                return False
+        if self._pasted_error and all(map(stored.__contains__, self._error_parts)):
+            return True
+        for may_meet in self._may_meet_conditions:
+            if not may_meet(value, stored):
+                return False
+        return all(map(stored.__contains__, self._phrase_parts))
+
+    def _make_prefilter(self, condition: _Condition) -> Callable[[str, str], bool]:
+        """Return a cheap test of a condition, given a job's JSON and its case-folded form."""
+        may_have_value = condition.make_prefilter()
+
+        @cache
+        def is_met_by_default(function: str) -> bool:
+            return bool(condition.find_texts(redacted(self._defaults(function), full=True)))
+
+        def may_meet(value: str, stored: str) -> bool:
+            if may_have_value(stored):
+                return True
+            function = _STORED_NAME.search(value)
+            return function is not None and is_met_by_default(function[1])
+
+        return may_meet
+
+    def _has_content(self, status: JobStatus) -> bool:
+        """Whether a job matches `text`, `argument` and `search`."""
+        given_args = redacted(status.args or {}, full=True)
+        args = given_args
+        if status.args is not None and (self._arguments or self._conditions):
+            args = redacted(self._defaults(status.name), full=True) | given_args
+        errors = cache(lambda: _fold("\n".join(map(hide_secrets, _iter_error_lines(status)))))
+
+        def contains(text: str) -> bool:
+            if not text:
+                return True
+            # All IDs have many digits in common, so a number matches none.
+            place = str(status.id) if _ID_PART.fullmatch(text) else status.id.queue
+            shown_args = msgspec.json.encode(given_args).decode() if given_args else ""
+            fields = (place, status.name, *status.tags, shown_args)
+            return any(text in _fold(field) for field in fields) or text in errors()
+
+        if not contains(self._text) or not all(each.find_texts(args) for each in self._arguments):
+            return False
+        if all(any(map(contains, each.find_texts(args))) for each in self._conditions) and all(
+            map(contains, self._phrases)
+        ):
+            return True
+        return bool(self._pasted_error and self._pasted_error.search(errors()))
 
 
-def _has_argument(status: JobStatus, condition: str) -> bool:
-    """Tell whether a job meets a condition NAME=VALUE. Hidden values never match."""
-    name, _, wanted = condition.casefold().partition("=")
-    return any(
-        _is_wanted(value, wanted)
-        for path, value in _iter_values(redacted(as_json(status.args or {}), full=True))
-        if path.endswith(f".{name}")
-    )
+def _fold(text: str) -> str:
+    """Return a text as it is compared: case-folded, with single spaces, and without "(hidden)"."""
+    return " ".join(text.casefold().replace(HIDDEN, _GAP).split())
+
+
+def _parse_search(search: str) -> tuple[list[_Condition], list[str]]:
+    """Split a folded search into its conditions and the phrases between them."""
+    conditions = []
+    phrases = []
+    position = 0
+    for found in _CONDITION.finditer(search):
+        if not found["name"]:
+            continue
+        phrases.append(_unquote(search[position : found.start()]))
+        position = found.end()
+        if found["quote"]:
+            readings = [(found["quoted"], "")]
+        else:
+            plain = found["plain"].rstrip(" ,;")
+            readings = [
+                (plain[: gap.start()], _unquote(plain[gap.end() :]))
+                for gap in _SEPARATOR.finditer(plain)
+            ]
+            readings.append((plain, ""))
+        conditions.append(_Condition(found["name"], tuple(readings)))
+    phrases.append(_unquote(search[position:].removesuffix("…")))
+    return conditions, list(filter(None, phrases))
+
+
+def _unquote(text: str) -> str:
+    """Remove the separators around a phrase, and the quotes if they enclose all of it."""
+    text = text.strip(" ,;")
+    quoted = re.fullmatch(r""""([^"]+)"|'([^']+)'""", text)
+    return quoted[1] or quoted[2] if quoted else text
+
+
+def _split_stored(*texts: str) -> list[str]:
+    """Return the parts of texts that a matching job stores literally, the longest first."""
+    parts = {part for text in texts for part in _REWRITTEN.split(text.casefold()) if part}
+    return sorted(parts, key=len, reverse=True)
 
 
 def _is_wanted(value: object, wanted: str) -> bool:
     """Compare a plain value with case-folded text. A number also matches with trailing zeros."""
     text = (value if isinstance(value, str) else msgspec.json.encode(value).decode()).casefold()
     if wanted.endswith("*"):
-        return text.startswith(wanted[:-1])
+        return text.partition(HIDDEN)[0].startswith(wanted[:-1])
+    if HIDDEN in text:
+        return False
     return text == wanted if isinstance(value, str) else _strip_zeros(text) == _strip_zeros(wanted)
 
 
@@ -118,37 +289,12 @@ def _iter_values(value: object, path: str = "") -> Iterator[tuple[str, object]]:
         yield path.casefold(), value
 
 
+def _iter_error_lines(status: JobStatus) -> Iterator[str]:
+    record = status.job or status.ending
+    for failure in (*(record.history if record else ()), status.ending):
+        yield from failure.cause.splitlines() if failure else ()
+
+
 def _is_in_error_group(status: JobStatus, group_id: str) -> bool:
     job = status.job
     return bool(job and job.history and f"{status.id.queue}:{kind_of(job).hash}" == group_id)
-
-
-def _make_prefilter(text: str) -> Callable[[KeyValue], bool]:
-    """Return a cheap test of whether an undecoded job may contain `text`.
-
-    The test looks for the longest part of the text that is stored without escaping.
-    """
-    part = max(re.split(r'["\\:\x00-\x1f]', text.casefold()), key=len)
-    part_bytes = part.encode()
-    key_end = None if _ID_PART.fullmatch(text.casefold()) else -_ITEM_CHARS
-
-    def may_contain(kv: KeyValue) -> bool:
-        value = kv.value
-        if part_bytes in value.lower() or part_bytes in kv.key[:key_end].lower():
-            return True
-        if value.isascii():
-            return False
-        # A value that is not JSON is msgpack, and may always match.
-        return value[:1] != b"{" or part in value.decode(errors="ignore").casefold()
-
-    return may_contain
-
-
-def _build_searchable_text(status: JobStatus, wanted: str) -> str:
-    """Return the text to search. All IDs have many digits in common, so a number matches none."""
-    job_id = str(status.id) if _ID_PART.fullmatch(wanted.casefold()) else status.id.queue
-    record = status.job or status.ending
-    causes = [attempt.cause for attempt in record.history] if record else []
-    args = msgspec.json.encode(as_json(status.args)).decode() if status.args else ""
-    final_cause = status.ending.cause if status.ending else ""
-    return "\n".join((job_id, status.name, *status.tags, args, *causes, final_cause)).casefold()

@@ -101,7 +101,7 @@ class Sessions:
             self._retire(bearer)
         for token in list(self._sessions):
             self.log_out(token)
-        self.anonymous.feed.stop()
+        self.anonymous.stop()
 
     def of(self, token: str) -> Console:
         """Return the console of a session, or the anonymous one if the session does not exist.
@@ -279,7 +279,7 @@ class Sessions:
             return
         if session.timeout is not None:
             session.timeout.cancel()
-        session.console.feed.stop()
+        session.console.stop()
         closing = asyncio.create_task(session.connection.aclose(), name="console log-out")
         self._closing.add(closing)
         closing.add_done_callback(self._closing.discard)

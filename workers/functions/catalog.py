@@ -51,7 +51,7 @@ from coord.workers.jobs.fields.type_notes import has_sent_objects, notes_of, wit
 from coord.workers.jobs.fleet.functions import KnownFunctions, decode_functions, last_functions_key
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.role_fallback import if_permitted
-from coord.workers.worker_registry import read_worker_functions
+from coord.workers.worker_registry import WorkerFunctions, read_worker_functions
 
 _IGNORED_SHOWN = 5
 
@@ -359,12 +359,20 @@ class Catalog:
 
 
 async def read_catalog(
-    client: KeyStore, places: Places, app: Application | None = None, *, checks: bool = True
+    client: KeyStore,
+    places: Places,
+    app: Application | None = None,
+    *,
+    checks: bool = True,
+    workers: Sequence[WorkerFunctions] | None = None,
 ) -> Catalog:
-    """Read the functions of live workers, and each application's last published ones."""
+    """Read the functions of live workers, and each application's last published ones.
+
+    Pass `workers` if you have read them already.
+    """
     last_published = None
     with if_permitted():
-        live_workers = await read_worker_functions(client, places)
+        live_workers = list(workers or await read_worker_functions(client, places))
         last_published, _ = await read_all(client, last_functions_key(places), prefix=True)
     if last_published is None:
         return Catalog(app, (), checks, is_hidden=True)

@@ -20,7 +20,8 @@ from coord.workers.console.operation import (
     JsonObject,
     operation,
 )
-from coord.workers.console.responses import read_request_catalog
+from coord.workers.console.registry_cache import Registry
+from coord.workers.console.responses import body_text
 from coord.workers.formatting.redaction import redacted, restored
 from coord.workers.functions.catalog import Catalog
 from coord.workers.jobs.activity import is_person
@@ -38,9 +39,7 @@ from coord.workers.jobs.operations.receipts import created_id
 from coord.workers.jobs.queries.lookup import find_surely
 from coord.workers.jobs.queries.queue_patterns import best_match
 from coord.workers.jobs.queries.status import JobStatus
-from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.reconcile.merge import same
-from coord.workers.worker_registry import WorkerFunctions, read_worker_functions
 
 BATCH_JOBS_MAX = 1_000
 
@@ -123,13 +122,21 @@ async def _enqueue(request: Request, calls: Sequence[NewJob], idempotency_key: s
         StartBody(job.name, job.args, like=job.like, options=msgspec.to_builtins(job.options))
         for job in calls
     ]
-    jobs = console_of(request).jobs
+    console = console_of(request)
+    jobs = console.jobs
     warnings = set[str]()
 
     async def build_jobs() -> list[new_job.NewJob]:
-        catalog, workers = await asyncio.gather(
-            read_request_catalog(request), _read_visible_workers(jobs.job_space)
-        )
+        try:
+            return await check_jobs(await console.registry.read())
+        except (Misuse, Refused):  # the event of a new worker may still be on its way
+            console.registry.forget()
+            return await check_jobs(await console.registry.read())
+
+    async def check_jobs(registry: Registry) -> list[new_job.NewJob]:
+        workers = registry.workers
+        catalog = registry.catalog(request.app.state.application)
+        catalog.add_source(body_text(request))
         known_functions = [
             registration.known for registration in workers if registration.worker.given_queues
         ]
@@ -173,14 +180,6 @@ async def _enqueue(request: Request, calls: Sequence[NewJob], idempotency_key: s
         for job_id, body in zip(ids, bodies, strict=True):
             await jobs.activity.record("start", "job", job_id, body.name)
     return EnqueuedJobs(list(map(str, ids)), sorted(warnings))
-
-
-async def _read_visible_workers(job_space: JobSpace) -> Sequence[WorkerFunctions]:
-    """Read the workers and their functions; return none if the user lacks permission."""
-    with if_permitted():
-        return await read_worker_functions(job_space.client, job_space.places)
-    # If the console has the application, a role can enqueue without permission to see workers.
-    return ()
 
 
 async def _build_new_job(

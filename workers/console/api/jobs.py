@@ -16,7 +16,7 @@ from coord.workers.console.api.flows import find_signal_types, read_journal_json
 from coord.workers.console.api.job_results import Id, JobState
 from coord.workers.console.api.pipelines import PIPELINE_ROW
 from coord.workers.console.console import Console, console_of
-from coord.workers.console.match import Match
+from coord.workers.console.match import JobFilter, Match
 from coord.workers.console.operation import After, Body, JsonObject, Operation, operation
 from coord.workers.console.responses import (
     ACCESS_STATUS,
@@ -161,13 +161,13 @@ async def list_jobs(
     of jobs that this request has looked at, and `left` that of the older ones.
     """
     console = console_of(request)
-    match = _parse_match(request)
+    wanted = await make_filter(request, _parse_match(request))
     if order:
-        newest_page = await _search_newest_first(console, match, limit, after)
+        newest_page = await _search_newest_first(console, wanted, limit, after)
         rows = await _build_rows(console, Page(newest_page.jobs, newest_page.after))
         progress = {"searched": newest_page.searched, "left": newest_page.left}
         return {"jobs": rows, "after": newest_page.after, **progress}
-    page = await _search(console, match, frozenset(State), limit, after)
+    page = await _search(console, wanted, frozenset(State), limit, after)
     return {"jobs": await _build_rows(console, page), "after": page.after}
 
 
@@ -192,7 +192,9 @@ async def count_jobs(
         counts = [await console.jobs.counts(name) for name in queues]
         count = sum(queue_counts[state] for queue_counts in counts for state in match.state)
         return {"count": count, "after": "", "revision": revision}
-    page = await _search(console, match, frozenset(State), COUNT_JOBS, after)
+    page = await _search(
+        console, await make_filter(request, match), frozenset(State), COUNT_JOBS, after
+    )
     functions = {"functions": Counter(status.name for status in page.jobs)} if by_function else {}
     return {"count": len(page.jobs), "after": page.after, "revision": revision, **functions}
 
@@ -308,7 +310,8 @@ def _define_bulk_operation(action: Action) -> Operation:
             await resolved(console.jobs.job_space, raw_id) for raw_id in body.ids
         ]
         if body.match is not None:
-            page = await _find_jobs_to_change(console, body.match, action, body.after)
+            wanted = await make_filter(request, body.match)
+            page = await _find_jobs_to_change(console, wanted, action, body.after)
             ids = [status.id for status in page.jobs]
             after = page.after
         changed = await change_jobs(
@@ -329,7 +332,9 @@ def _define_bulk_operation(action: Action) -> Operation:
 retry_jobs, cancel_jobs, delete_jobs, wake_jobs = map(_define_bulk_operation, get_args(Action))
 
 
-async def _find_jobs_to_change(console: Console, match: Match, action: Action, after: str) -> Page:
+async def _find_jobs_to_change(
+    console: Console, wanted: JobFilter, action: Action, after: str
+) -> Page:
     """Return the next page of matching jobs to which `action` applies.
 
     For a cancel or delete, the jobs selected by `must_end_newest_first` come first, newest first.
@@ -337,19 +342,21 @@ async def _find_jobs_to_change(console: Console, match: Match, action: Action, a
     if (
         action not in _ACTIONS_THAT_END_JOBS or "/" in after
     ):  # only cursors from `search` contain "/"
-        return await _search(console, match, APPLIES[action], ACT_JOBS, after)
+        return await _search(console, wanted, APPLIES[action], ACT_JOBS, after)
+    match = wanted.match
     leading_page = await search_newest(
         job_space=console.jobs.job_space,
         queues=set(match.queue or await console.jobs.queues()),
         states={State.LATER, State.PARKED} & set(match.state or State),
-        wanted=lambda status: must_end_newest_first(status) and match(status),
+        wanted=lambda status: must_end_newest_first(status) and wanted(status),
+        may_match=wanted.may_match,
         limit=ACT_JOBS - 1,  # leave room for at least one of the other jobs
         after=after,
     )
     if leading_page.after:
         return Page(leading_page.jobs, leading_page.after)
     remaining_page = await _search(
-        console, match, APPLIES[action], ACT_JOBS - len(leading_page.jobs), ""
+        console, wanted, APPLIES[action], ACT_JOBS - len(leading_page.jobs), ""
     )
     return Page(
         tuple(
@@ -424,24 +431,26 @@ async def _cancel_or_wake(
 
 
 async def _search_newest_first(
-    console: Console, match: Match, limit: int, after: str
+    console: Console, wanted: JobFilter, limit: int, after: str
 ) -> SearchPage:
     """Search all queues, newest jobs first. A complete job ID is looked up directly."""
     job_space = console.jobs.job_space
+    match = wanted.match
     states = set(match.state or State)
-    if match == Match(text=match.text) and not after:
+    text = match.search or match.text
+    if match in (Match(text=text), Match(search=text)) and not after:
         with suppress(UnknownJob):  # the text is not a job ID
-            if (status := await find(job_space, await resolved(job_space, match.text))) is not None:
+            if (status := await find(job_space, await resolved(job_space, text))) is not None:
                 return SearchPage((status,), "", 0)
     queues = set(match.queue or await console.jobs.queues())
     return await search_newest(
         job_space=job_space,
         queues=queues,
         states=states,
-        wanted=match,
+        wanted=wanted,
         limit=limit,
         after=after,
-        may_match=match.may_match,
+        may_match=wanted.may_match,
     )
 
 
@@ -454,16 +463,18 @@ async def read_start_time(console: Console, status: JobStatus) -> int:
 
 
 async def _search(
-    console: Console, match: Match, allowed_states: frozenset[State], limit: int, after: str
+    console: Console, wanted: JobFilter, allowed_states: frozenset[State], limit: int, after: str
 ) -> Page:
     """Return a page of the matching jobs in `allowed_states`, sorted by queue and state."""
+    match = wanted.match
     queues = sorted(match.queue or await console.jobs.queues())
     states = allowed_states & set(match.state) if match.state else allowed_states
     return await search(
         job_space=console.jobs.job_space,
         queues=queues,
         states=states,
-        wanted=match,
+        wanted=wanted,
+        may_match=wanted.may_match,
         limit=limit,
         after=after,
     )
@@ -521,6 +532,19 @@ async def _load_failure_causes(console: Console, page: Page) -> list[JobStatus]:
     return [full_statuses.get(status.id, status) for status in page.jobs]
 
 
+async def make_filter(request: Request, match: Match) -> JobFilter:
+    """Parse a search. An argument that a job omits has the default of its function's schema."""
+    if not match.argument and "=" not in match.search:
+        return JobFilter(match)
+    catalog = (await console_of(request).registry.read()).catalog(request.app.state.application)
+
+    def find_defaults(function: str) -> JsonObject:
+        schemas = (catalog.schema(function) or {}).get("properties", {})
+        return {name: schema["default"] for name, schema in schemas.items() if "default" in schema}
+
+    return JobFilter(match, find_defaults)
+
+
 def _parse_match(request: Request) -> Match:
     """Return the search in a query string.
 
@@ -528,9 +552,7 @@ def _parse_match(request: Request) -> Match:
         Misuse: a parameter is unknown or has an invalid value.
     """
     query = request.query_params
-    fields: dict[str, Any] = {
-        name: query[name].strip() for name in query if name not in _NOT_FILTERS
-    }
+    fields: dict[str, Any] = {name: query[name] for name in query if name not in _NOT_FILTERS}
     known_states = {state.label for state in State} | {State.RUNNING.value}
     unknown = set(query.getlist("state")) - known_states
     if unknown:

@@ -122,8 +122,7 @@ function nothingFound(query) {
     );
   return emptyText(
     `No matching jobs (${rows.map((row) => row.join(" ")).join("; ")}). `,
-    wanted.has("argument") &&
-      "End a value with * to match its beginning, or put the search in quotes to find it in errors and tags. ",
+    wanted.get("search")?.includes("=") && "End a value with * to match its beginning. ",
     link("/jobs", "Show all jobs"),
   );
 }

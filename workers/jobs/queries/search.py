@@ -10,6 +10,7 @@ from itertools import product
 
 from coord.client import ops
 from coord.errors import ErrorCode, error_from
+from coord.protocol.model import KeyValue
 from coord.protocol.requests import SortOrder
 from coord.recipes.parts.interfaces import UntilCompacted
 from coord.recipes.parts.paging import Pages
@@ -39,6 +40,7 @@ async def search(
     wanted: Callable[[JobStatus], bool],
     limit: int,
     after: str = "",
+    may_match: Callable[[KeyValue], bool] = lambda kv: True,
 ) -> Page:
     """Return a page of matching jobs: queue by queue, running jobs first, ended ones last.
 
@@ -52,6 +54,7 @@ async def search(
         limit: maximum number of jobs per page.
         after: `after` of the previous page. A page with a non-empty `after` is not the last, even
             if it has no jobs.
+        may_match: a quick test of a stored job, which saves decoding it.
 
     Raises:
         Misuse: `after` is not from a page, or the name of a queue is invalid.
@@ -67,6 +70,7 @@ async def search(
                 queues=queues,
                 states=states,
                 wanted=wanted,
+                may_match=may_match,
                 limit=limit,
                 cursor=cursor,
             )
@@ -93,7 +97,7 @@ async def find_all(
                     value_prefix=b"",
                     revision=revision,
                 )
-                if status.state in states and wanted(status)
+                if status and status.state in states and wanted(status)
             ]
 
 
@@ -103,6 +107,7 @@ async def _search_at(
     queues: Iterable[str],
     states: Set[State],
     wanted: Callable[[JobStatus], bool],
+    may_match: Callable[[KeyValue], bool],
     limit: int,
     cursor: tuple[str, int, str],
 ) -> Page:
@@ -122,9 +127,10 @@ async def _search_at(
                 after=start,
                 value_prefix=value_prefix,
                 revision=revision,
+                may_match=may_match,
             ):
                 scanned += 1
-                if status.state in states and wanted(status):
+                if status and status.state in states and wanted(status):
                     jobs.append(status)
                 if len(jobs) == limit or scanned == SCANNED_MAX:
                     return Page(tuple(jobs), f"{queue}/{number}/{position}")
@@ -138,8 +144,9 @@ async def _scan_place(
     after: str,
     value_prefix: bytes,
     revision: int,
-) -> AsyncIterator[tuple[JobStatus, str]]:
-    """Yield the jobs of one place, each with the position to continue after it."""
+    may_match: Callable[[KeyValue], bool] = lambda kv: True,
+) -> AsyncIterator[tuple[JobStatus | None, str]]:
+    """Yield the jobs of one place, or None if one cannot match, each with its position."""
     prefix = place_of(job_space, queue, next(iter(states)))
     start = prefix
     end = ops.prefix_end(prefix)
@@ -159,8 +166,8 @@ async def _scan_place(
         revision=revision,
     ):
         for kv in page.kvs:
-            if (status := found_at(queue, states, prefix, kv)) is not None:
-                yield status, kv.key.removeprefix(prefix).decode()
+            status = found_at(queue, states, prefix, kv) if may_match(kv) else None
+            yield status, kv.key.removeprefix(prefix).decode()
 
 
 def _parse_cursor(after: str) -> tuple[str, int, str]:
