@@ -82,8 +82,6 @@ class Interval(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     merged_from_unix_ms: Annotated[int, Since(8)] = 0
     _is_again: Annotated[bool, Since(8, is_optional=True)] = False  # a person has passed `again`
     _outdated_by: Annotated[str, Since(8, is_optional=True)] = ""  # the change that it processes
-    # If it includes the run before it, when the first of those failed runs began; see `failed_runs`
-    _failing_since_unix_ms: Annotated[int, Since(8, is_optional=True)] = 0
 
     def includes(self, due_unix_ms: int) -> bool:
         """Tell whether the run is for a scheduled time, possibly together with others."""
@@ -166,18 +164,8 @@ async def read_fired(
 
 
 def last_runs(runs: Iterable[Fired]) -> dict[int, Fired]:
-    """Map each scheduled time to its latest decisive run, in chronological order.
-
-    A failed run that was merged into the next one is omitted, like any other merged time.
-    """
-    latest_runs: dict[int, Fired] = {}
-    previous = None
-    for run in runs:
-        if run.firing._failing_since_unix_ms and previous and previous.number == run.number - 1:
-            latest_runs.pop(previous.firing.due_unix_ms, None)
-        if run.firing.is_decisive:
-            latest_runs[run.firing.due_unix_ms] = run
-        previous = run
+    """Map each scheduled time to its latest decisive run, in chronological order."""
+    latest_runs = {run.firing.due_unix_ms: run for run in runs if run.firing.is_decisive}
     return dict(sorted(latest_runs.items()))
 
 

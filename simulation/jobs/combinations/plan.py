@@ -168,7 +168,7 @@ def draw_plan(seed: int) -> Plan:
         _faults(rng, seats),
         job_ms=rng.choice((5, 40, 150)),
         is_steady=rng.random() < 0.7,
-        overlap=rng.choice([policy for policy in Overlap if policy is not Overlap.MERGE]),
+        overlap=rng.choice(list(Overlap)),
     )
 
 

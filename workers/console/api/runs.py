@@ -37,7 +37,7 @@ class Period(Body, frozen=True):
 
     `failed` selects occurrences whose last run did not succeed, and `missing` those with no run.
     `outdated` selects those that used an upstream run which was repaired later.
-    Successful occurrences are skipped without `again`, so `skip_replaced` has no effect.
+    `skip_replaced` skips the holes whose occurrences were run manually.
     `again` starts each run from the beginning, repeating its finished jobs and steps. Otherwise
     failed pipelines continue, and `removed` has the same meaning as in a pipeline retry.
     `stage` runs only that stage.

@@ -101,6 +101,7 @@ class BackfillRequest:
     removed: Collection[str] | None = None
     stage: str = ""
     outdated: bool = False
+    skip_replaced: bool = False
 
     @property
     def rerun(self) -> Rerun:
@@ -118,6 +119,7 @@ class BackfillRequest:
             self.stage,
             kind="backfill",
             selects=tuple(selects),
+            skip_replaced=self.skip_replaced,
         )
 
 

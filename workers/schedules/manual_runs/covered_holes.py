@@ -7,6 +7,8 @@ A manual run or a move of a failed or missed occurrence leaves such a hole. So d
 gives a missed occurrence a later time. Without `again`:
 
 - `run --due` is rejected.
+- A backfill after a manual run fills the hole, with a warning, if the schedule drops no time. With
+  `skip_replaced`, `expires_after` or `covers`, the next two rules apply instead.
 - A backfill after a manual run or an individual move skips the hole, with a warning.
 - A backfill after an edit of the rule, for a pipeline, or with `overlap="queue_all"` is rejected,
   because skipping the hole could lose data. The error lists the times.
@@ -37,6 +39,7 @@ from coord.workers.timetable.intervals import Interval, last_runs
 from coord.workers.timetable.times import iso
 
 _AGAIN_HINT = "To run its original interval as well, pass --again (again=True)"
+_SKIP_HINT = "The backfill runs the original one, unless you pass --skip-replaced (skip_replaced=)"
 _NAMED_MAX = 10  # scheduled times in one message
 
 
@@ -105,6 +108,8 @@ class CoveredHoles:
             if decision is RerunDecision.START:
                 runnable.append(record)
                 selected_times.add(occurrence_time)
+                if covered_reason:
+                    warnings.append(f"{covered_reason}, with another interval. {_SKIP_HINT}")
             elif decision is RerunDecision.REPLACED:
                 warnings.append(f"{covered_reason}, so the backfill skips it. {_AGAIN_HINT}")
             else:
@@ -154,10 +159,14 @@ class CoveredHoles:
 
     def _decide(self, hole: IntervalRecord, occurrence_time: int) -> RerunDecision:
         """Decide whether the request runs, skips or is refused for a covered hole."""
+        schedule = self._series.schedule
         facts = Facts(
             hole.state,
             elsewhere=self._how_covered(hole.due_unix_ms, occurrence_time),
             needs_every_interval=self._series.is_load,
+            # A job that expires is a message. With `covers`, the manual run had the same period.
+            has_own_work=schedule.runs_however_late
+            and not (schedule.expires_ms or schedule.covers),
         )
         return decide(self._request, facts)
 

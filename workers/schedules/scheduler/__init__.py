@@ -2,7 +2,6 @@
 
 plan, pending_intervals          decide the next step, and which scheduled times wait (no I/O)
 merging                          lets consecutive waiting times share one run (no I/O)
-failed_runs                      merges a run whose retries have ended into the next run
 chore, firing                    the steward's loop, and the transaction for each decision
 cache                            the steward's copy of all schedules
 incomplete_actions               keeps the edits of a killed import from taking effect

@@ -47,7 +47,6 @@ from coord.workers.schedules.scheduler.approval_turns import plan_turn_releases
 from coord.workers.schedules.scheduler.beat_queues import RECHECK_MS, without_beat
 from coord.workers.schedules.scheduler.cache import ScheduleCache
 from coord.workers.schedules.scheduler.expiry import build_expiry_txn, read_expiry_unix_ms
-from coord.workers.schedules.scheduler.failed_runs import merge_failed_run
 from coord.workers.schedules.scheduler.firing import (
     ScheduleSnapshot,
     build_skip_event_ops,
@@ -305,10 +304,8 @@ class _Scheduler:
             planned = Plan(state, backfill=snapshot.backfill)
         # Turn the plan into a transaction, and add its events and cancellations.
         planned, retries, refusals = await self._prepare_runs(snapshot.schedule, planned, now)
-        planned, purge = await self._with_failed_run(snapshot.schedule, planned)
         try:
             txn, state = take(self._places, snapshot, planned, now, retries)
-            txn = PendingTxn((*txn.compare, *purge.compare), (*txn.ops, *purge.ops))
         except Misuse as error:
             log.error(
                 "a scheduled run cannot be enqueued",
@@ -337,16 +334,6 @@ class _Scheduler:
         if had_children and await self._waits_for_children(snapshot.schedule.name, planned):
             return await self._prepare_step(snapshot)  # a child has started since the first check
         return evolve(snapshot, state=state), await self._with_children_stopped(txn, retries)
-
-    async def _with_failed_run(self, schedule: Schedule, planned: Plan) -> tuple[Plan, PendingTxn]:
-        """Merge a failed run into a step's run if possible; also return what deletes its job."""
-        if len(planned.fires) == 1 and (
-            merged := await merge_failed_run(
-                self._job_space, schedule, planned.state.firings, planned.fires[0]
-            )
-        ):
-            return evolve(planned, fires=(merged.interval,)), merged.purge
-        return planned, PendingTxn((), ())
 
     async def _with_children_stopped(
         self, txn: PendingTxn, retries: Sequence[PreparedRetry]

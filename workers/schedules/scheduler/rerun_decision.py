@@ -63,6 +63,7 @@ class Rerun:
             or "backfill" for many scheduled times.
         selects: the scheduled times that it is about; empty for all.
         may_overlap: whether `again` also applies while a run of the same time is unfinished.
+        skip_replaced: see `ScheduleStore.start_backfill`.
     """
 
     params: Mapping[str, object] = field(factory=dict)
@@ -72,6 +73,7 @@ class Rerun:
     kind: Literal["run", "send", "backfill"] = "run"
     selects: tuple[Selection, ...] = ()
     may_overlap: bool = False
+    skip_replaced: bool = False
 
     @property
     def only_repairs(self) -> bool:
@@ -95,6 +97,7 @@ class Facts:
         steps: which run has steps that durable functions have recorded for its interval.
         elsewhere: why its occurrence runs at another time; "" if it does not.
         needs_every_interval: whether skipping an interval of the schedule could lose data.
+        has_own_work: whether a run with another interval leaves the work of this one undone.
     """
 
     state: IntervalState
@@ -108,6 +111,7 @@ class Facts:
     steps: Steps = "none"
     elsewhere: Elsewhere = ""
     needs_every_interval: bool = False
+    has_own_work: bool = False
 
 
 def decide(request: Rerun, facts: Facts) -> RerunDecision:
@@ -159,4 +163,6 @@ def _decide_covered_hole(request: Rerun, facts: Facts) -> RerunDecision:
     """Decide a missing or failed time whose occurrence runs at another time."""
     if request.kind != "backfill" or facts.elsewhere == "rule edited":
         return RerunDecision.SENDS_TWICE
+    if facts.elsewhere == "run manually" and facts.has_own_work and not request.skip_replaced:
+        return RerunDecision.START
     return RerunDecision.SENDS_TWICE if facts.needs_every_interval else RerunDecision.REPLACED

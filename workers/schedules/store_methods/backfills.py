@@ -54,6 +54,7 @@ class Backfills(ScheduleReads):
             removed=removed,
             stage=stage,
             outdated=outdated,
+            skip_replaced=skip_replaced,
         )
         times, warnings = await backfill_plan.plan_backfill(self._context, snapshot, request)
         for text in warnings:
@@ -86,8 +87,9 @@ class Backfills(ScheduleReads):
         The steward starts each run exactly once, even if processes crash. A failed run does not
         stop the others. Each scheduled time is treated as by `run`, but without `again`, one whose
         run has succeeded, has not ended or has yet to start is skipped, with a warning. A hole
-        whose occurrence was moved or run manually also needs `again`; without it, the hole is
-        skipped or the call is refused.
+        whose occurrence was moved also needs `again`; without it, the hole is skipped or the call
+        is refused. So does one that a manual run has replaced, if the schedule drops late runs or
+        has `expires_after` or `covers`.
 
         Args:
             name: the name of the schedule.
@@ -103,7 +105,7 @@ class Backfills(ScheduleReads):
             by: who requests it.
             outdated: only those that `intervals` lists as outdated, or these as well. Without
                 `stage`, they join an unfinished backfill, which keeps its `max_running`.
-            skip_replaced: has no effect, because that is the default.
+            skip_replaced: do not fill a hole whose occurrence a manual run has replaced.
             again, removed, stage: as for `run`. If one scheduled time is rejected, the whole
                 backfill is rejected. But an unfinished run that cannot be repaired is only skipped.
             warn: gets the warnings, which are otherwise logged.
@@ -133,6 +135,7 @@ class Backfills(ScheduleReads):
             removed,
             stage,
             outdated,
+            skip_replaced,
         )
         times = await backfills.start_backfill(self._context, name, request, warn)
         return tuple(local_time(due, zone) for due in times)

@@ -208,9 +208,7 @@ async def intervals(
 @click.option(
     "--downstream", is_flag=True, help="With --outdated: also repair all dependent schedules."
 )
-@click.option(
-    "--skip-replaced", is_flag=True, help="Skip times that a manual run has replaced (the default)."
-)
+@click.option("--skip-replaced", is_flag=True, help="Skip times that a manual run has replaced.")
 @_AGAIN
 @_STAGE
 @removed_options

@@ -24,7 +24,6 @@ RECORDS = (
     Record(Kind.STEP, Status.FAILED, is_unintended=True),
     mark_key(b"date/2026-03-02/north/00000000000001ae0003").decode(),
     Job("pay", _applies_job_options=True),
-    Interval(7_200_000, Cause.DUE, merged_from_unix_ms=1, _failing_since_unix_ms=2),
 )
 
 

@@ -1,7 +1,7 @@
 """By default a schedule drops no work, and a pause stops the retries of its job."""
 
-from contextlib import suppress
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from itertools import pairwise
 
 import pytest
@@ -82,65 +82,108 @@ def fail_until(kit, loader, **duration):
     loader.error = None
 
 
-@pytest.mark.parametrize("settings", [{}, {"jitter": "5m"}])
-def test_a_run_whose_retries_end_at_the_next_time_merges_into_the_next_run(settings):
-    loader = Loader()
-    with Kit(loader.app, start=START) as kit:
-        loader.app.schedule("load", "0 * * * *", loader.load, **settings)
+class Hourly:
+    """An hourly schedule of some kind of work, which prepares its interval and then loads it."""
+
+    def __init__(self, kind):
+        self.app = app = App()
+        self.prepared = []
+        self.loaded = []
+        self.is_broken = lambda start: False
+
+        def prepare(start: int) -> None:
+            self.prepared.append(start)
+
+        def store(start: int, end: int) -> None:
+            if any(map(self.is_broken, range(start, end))):
+                raise ConnectionRefusedError
+            self.loaded += range(start, end)
+
+        def hours(run):
+            return [(time - START) // timedelta(hours=1) for time in run.interval]
+
+        @app.job
+        def job(ctx: Context) -> None:
+            store(*hours(ctx.run))
+
+        @app.job
+        def checkpoint(ctx: Context) -> None:
+            if ctx.position is None:
+                prepare(hours(ctx.run)[0])
+                ctx.checkpoint("prepared")
+            store(*hours(ctx.run))
+
+        @app.job
+        def durable(flow: Flow) -> None:
+            flow.step(prepare, hours(flow.run)[0])
+            flow.step(store, *hours(flow.run))
+
+        pipeline = PipelineBuilder("pipeline")
+        pipeline.stage(job)()
+        work = {"job": job, "checkpoint": checkpoint, "durable": durable}
+        app.periodic("0 * * * *", work.get(kind) or pipeline.build(), name="load")
+
+    def holes(self):
+        return [record for record in self.app.schedules.intervals("load") if record.is_hole]
+
+
+KINDS = ["job", "checkpoint", "durable", "pipeline"]
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_an_outage_leaves_no_gap_and_repeats_nothing(kind):
+    hourly = Hourly(kind)
+    with Kit(hourly.app, start=START, check_flows=False) as kit:
         kit.advance(minutes=90)
-        fail_until(kit, loader, hours=3)
-        kit.advance(hours=2)
-        assert not kit.jobs(state=State.DEAD)
-        records = kit.schedules.intervals("load")
-        assert [(record.due.hour, record.state) for record in records] == [
-            (hour, "done") for hour in (1, 4, 5, 6)
-        ]
-        for hour in (2, 3, 4):
-            for repair in (False, True):
-                with pytest.raises(Refused):
-                    kit.schedules.run("load", due=START + timedelta(hours=hour), repair=repair)
-        with suppress(Refused):
-            kit.schedules.start_backfill(
-                "load", START + timedelta(hours=1), START + timedelta(hours=3)
-            )
+        hourly.is_broken = lambda start: True
+        kit.advance(hours=5)
+        hourly.is_broken = lambda start: False
+        kit.advance(minutes=100)
+        assert not hourly.holes()
+    assert hourly.loaded == list(range(8))
+    assert hourly.prepared == sorted(set(hourly.prepared))
+
+
+@pytest.mark.parametrize("repair", ["retry", "backfill"])
+@pytest.mark.parametrize("kind", KINDS)
+def test_an_hour_that_keeps_failing_is_the_only_hole_and_a_repair_fills_it(kind, repair):
+    hourly = Hourly(kind)
+    hourly.is_broken = lambda start: start == 1
+    with Kit(hourly.app, start=START, check_flows=False) as kit:
+        kit.advance(hours=10, minutes=1)
+        (hole,) = hourly.holes()
+        assert hourly.loaded == [0, *range(2, 10)]
+        hourly.is_broken = lambda start: False
+        backfill = partial(kit.schedules.start_backfill, "load", START + timedelta(hours=1))
+        if (kind, repair) == ("durable", "backfill"):  # a new job would repeat the first step
+            with pytest.raises(Refused, match="coord job retry"):
+                backfill(warn=len)
+            return
+        if repair == "backfill":
+            backfill(warn=len)
+        else:
+            (kit.pipelines.retry if kind == "pipeline" else hourly.app.jobs.replay)(hole.id)
         kit.advance(minutes=1)
-    assert [run.due.hour for run in loader.runs] == [1, 4, 5, 6]
-    loader.assert_no_gaps()
+        assert not hourly.holes()
+    assert sorted(hourly.loaded) == list(range(10))
 
 
-def test_a_failed_run_merges_after_a_long_time_without_workers():
+def test_a_frequent_schedule_recovers_within_one_of_its_intervals():
     loader = Loader()
     with Kit(loader.app, start=START) as kit:
-        loader.app.schedule("load", "0 * * * *", loader.load)
+        loader.app.schedule("load", "*/5 * * * *", loader.load)
         loader.error = ConnectionRefusedError()
-        kit.advance(minutes=90)
-        without_workers(kit, hours=8)
-        fail_until(kit, loader, minutes=10)
-        kit.advance(hours=1)
-    loader.assert_no_gaps()
-
-
-def test_runs_that_fail_for_six_hours_leave_one_hole_that_a_backfill_fills():
-    loader = Loader()
-    with Kit(loader.app, start=START) as kit:
-        loader.app.schedule("load", "0 * * * *", loader.load)
-        fail_until(kit, loader, hours=7, minutes=1)
-        kit.advance(hours=1)
-        (hole,) = (record for record in kit.schedules.intervals("load") if record.is_hole)
-        assert (hole.start.hour, hole.due.hour) == (0, 6)
-        assert [job.id for job in kit.jobs(state=State.DEAD)] == [hole.id]
-        kit.schedules.start_backfill("load", START + timedelta(hours=1), START + timedelta(hours=8))
-        kit.advance(minutes=1)
-        assert not any(record.is_hole for record in kit.schedules.intervals("load"))
-    loader.runs.sort(key=lambda run: run.due)
-    assert [run.due.hour for run in loader.runs] == [6, 7, 8]
+        kit.advance(hours=2)
+        loader.error = None
+        kit.advance(minutes=5)
+    assert loader.runs[-1].due == START + timedelta(hours=2, minutes=5)
     loader.assert_no_gaps()
 
 
 @pytest.mark.parametrize(
     ("error", "overlap"), [(NameError(), "merge"), (NoRetry("no"), "merge"), (OSError(), "skip")]
 )
-def test_other_failed_runs_stay_holes(error, overlap):
+def test_other_failed_runs_delay_nothing(error, overlap):
     loader = Loader()
     loader.error = error
     with Kit(loader.app, start=START) as kit:
@@ -153,25 +196,32 @@ def test_other_failed_runs_stay_holes(error, overlap):
     assert {run.due - run.interval[0] for run in loader.runs} == {timedelta(hours=1)}
 
 
-def test_the_next_run_does_not_repeat_the_steps_of_a_failed_run():
-    app = App()
-    starts = []
-
-    def book(hour: int) -> None:
-        starts.append(hour)
-
-    def send() -> None:
-        raise ConnectionRefusedError
-
-    @app.periodic("0 * * * *")
-    @app.job
-    def bill(flow: Flow) -> None:
-        flow.step(book, flow.run.interval[0].hour)
-        flow.step(send)
-
-    with Kit(app, start=START, check_flows=False) as kit:
-        kit.advance(hours=3, minutes=30)
-    assert starts == [0, 1, 2]
+@pytest.mark.parametrize(
+    ("settings", "skip_replaced", "is_filled"),
+    [
+        ({}, False, True),
+        ({}, True, False),
+        ({"expires_after": "1d"}, False, False),
+        ({"overlap": "skip"}, False, False),
+    ],
+)
+def test_a_backfill_after_a_manual_run_fills_all_but_a_message(settings, skip_replaced, is_filled):
+    loader = Loader()
+    loader.error = NoRetry("no")
+    warnings = []
+    with Kit(loader.app, start=START) as kit:
+        loader.app.schedule("load", "0 1 * * *", loader.load, **settings)
+        kit.advance(hours=8)
+        loader.error = None
+        kit.schedules.run("load", warn=len)
+        kit.run()
+        for _ in range(2):
+            kit.schedules.start_backfill(
+                "load", START, skip_replaced=skip_replaced, warn=warnings.append
+            )
+            kit.advance(minutes=1)
+    assert [run.due.hour for run in loader.runs] == ([8, 1] if is_filled else [8])
+    assert "was run manually" in warnings[0]
 
 
 def test_each_period_runs_once_oldest_first():

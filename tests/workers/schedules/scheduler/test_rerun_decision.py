@@ -25,6 +25,7 @@ DETAILS = {
     "manual": {"elsewhere": "run manually"},
     "moved": {"elsewhere": "moved"},
     "edited": {"elsewhere": "rule edited"},
+    "interval": {"has_own_work": True},
     "load": {"needs_every_interval": True},
 }
 VERDICTS = {decision.name.lower(): decision for decision in RerunDecision} | {
@@ -56,6 +57,7 @@ failed,pipeline,other-steps  steps      start  steps      steps     steps     - 
 failed,outdated              continue   start  continue   continue  continue  -         continue
 cancelled,outdated           continue   start  continue   continue  continue  -         -
 failed,manual                twice      start  twice      replaced  replaced  -         -
+failed,manual,interval       twice      start  twice      start     start     -         -
 failed,manual,load           twice      start  twice      twice     twice     -         -
 failed,moved                 twice      start  twice      replaced  replaced  -         -
 failed,moved,load            twice      start  twice      twice     twice     -         -
