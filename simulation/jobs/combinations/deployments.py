@@ -15,7 +15,7 @@ from coord.workers.functions.catalog import Catalog
 from coord.workers.jobs.store import JobStore
 from coord.workers.reconcile.kind import Definition, decode_record, record_key
 from coord.workers.schedules.keys import SchedulePlaces
-from coord.workers.schedules.schedule import Edit, Every, Schedule, decode
+from coord.workers.schedules.schedule import Edit, Every, Overlap, Schedule, decode
 from coord.workers.schedules.settings import settings_of
 from coord.workers.schedules.store import ScheduleStore
 from simulation.cluster.violation import Violation
@@ -42,10 +42,13 @@ class Deployments:
         self._manifests = ManifestStore(jobs, Catalog())
         self._schedules = ScheduleStore(jobs.client, jobs.places, jobs.job_space.timer)
         self._declared = schedule
+        self._values = dict(_VALUES)
+        if schedule.overlap is Overlap.MERGE:  # it refuses a catch-up window
+            del self._values["catch_up_ms"]
 
     async def edit(self) -> None:
         """Change one setting, as an operator does."""
-        name, values = self._rng.choice([*_VALUES.items(), ("paused", (True, False, False))])
+        name, values = self._rng.choice([*self._values.items(), ("paused", (True, False, False))])
         change = {name: self._rng.choice(values)}
         why = json.dumps(change)
         await self._schedules.edit(self._declared.name, by=_OPERATOR, why=why, **change)
@@ -55,7 +58,7 @@ class Deployments:
         rng = self._rng
         plan = self._record.plan
         store = self._manifests
-        name = rng.choice([*_VALUES])
+        name = rng.choice([*self._values])
         value = rng.choice(_VALUES[name])
         change = {"rule": Every(interval_ms=value)} if name == "every_ms" else {name: value}
         self._declared = replace(self._declared, **change)
