@@ -287,6 +287,18 @@ class JobRules:
         run = run_of(self.jobs[job_key.job].job)
         return run is not None and run.cause == "backfill" and job_key.of == unique_of(run.schedule)
 
+    def _borrows_from_ended_job(self, job_key: JobKey) -> bool:
+        """Tell whether a scheduled job has its function's key within the window of an ended job."""
+        job = self.jobs[job_key.job].job
+        other_states = [
+            self.jobs[job_id].state
+            for job_id, job_keys in self._job_keys.items()
+            for other in job_keys.values()
+            if job_id != job_key.job and (other.kind, other.of) == (Kind.UNIQUE, job_key.of)
+        ]
+        is_borrowed = SCHEDULE_RULE in job.headers and job.unique != job_key.of
+        return is_borrowed and all(state is Gone.GONE or state in ENDED for state in other_states)
+
     def _check_shared(self, job_keys: list[JobKey]) -> None:
         """Check the rules that span several jobs: unique keys and concurrency limits."""
         for job_key in job_keys:
@@ -294,6 +306,7 @@ class JobRules:
                 job_key.kind is Kind.UNIQUE
                 and self._unique[job_key.of] > 1
                 and not self._shares(job_key)
+                and not self._borrows_from_ended_job(job_key)
             ):
                 self._fail(job_key.job, f"is not the only one with the unique key {job_key.of}")
             if job_key.kind is not Kind.ADMITTED:
