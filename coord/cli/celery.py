@@ -6,7 +6,7 @@ import click
 import msgspec
 
 from coord.celery.overview import celery_queues, celery_spaces, celery_tasks
-from coord.cli.output import Format, print_json, print_table, warn_cut, write_out
+from coord.cli.output import Format, Table, print_result, warn_cut, write_out
 from coord.cli.recipes.connection import with_aio_client
 from coord.recipes.parts.interfaces import SessionStore
 
@@ -74,8 +74,7 @@ async def tasks(client: SessionStore, form: Format, queue: str, space: str, limi
 
 
 def _print(form: Format, views: list[Any]) -> None:
-    if form is Format.JSON:
-        print_json([msgspec.structs.asdict(view) for view in views])
-    elif views:
-        columns = views[0].__struct_fields__
-        print_table(columns, ([getattr(view, name) for name in columns] for view in views))
+
+    columns = views[0].__struct_fields__ if views else ()
+    table = Table(columns, map(msgspec.structs.astuple, views))
+    print_result(form, map(msgspec.structs.asdict, views), table if views else None)

@@ -11,13 +11,15 @@ import json
 import sys
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from enum import StrEnum
-from typing import Any, TypeAlias
+from typing import Any, TypeAlias, TypeVar
 
 import click
 from attrs import frozen
 
 from coord.process.terminal import escaped, escaped_for
 from coord.protocol.model import KeyValue
+
+T = TypeVar("T")
 
 PIPED_WIDTH = 200  # width of a table if the output is not a terminal
 
@@ -40,6 +42,7 @@ class Table:
 
 Text: TypeAlias = "str | Table | Iterable[Text] | Callable[[], Text] | None"
 """Output for people: a line, a table, several of them, or a function that returns or prints it."""
+Reader: TypeAlias = "Text | Callable[[], Awaitable[Text]]"
 
 
 def print_result(form: Format, data: object, text: Text, table: Text = None) -> None:
@@ -60,23 +63,23 @@ def print_result(form: Format, data: object, text: Text, table: Text = None) -> 
         print_note(form, text, table)
 
 
-async def read_and_print(
-    form: Format,
-    data: Callable[[], Awaitable[object]],
-    text: Callable[[], Awaitable[Text]],
-    table: Callable[[], Awaitable[Text]] | None = None,
-) -> None:
-    """Like `print_result`, for a command whose formats need different reads."""
-    if form is Format.JSON:
-        print_result(form, await data(), None)
-    else:
-        print_note(form, await (table if table and form is Format.TABLE else text)())
+async def read_and_print(form: Format, data: object, text: Reader, table: Reader = None) -> None:
+    """Like `print_result`, but a function may be async, to read what only its format needs."""
+    chosen = data if form is Format.JSON else _choose_text(form, text, table)
+    result: Any = chosen() if callable(chosen) else chosen
+    if isinstance(result, Awaitable):
+        result = await result
+    print_result(form, result, result)
 
 
 def print_note(form: Format, text: Text, table: Text = None) -> None:
     """Like `print_result`, for output that is only for people. With JSON, nothing is printed."""
     if form is not Format.JSON:
-        _print_text(table if table is not None and form is Format.TABLE else text)
+        _print_text(_choose_text(form, text, table))
+
+
+def _choose_text(form: Format, text: T, table: T | None) -> T:
+    return table if table is not None and form is Format.TABLE else text
 
 
 def _print_text(text: Text) -> None:

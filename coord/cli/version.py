@@ -4,7 +4,7 @@ import platform
 
 import click
 
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_result, write_out
 from coord.protocol.frames import PROTOCOL_VERSION
 from coord.version import VERSION
 
@@ -24,10 +24,9 @@ def version(form: Format) -> None:
         "protocol": str(PROTOCOL_VERSION),
         "python": platform.python_version(),
     }
-    if form is Format.JSON:
-        print_json(versions)
-    elif form is Format.TABLE:
-        print_table(("what", "version"), versions.items())
-    else:
-        for name, number in versions.items():
-            click.echo(f"{name} {number}")
+    print_result(
+        form,
+        versions,
+        (f"{name} {number}" for name, number in versions.items()),
+        Table(("what", "version"), versions.items()),
+    )

@@ -35,7 +35,13 @@ from coord.cli.backups.restore_preview import print_preview
 from coord.cli.connection import Connector, cluster_options, with_client
 from coord.cli.exits import ExitCode
 from coord.cli.lazy_commands import LazyCommands
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import (
+    Format,
+    Table,
+    print_note,
+    print_result,
+    write_out,
+)
 from coord.errors import Corruption, MaybeDone, Misuse, Unavailable
 from coord.node.report import Report
 from coord.node.server.logging import echo, make_log, report_to
@@ -314,10 +320,9 @@ def verify(
             if faults != [listing.fork]
             else f"{archive.place} has a second writer"
         )
-    if form is not Format.JSON:
-        accepted_ms = listing.settings.accepted_unix_ms
-        since = f" since {time_text(accepted_ms)}" if accepted_ms else ""
-        click.echo(f"verified: no gap and no damage{since}")
+    accepted_ms = listing.settings.accepted_unix_ms
+    since = f" since {time_text(accepted_ms)}" if accepted_ms else ""
+    print_note(form, f"verified: no gap and no damage{since}")
     if unpublished is not None:
         raise unpublished
 
@@ -463,12 +468,7 @@ def release(client: coord.Client, space: bytes, force: bool) -> None:
 
 
 def _print(fields: Mapping[str, object], text: str, form: Format) -> None:
-    if form is Format.JSON:
-        print_json(fields)
-    elif form is Format.TABLE:
-        print_table(fields, [fields.values()])
-    else:
-        click.echo(text)
+    print_result(form, fields, text, Table(fields, [fields.values()]))
 
 
 def _print_spans(listing: Listing, faults: Sequence[str], form: Format) -> None:
@@ -487,17 +487,14 @@ def _print_spans(listing: Listing, faults: Sequence[str], form: Format) -> None:
         for span in spans
     ]
     parent = f"{writer.parent:016x}" if writer.parent else None
-    if form is Format.JSON:
-        about = {"writer": f"{writer.cluster:016x}", "parent": parent}
-        print_json({"spans": rows, "faults": faults, "retentionMs": retention_ms or None, **about})
-        return
-    if form is Format.TABLE:
-        columns = ("from", "until", "first revision", "last revision", "snapshots", "cluster")
-        print_table(columns, (row.values() for row in rows))
-    else:
-        click.echo("\n".join(map(str, spans)))
+    about = {"writer": f"{writer.cluster:016x}", "parent": parent}
+    columns = ("from", "until", "first revision", "last revision", "snapshots", "cluster")
+    print_result(
+        form,
+        {"spans": rows, "faults": faults, "retentionMs": retention_ms or None, **about},
+        "\n".join(map(str, spans)),
+        Table(columns, (row.values() for row in rows)),
+    )
     kept = f"retention {retention_ms / _DAY_MS:g}d" if retention_ms else "no recorded retention"
     after = f", after {parent}" if parent else ""
-    click.echo(f"{kept}; written by cluster {writer.cluster:016x}{after}")
-    for fault in faults:
-        click.echo(fault)
+    print_note(form, [f"{kept}; written by cluster {writer.cluster:016x}{after}", *faults])

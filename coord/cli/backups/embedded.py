@@ -12,7 +12,7 @@ import click
 from coord.cli.backups import snapshot
 from coord.cli.backups.backup_source import PathOrUrl, point_options
 from coord.cli.backups.restore_preview import hold_option
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_result, write_out
 from coord.client.config.embedded import NAME, EmbeddedPlace, place_of, remove_stale_sockets
 from coord.errors import MaybeDone, NotDone
 from coord.process.directory_sync import sync_directory_at
@@ -46,13 +46,12 @@ def status(form: Format) -> None:
     """
     place = place_of(os.environ)
     pid = running_pid(place)
-    if form is Format.JSON:
-        print_json({"running": pid is not None, "pid": pid, "home": str(place.home)})
-    elif form is Format.TABLE:
-        print_table(("running", "pid", "home"), [(pid is not None, pid or "", str(place.home))])
-    else:
-        click.echo(f"running as process {pid}" if pid else "not running")
-        click.echo(str(place.home))
+    print_result(
+        form,
+        {"running": pid is not None, "pid": pid, "home": str(place.home)},
+        [f"running as process {pid}" if pid else "not running", str(place.home)],
+        Table(("running", "pid", "home"), [(pid is not None, pid or "", str(place.home))]),
+    )
 
 
 @embedded.command(name="stop")

@@ -40,7 +40,7 @@ from coord.cli.backups.snapshot_folder import (
     what_is_taken,
 )
 from coord.cli.connection import with_client
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_result, write_out
 from coord.client.auth import kept_password
 from coord.client.config.credentials import read_password
 from coord.client.snapshot_parts import snapshot_parts
@@ -101,11 +101,8 @@ def save(client: coord.Client, form: Format, file: Path) -> None:
     is_piped = is_standard_output(file)
     summary = save_pieces(file, (part.chunk for part in snapshot_parts(client)))
     with contextlib.redirect_stdout(sys.stderr if is_piped else sys.stdout):
-        if form is Format.SIMPLE:
-            where = "" if is_piped else f" at {file}"
-            click.echo(f"snapshot of revision {summary.revision} saved{where}")
-        else:
-            _print_survey(summary, form)
+        where = "" if is_piped else f" at {file}"
+        _print_survey(summary, form, f"snapshot of revision {summary.revision} saved{where}")
 
 
 @snapshot.command(name="status")
@@ -388,22 +385,20 @@ def _survey(file: Path, pieces: Iterator[bytes], token: str = "") -> SnapshotSum
         raise Corruption(f"{file}: {error}") from error
 
 
-def _print_survey(summary: SnapshotSummary, form: Format) -> None:
+def _print_survey(summary: SnapshotSummary, form: Format, text: str = "") -> None:
     digest = summary.digest.hex()
-    if form is Format.JSON:
-        print_json(
-            {
-                "hash": digest,
-                "revision": summary.revision,
-                "compactRevision": summary.compact_revision,
-                "totalKey": summary.keys,
-                "totalLease": summary.leases,
-                "totalSize": summary.size_bytes,
-            }
-        )
-    elif form is Format.TABLE:
-        columns = ("hash", "revision", "keys", "leases", "bytes")
-        row = (digest, summary.revision, summary.keys, summary.leases, summary.size_bytes)
-        print_table(columns, [row])
-    else:
-        click.echo(f"{digest}, {summary.revision}, {summary.keys}, {summary.size_bytes}")
+    columns = ("hash", "revision", "keys", "leases", "bytes")
+    row = (digest, summary.revision, summary.keys, summary.leases, summary.size_bytes)
+    print_result(
+        form,
+        {
+            "hash": digest,
+            "revision": summary.revision,
+            "compactRevision": summary.compact_revision,
+            "totalKey": summary.keys,
+            "totalLease": summary.leases,
+            "totalSize": summary.size_bytes,
+        },
+        text or f"{digest}, {summary.revision}, {summary.keys}, {summary.size_bytes}",
+        Table(columns, [row]),
+    )

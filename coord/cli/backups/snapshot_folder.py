@@ -9,7 +9,7 @@ import click
 
 from coord.auth.places import STAMP
 from coord.auth.records import stamps
-from coord.cli.output import Format, print_json, print_table
+from coord.cli.output import Format, Table, print_result
 from coord.errors import Corruption, Misuse
 from coord.protocol.model import KeyValue
 from coord.protocol.parts import DamagedPart
@@ -146,38 +146,44 @@ def _key_text(key: bytes | None, otherwise: str) -> str:
 def print_offline(found: "OfflineMember", form: Format) -> None:
     """Print the end of a member's log and a summary of its store."""
     store = found.store
-    if form is Format.JSON:
-        print_json(
-            {
-                "member": found.name,
-                "voters": list(found.voters),
-                "lastTerm": found.last_term,
-                "lastIndex": found.last_index,
-                "commitIndex": found.commit_index,
-                "lastWrite": _written(found),
-                "hash": store.digest().hex(),
-                "revision": int(store.revision),
-                "compactRevision": int(store.compact_revision),
-                "totalKey": store.key_count,
-                "totalLease": store.lease_count,
-            }
-        )
-    elif form is Format.TABLE:
-        columns = (
-            "member", "last term", "last index", "commit index", "last write", "revision", "keys",
-        )  # fmt: skip
-        row = (
-            found.name, found.last_term, found.last_index, found.commit_index, _written(found),
-            store.revision, store.key_count,
-        )  # fmt: skip
-        print_table(columns, [row])
-    else:
-        click.echo(
+
+    columns = (
+        "member",
+        "last term",
+        "last index",
+        "commit index",
+        "last write",
+        "revision",
+        "keys",
+    )
+    row = (
+        found.name, found.last_term, found.last_index, found.commit_index, _written(found),
+        store.revision, store.key_count,
+    )  # fmt: skip
+
+    print_result(
+        form,
+        lambda: {
+            "member": found.name,
+            "voters": list(found.voters),
+            "lastTerm": found.last_term,
+            "lastIndex": found.last_index,
+            "commitIndex": found.commit_index,
+            "lastWrite": _written(found),
+            "hash": store.digest().hex(),
+            "revision": int(store.revision),
+            "compactRevision": int(store.compact_revision),
+            "totalKey": store.key_count,
+            "totalLease": store.lease_count,
+        },
+        (
             f"{found.name or 'a member'}: last entry {found.last_index} of term "
             f"{found.last_term}, known to be committed up to {found.commit_index}, last written "
             f"{_written(found)}, revision {store.revision}, {store.key_count} keys\nIf several "
             "members survive, use the one with the highest term, then the highest entry."
-        )
+        ),
+        Table(columns, [row]),
+    )
 
 
 def _written(member: "OfflineMember") -> str:

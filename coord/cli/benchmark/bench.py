@@ -21,7 +21,7 @@ from coord.cli.benchmark.bench_plan import LoadPlan, share_of, split_plan
 from coord.cli.benchmark.bench_processes import run_plans
 from coord.cli.benchmark.bench_report import Report, merge
 from coord.cli.exits import ExitCode
-from coord.cli.output import Format, print_bytes, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_bytes, print_result, write_out
 
 Command = Callable[..., Any]
 
@@ -106,13 +106,14 @@ def _others(options: dict[str, Any]) -> dict[str, Any]:
 
 
 def _print(report: Report, form: Format) -> None:
-    if form is Format.JSON:
-        print_json(report.to_json())
-    elif form is Format.SIMPLE:
-        print_bytes(*(line.encode() for line in report.to_lines()))
-    else:
-        fields = report.to_json()
-        print_table(fields, [fields.values()])
+
+    fields = report.to_json()
+    print_result(
+        form,
+        fields,
+        lambda: print_bytes(*(line.encode() for line in report.to_lines())),
+        Table(fields, [fields.values()]),
+    )
 
 
 def run_load(plan: LoadPlan, processes: int) -> Report:

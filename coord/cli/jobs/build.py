@@ -6,7 +6,7 @@ import click
 
 from coord.cli.jobs.parts.application import using_catalog
 from coord.cli.jobs.parts.job_store import with_job_store
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_result, print_table, write_out
 from coord.durations import span_text
 from coord.recipes.blobs import BlobStore
 from coord.workers.builds import actions as build_actions
@@ -49,10 +49,9 @@ async def list_(store: JobStore, form: Format) -> None:
         }
         for report in builds.reports
     ]
-    if form is Format.JSON:
-        print_json(rows)
-    else:
-        print_table(("name", "state", "version", "servers", "behind"), map(dict.values, rows))
+    print_result(
+        form, rows, Table(("name", "state", "version", "servers", "behind"), map(dict.values, rows))
+    )
     for prefix in builds.denied:
         name = prefix.decode(errors="backslashreplace")
         click.echo(f"coord: builds may be missing, because you may not read {name}", err=True)
@@ -73,16 +72,17 @@ async def show(store: JobStore, form: Format, name: str) -> None:
         coord build show search_index
     """
     shown = await build_actions.describe_build(store, await build_actions.find_build(store, name))
-    if form is Format.JSON:
-        print_json(shown)
-        return
-    job = f" (last job: {shown['job']})" if shown["job"] else ""
-    click.echo(f"{shown['name']}: {shown['state']}{job}")
-    now_unix_ms = store.job_space.timer.now_unix_ms()
-    versions = [_version_row(version, now_unix_ms) for version in shown["versions"]]
-    print_table(("version", "state", "bytes", "age"), versions)
-    servers = [(row["name"], row["version"] or "-", row["problem"]) for row in shown["servers"]]
-    print_table(("server", "version", "problem"), servers)
+
+    def print_text() -> None:
+        job = f" (last job: {shown['job']})" if shown["job"] else ""
+        click.echo(f"{shown['name']}: {shown['state']}{job}")
+        now_unix_ms = store.job_space.timer.now_unix_ms()
+        versions = [_version_row(version, now_unix_ms) for version in shown["versions"]]
+        print_table(("version", "state", "bytes", "age"), versions)
+        servers = [(row["name"], row["version"] or "-", row["problem"]) for row in shown["servers"]]
+        print_table(("server", "version", "problem"), servers)
+
+    print_result(form, shown, print_text)
 
 
 @build.command(name="rebuild")
@@ -101,10 +101,11 @@ async def rebuild(store: JobStore, form: Format, name: str) -> None:
     report = await build_actions.find_build(store, name)
     async with using_catalog(store.client, store.places) as catalog:
         job_id = await build_actions.rebuild(store, report, catalog)
-    if form is Format.JSON:
-        print_json({"name": report.name, "job": job_id})
-    else:
-        click.echo(job_id or f"requested a new version of {report.name}")
+    print_result(
+        form,
+        {"name": report.name, "job": job_id},
+        job_id or f"requested a new version of {report.name}",
+    )
 
 
 @build.command(name="rollback")
@@ -144,10 +145,11 @@ async def rollback(
     version = await build_actions.roll_back(
         store, report, to, blobs=BlobStore(blobs) if blobs else None, verify=not no_verify
     )
-    if form is Format.JSON:
-        print_json({"name": report.name, "version": version, "rollback_to": to})
-    else:
-        click.echo(f"{report.name}: version {version} has the content of version {to}")
+    print_result(
+        form,
+        {"name": report.name, "version": version, "rollback_to": to},
+        f"{report.name}: version {version} has the content of version {to}",
+    )
 
 
 def _version_row(version: dict[str, Any], now_unix_ms: int) -> tuple[object, ...]:

@@ -7,7 +7,7 @@ import click
 from coord.cli.jobs.parts.confirmation import FORCE_RETRY, YES, announce, confirm
 from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
 from coord.cli.jobs.parts.skipped_undos import warn_of_skipped_undos
-from coord.cli.output import Format, print_json, write_out
+from coord.cli.output import Format, print_result, write_out
 from coord.errors import Refused
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.operations.cancellation import WAITING
@@ -127,14 +127,8 @@ async def delete(store: JobStore, form: Format, job_ids: Sequence[JobId], yes: b
     confirm(f"delete {len(wanted)} dead job{'s' if len(wanted) > 1 else ''}", yes)
     for job_id in wanted:
         await store.delete(job_id, only_dead=True)
-        if form is Format.JSON:
-            print_json({"id": str(job_id), "deleted": True})
-        else:
-            click.echo(f"{job_id} deleted")
+        print_result(form, {"id": str(job_id), "deleted": True}, f"{job_id} deleted")
 
 
 def _print_state(job_id: JobId, state: State, form: Format) -> None:
-    if form is Format.JSON:
-        print_json({"id": str(job_id), "state": state.value})
-    else:
-        click.echo(f"{job_id} {state.label}")
+    print_result(form, {"id": str(job_id), "state": state.value}, f"{job_id} {state.label}")

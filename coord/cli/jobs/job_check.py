@@ -14,7 +14,13 @@ import msgspec
 from coord.cli.exits import ExitCode
 from coord.cli.jobs.parts.application import named_app
 from coord.cli.jobs.parts.job_store import with_job_store
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import (
+    Format,
+    Table,
+    print_note,
+    print_result,
+    write_out,
+)
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 
@@ -128,29 +134,26 @@ def _summary(counts: Counter[str]) -> str:
 
 
 def _print(groups: list[Group], counts: Counter[str], form: Format) -> None:
-    if form is Format.JSON:
-        print_json(
-            {
-                "checked": counts.total(),
-                "outcomes": counts,
-                "groups": msgspec.to_builtins(groups),
-            }
-        )
-        return
-    if form is Format.TABLE:
-        rows = ((_outcome(e), e.count, e.function, e.cause, e.samples[0]) for e in groups)
-        print_table(("outcome", "jobs", "function", "cause", "sample"), rows)
-    else:
+    def lines() -> Iterator[str]:
         for group in groups:
-            click.echo(f"{group.count} {_outcome(group)} in {group.function}: {group.cause}")
-            click.echo(f"  for example: {', '.join(group.samples)}")
+            yield f"{group.count} {_outcome(group)} in {group.function}: {group.cause}"
+            yield f"  for example: {', '.join(group.samples)}"
             if advice := group.note.removeprefix(group.cause).lstrip(":. "):
-                click.echo(f"  {advice}")
+                yield f"  {advice}"
+
+    rows = ((_outcome(e), e.count, e.function, e.cause, e.samples[0]) for e in groups)
+    print_result(
+        form,
+        {"checked": counts.total(), "outcomes": counts, "groups": msgspec.to_builtins(groups)},
+        lines,
+        Table(("outcome", "jobs", "function", "cause", "sample"), rows),
+    )
     if any(group.choices for group in groups):
-        click.echo(
-            "to resolve jobs that are not suspended yet, pass the same -A to `coord job resolve`"
+        print_note(
+            form,
+            "to resolve jobs that are not suspended yet, pass the same -A to `coord job resolve`",
         )
-    click.echo(_summary(counts))
+    print_note(form, _summary(counts))
 
 
 def _outcome(group: Group) -> str:

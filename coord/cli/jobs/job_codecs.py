@@ -7,7 +7,7 @@ import click
 
 from coord.cli.jobs.parts.application import named_app
 from coord.cli.jobs.parts.job_store import with_job_store
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_result, print_table, write_out
 from coord.errors import NotDone
 from coord.recipes.parts.paging import Pages
 from coord.workers.declarations.seals import find_unsealed, require_seals, seal_jobs
@@ -99,7 +99,4 @@ async def _unsealed(
 
 
 def _print(form: Format, columns: Sequence[str], rows: Sequence[tuple[str, str, str, int]]) -> None:
-    if form is Format.JSON:
-        print_json([dict(zip(columns, row, strict=True)) for row in rows])
-    else:
-        print_table(columns, rows)
+    print_result(form, (dict(zip(columns, row, strict=True)) for row in rows), Table(columns, rows))

@@ -16,7 +16,7 @@ from coord.cli.jobs.parts.application import named_app, named_codecs
 from coord.cli.jobs.parts.confirmation import YES, confirm
 from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
 from coord.cli.jobs.parts.known_names import known_option, refuse_unknown_signal
-from coord.cli.output import Format, print_json, write_out
+from coord.cli.output import Format, print_result, write_out
 from coord.workers.flows.plaintext import find_if_allowed, refuse_plaintext
 from coord.workers.flows.store import Choice, FlowStore, finished_work
 from coord.workers.formatting.flow_text import describe_repeatable_steps, step_list
@@ -60,10 +60,7 @@ def _warn(warning: str) -> None:
 
 
 def _print(form: Format, job_id: JobId, text: str, **details: object) -> None:
-    if form is Format.JSON:
-        print_json({"id": str(job_id), **details})
-    else:
-        click.echo(f"{job_id} {text}")
+    print_result(form, {"id": str(job_id), **details}, f"{job_id} {text}")
 
 
 @click.command(name="signal")

@@ -11,7 +11,7 @@ from coord.cli.arguments import SECONDS, typed_value
 from coord.cli.jobs.job_flows import flows_of
 from coord.cli.jobs.parts.application import named_app, named_codecs
 from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
-from coord.cli.output import Format, print_json, write_out
+from coord.cli.output import Format, print_result, write_out
 from coord.errors import Refused
 from coord.workers.formatting.flow_text import journal_json, journal_lines, published_state
 from coord.workers.functions.call import unique_hash
@@ -59,10 +59,7 @@ async def find(
             f"no job {name} has the unique key {key!r}; if the application uses encryption or a "
             "key scope, name the application with -A"
         )
-    if form is Format.JSON:
-        print_json({"id": str(status.id), "state": status.state.value})
-    else:
-        click.echo(status.id)
+    print_result(form, {"id": str(status.id), "state": status.state.value}, status.id)
 
 
 @click.command(name="history")
@@ -81,10 +78,11 @@ async def history(store: JobStore, form: Format, job_id: JobId) -> None:
         coord job history orders:5000000000000012a0000 -w json
     """
     view = await flows_of(store).view(job_id)
-    if form is Format.JSON:
-        print_json((journal_json(view, full=True) or {}).get("rows", []))
-    else:
-        click.echo("\n".join(journal_lines(view, full=True)) or f"{job_id} has recorded no calls")
+    print_result(
+        form,
+        lambda: (journal_json(view, full=True) or {}).get("rows", []),
+        lambda: "\n".join(journal_lines(view, full=True)) or f"{job_id} has recorded no calls",
+    )
 
 
 @click.command(name="state")

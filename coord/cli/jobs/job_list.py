@@ -10,7 +10,7 @@ from coord.cli.jobs.parts.application import named_codecs
 from coord.cli.jobs.parts.job_store import with_job_store
 from coord.cli.jobs.parts.redraw import shown, watch_option
 from coord.cli.option_help import CommonFirstCommand
-from coord.cli.output import Format, print_json, print_table, warn_cut, write_out
+from coord.cli.output import Format, Table, print_result, warn_cut, write_out
 from coord.workers.flows.search import first_matching
 from coord.workers.flows.store import suspended_lines
 from coord.workers.flows.suspensions import suspended_jobs
@@ -182,10 +182,10 @@ def _print_jobs(
     if ids:
         for status in jobs:
             click.echo(str(status.id))
-    elif form is Format.JSON:
-        print_json([job_json(status) | {"is_suspended": status.id in suspended} for status in jobs])
-    elif form is Format.TABLE:
-        print_table(JOB_COLUMNS, list(rows))
     else:
-        for row in rows:
-            click.echo("  ".join(map(str, row)).rstrip())
+        print_result(
+            form,
+            (job_json(status) | {"is_suspended": status.id in suspended} for status in jobs),
+            ("  ".join(map(str, row)).rstrip() for row in rows),
+            Table(JOB_COLUMNS, rows),
+        )

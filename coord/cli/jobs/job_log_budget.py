@@ -3,7 +3,7 @@
 import click
 
 from coord.cli.jobs.parts.job_store import with_job_store
-from coord.cli.output import Format, print_json, print_table, readable, write_out
+from coord.cli.output import Format, print_result, print_table, readable, write_out
 from coord.client import ops
 from coord.client.reserve import using_reserve
 from coord.workers.jobs.log_pages import LogKeys, read_budget, read_usage
@@ -39,22 +39,25 @@ async def log_budget(store: JobStore, form: Format, size: str | None) -> None:
     limit_bytes = allowed_bytes(budget_bytes, await read_statuses(client))
     is_paused = bool((await client.get(keys.paused)).kvs)
     usage = await read_usage(client, store.places)
-    if form is Format.JSON:
-        print_json(
-            {
-                "budget_bytes": budget_bytes,
-                "allowed_bytes": limit_bytes,
-                "used_bytes": usage.total(),
-                "paused": is_paused,
-                "functions": dict(usage.most_common()),
-            }
-        )
-        return
-    click.echo(f"logs use {size_text(usage.total())} of {size_text(budget_bytes)}")
-    if limit_bytes < budget_bytes:
-        click.echo(f"the disk space or memory of a member allows only {size_text(limit_bytes)}")
-    if is_paused:
-        click.echo("only the ends of new logs are stored at the moment")
-    if usage:
-        rows = [(function, size_text(used)) for function, used in usage.most_common()]
-        print_table(("function", "logs"), rows)
+
+    def print_text() -> None:
+        click.echo(f"logs use {size_text(usage.total())} of {size_text(budget_bytes)}")
+        if limit_bytes < budget_bytes:
+            click.echo(f"the disk space or memory of a member allows only {size_text(limit_bytes)}")
+        if is_paused:
+            click.echo("only the ends of new logs are stored at the moment")
+        if usage:
+            rows = [(function, size_text(used)) for function, used in usage.most_common()]
+            print_table(("function", "logs"), rows)
+
+    print_result(
+        form,
+        lambda: {
+            "budget_bytes": budget_bytes,
+            "allowed_bytes": limit_bytes,
+            "used_bytes": usage.total(),
+            "paused": is_paused,
+            "functions": dict(usage.most_common()),
+        },
+        print_text,
+    )

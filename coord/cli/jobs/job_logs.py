@@ -1,12 +1,13 @@
 """`coord job logs`: print the logs of a job's attempts, including the running one."""
 
 from contextlib import aclosing
+from functools import partial
 
 import click
 
 from coord.cli.jobs.parts.decoding import codecs_for
 from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
-from coord.cli.output import Format, print_json, write_out
+from coord.cli.output import Format, print_result, write_out
 from coord.workers.errors import UnknownJob
 from coord.workers.formatting.job_text import attempts_of, when
 from coord.workers.functions.job_log import AttemptLog, LogReader, expected_start, piece_text
@@ -49,14 +50,17 @@ async def logs(
         if attempt in (None, recorded.number)
     ]
     running = await reader.read_running() if attempt in (None, status.attempt) else None
-    if form is Format.JSON:
-        print_json([_as_json(log) for log in (*finished, running) if log is not None])
-        return
-    for log in finished:
-        _print_ended(log)
-    if running is not None:
-        _print_running_header(running.attempt.number, running.attempt.worker)
-        click.echo(running.text, nl=False)
+
+    def print_text() -> None:
+        for log in finished:
+            _print_ended(log)
+        if running is not None:
+            _print_running_header(running.attempt.number, running.attempt.worker)
+            click.echo(running.text, nl=False)
+
+    print_result(
+        form, (_as_json(log) for log in (*finished, running) if log is not None), print_text
+    )
 
 
 async def _follow(store: JobStore, job_id: JobId, reader: LogReader, form: Format) -> None:
@@ -69,10 +73,8 @@ async def _follow(store: JobStore, job_id: JobId, reader: LogReader, form: Forma
                 await _print_cause(store, job_id, last.attempt, form)
             if isinstance(part, LogPiece):
                 _print_piece(part, last, form)
-            elif form is Format.JSON:
-                print_json(_as_json(part))
             else:
-                _print_ended(part)
+                print_result(form, _as_json(part), partial(_print_ended, part))
             last = piece
     if last is not None:
         await _print_cause(store, job_id, last.attempt, form)
@@ -86,10 +88,7 @@ async def _print_cause(store: JobStore, job_id: JobId, attempt: int, form: Forma
     runs = [run for run in attempts_of(status) if run.number == attempt]
     for run in runs[-1:]:
         if run.cause:
-            if form is Format.JSON:
-                print_json({"attempt": attempt, "cause": run.cause})
-            else:
-                click.echo(run.cause.rstrip("\n"))
+            print_result(form, {"attempt": attempt, "cause": run.cause}, run.cause.rstrip("\n"))
 
 
 def _print_ended(log: AttemptLog) -> None:
@@ -106,15 +105,18 @@ def _print_running_header(attempt: int, worker: str) -> None:
 
 
 def _print_piece(piece: LogPiece, previous: LogPiece | None, form: Format) -> None:
-    if form is Format.JSON:
+    def to_json() -> object:
         missing_bytes = piece.start - expected_start(piece, previous)
         gap = {"missing_bytes": missing_bytes} if missing_bytes > 0 else {}
         text = piece.data.decode(errors="backslashreplace")
-        print_json({"attempt": piece.attempt, "log": text, **gap})
-        return
-    if previous is None or previous.attempt != piece.attempt:
-        _print_running_header(piece.attempt, piece.worker)
-    click.echo(piece_text(piece, previous), nl=False)
+        return {"attempt": piece.attempt, "log": text, **gap}
+
+    def print_text() -> None:
+        if previous is None or previous.attempt != piece.attempt:
+            _print_running_header(piece.attempt, piece.worker)
+        click.echo(piece_text(piece, previous), nl=False)
+
+    print_result(form, to_json, print_text)
 
 
 def _as_json(log: AttemptLog) -> dict[str, object]:

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 import click
 
 from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
-from coord.cli.output import Format, print_json, write_out
+from coord.cli.output import Format, print_result, write_out
 from coord.workers.jobs.job import PRIORITY_MAX, JobId
 from coord.workers.jobs.store import JobStore
 
@@ -36,7 +36,4 @@ async def move(
         raise click.UsageError("give --queue, --priority or both")
     for job_id in job_ids:
         new_id = await store.move(job_id, queue=queue, priority=priority)
-        if form is Format.JSON:
-            print_json({"id": str(new_id), "old_id": str(job_id)})
-        else:
-            click.echo(new_id)
+        print_result(form, {"id": str(new_id), "old_id": str(job_id)}, new_id)

@@ -8,7 +8,7 @@ from coord.cli.jobs.job_flows import flows_of
 from coord.cli.jobs.parts.application import named_codecs
 from coord.cli.jobs.parts.decoding import decode_with_codecs
 from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, read_and_print, write_out
 from coord.durations import span_text
 from coord.workers.formatting.flow_text import journal_json, journal_lines
 from coord.workers.formatting.job_text import (
@@ -53,7 +53,8 @@ async def show(store: JobStore, form: Format, job_id: JobId, app: str | None) ->
     view = await flows_of(store).view((await find_moved(store.job_space, job_id)).id)
     status = decode_with_codecs(view.found, app)
     progressed_unix_ms = await _last_progress_unix_ms(store, status)
-    if form is Format.JSON:
+
+    async def read_json() -> object:
         progress = await read_shown_progress(
             AsyncJobHandle[object](store, status.id, codecs=named_codecs()), status
         )
@@ -62,18 +63,18 @@ async def show(store: JobStore, form: Format, job_id: JobId, app: str | None) ->
             "progressed_unix_ms": progressed_unix_ms,
             "journal": journal_json(view),
         }
-        print_json(job_json(status) | {name: value for name, value in details.items() if value})
-        return
-    if form is Format.TABLE:
-        print_table(JOB_COLUMNS, [job_row(status)])
-        return
-    for line in (*job_lines(status), *map(hide_url_secrets, journal_lines(view))):
-        click.echo(line)
-    async for line in reasons(store, status):
-        click.echo(hide_url_secrets(line))
-    if progressed_unix_ms:
-        age_ms = store.job_space.timer.now_unix_ms() - progressed_unix_ms
-        click.echo(f"reported  {span_text(age_ms)} ago")
+        return job_json(status) | {name: value for name, value in details.items() if value}
+
+    async def print_text() -> None:
+        for line in (*job_lines(status), *map(hide_url_secrets, journal_lines(view))):
+            click.echo(line)
+        async for line in reasons(store, status):
+            click.echo(hide_url_secrets(line))
+        if progressed_unix_ms:
+            age_ms = store.job_space.timer.now_unix_ms() - progressed_unix_ms
+            click.echo(f"reported  {span_text(age_ms)} ago")
+
+    await read_and_print(form, read_json, print_text, Table(JOB_COLUMNS, map(job_row, [status])))
 
 
 async def _last_progress_unix_ms(store: JobStore, status: JobStatus) -> int:

@@ -13,7 +13,7 @@ from coord.cli.jobs.parts.job_options import option_changes, typed_call
 from coord.cli.jobs.parts.job_store import with_job_store
 from coord.cli.jobs.parts.known_names import warn_if_unrunnable
 from coord.cli.option_help import CommonFirstCommand
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_result, write_out
 from coord.workers.jobs.calls.options import OPTIONS
 from coord.workers.jobs.store import JobStore
 
@@ -93,9 +93,9 @@ async def submit(
             await checked_value(store, name, text if has_value else None, plaintext),
             idempotency_key=idempotency_key,
         )
-    if form is Format.JSON:
-        print_json({"id": str(job_id), "queue": job_id.queue, "name": name})
-    elif form is Format.TABLE:
-        print_table(("id", "queue", "name"), [(str(job_id), job_id.queue, name)])
-    else:
-        click.echo(str(job_id))
+    print_result(
+        form,
+        {"id": str(job_id), "queue": job_id.queue, "name": name},
+        str(job_id),
+        Table(("id", "queue", "name"), [(str(job_id), job_id.queue, name)]),
+    )

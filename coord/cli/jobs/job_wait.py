@@ -15,7 +15,7 @@ from coord.cli.arguments import SECONDS
 from coord.cli.jobs.parts.application import named_codecs
 from coord.cli.jobs.parts.decoding import decoded_outcome
 from coord.cli.jobs.parts.job_store import with_job_store
-from coord.cli.output import Format, print_json, write_out
+from coord.cli.output import Format, print_result, write_out
 from coord.errors import CoordError, ErrorCode, Unavailable
 from coord.process.text_files import read_text_input
 from coord.recipes.progress import Board, Progress
@@ -175,12 +175,17 @@ class _Waiting:
     def _print(self, job_id: JobId, outcome: JobOutcome) -> None:
         if self._held_back is not None:
             self._held_back.append((job_id, outcome))
-        elif self._form is Format.JSON:
-            print_json(_ended_json(job_id, outcome))
-        elif len(self._ids) > 1:
-            click.echo(f"{job_id} {result_line(outcome)}")
-        elif outcome.state is State.DONE:
-            click.echo(result_line(outcome))
+        else:
+            print_result(
+                self._form,
+                lambda: _ended_json(job_id, outcome),
+                lambda: self._line(job_id, outcome),
+            )
+
+    def _line(self, job_id: JobId, outcome: JobOutcome) -> str | None:
+        if len(self._ids) > 1:
+            return f"{job_id} {result_line(outcome)}"
+        return result_line(outcome) if outcome.state is State.DONE else None
 
 
 def _ended_json(job_id: JobId, outcome: JobOutcome) -> dict[str, Any]:

@@ -15,7 +15,7 @@ from coord.cli.access import access
 from coord.cli.connection import cluster_options
 from coord.cli.exits import ExitCode
 from coord.cli.jobs.parts.application import app_option
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_result, write_out
 from coord.errors import CoordError
 from coord.process.parent_death import die_with_parent
 from coord.workers.app.app import App
@@ -185,9 +185,10 @@ def status(relays: list[Relay], form: Format) -> int:
         coord outbox status -A shop.jobs postgresql://db/shop -w json
     """
     backlogs = [backlog for relay in relays for backlog in relay.waiting()]
-    if form is Format.JSON:
-        print_json([attrs.asdict(backlog) for backlog in backlogs])
-    else:
-        rows = [(backlog.rows, round(backlog.oldest_s), backlog.reason) for backlog in backlogs]
-        print_table(("rows", "oldest s", "set aside because"), rows)
+    rows = ((backlog.rows, round(backlog.oldest_s), backlog.reason) for backlog in backlogs)
+    print_result(
+        form,
+        (attrs.asdict(backlog) for backlog in backlogs),
+        Table(("rows", "oldest s", "set aside because"), rows),
+    )
     return 1 if any(backlog.reason for backlog in backlogs) else ExitCode.OK

@@ -5,7 +5,7 @@ import click
 import coord
 from coord.cli.arguments import REVISION
 from coord.cli.connection import with_client
-from coord.cli.output import Format, header_json, print_json, print_table, write_out
+from coord.cli.output import Format, Table, header_json, print_result, write_out
 
 
 @click.command(name="compact")
@@ -23,9 +23,9 @@ def compact(client: coord.Client, form: Format, revision: int) -> None:
         coord compact 1200
     """
     reply = client.compact(revision)
-    if form is Format.JSON:
-        print_json({"header": header_json(reply.revision)})
-    elif form is Format.TABLE:
-        print_table(("compacted revision",), [(revision,)])
-    else:
-        click.echo(f"compacted revision {revision}")
+    print_result(
+        form,
+        {"header": header_json(reply.revision)},
+        f"compacted revision {revision}",
+        Table(("compacted revision",), [(revision,)]),
+    )

@@ -13,8 +13,8 @@ from coord.cli.output import (
     header_json,
     kv_json,
     print_bytes,
-    print_json,
     print_kvs_table,
+    print_result,
     write_out,
 )
 from coord.protocol.requests import DeleteRange, DeleteReply
@@ -41,12 +41,12 @@ def delete(client: coord.Client, form: Format, **options: Any) -> None:
     """
     op = delete_op(**options)
     reply = client.delete(op.key, range_end=op.range_end or None, prev_kv=op.prev_kv)
-    if form is Format.SIMPLE:
-        print_delete(reply)
-    elif form is Format.JSON:
-        print_json(delete_json(reply))
-    else:
-        print_kvs_table(reply.prev_kvs)
+    print_result(
+        form,
+        lambda: delete_json(reply),
+        lambda: print_delete(reply),
+        lambda: print_kvs_table(reply.prev_kvs),
+    )
 
 
 def delete_op(

@@ -13,8 +13,8 @@ from coord.cli.output import (
     header_json,
     kv_json,
     print_bytes,
-    print_json,
     print_kvs_table,
+    print_result,
     warn_cut,
     write_out,
 )
@@ -76,16 +76,21 @@ def get(
         return client.get(part.key, serializable=serializable, **large_reads.options(part))
 
     reply = large_reads.read(ask, large_reads.request_range(op))
-    if form is Format.JSON:
-        print_json(get_json(reply))
-    elif op.count_only:
-        print_bytes(str(reply.count).encode())
-    elif form is Format.TABLE:
-        print_kvs_table(reply.kvs)
-    elif print_value_only:
-        print_bytes(*(kv.value for kv in reply.kvs))
-    else:
-        print_get(reply)
+
+    def print_text() -> None:
+        if op.count_only:
+            print_bytes(str(reply.count).encode())
+        elif print_value_only:
+            print_bytes(*(kv.value for kv in reply.kvs))
+        else:
+            print_get(reply)
+
+    print_result(
+        form,
+        lambda: get_json(reply),
+        print_text,
+        None if op.count_only else lambda: print_kvs_table(reply.kvs),
+    )
     warn_cut(reply.more and not op.count_only, op.limit, "keys")
 
 

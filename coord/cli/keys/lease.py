@@ -10,10 +10,10 @@ from coord.cli.arguments import LEASE, SECONDS, lease_text, seconds_text
 from coord.cli.connection import with_client
 from coord.cli.output import (
     Format,
+    Table,
     bytes_json,
     header_json,
-    print_json,
-    print_table,
+    print_result,
     readable,
     write_out,
 )
@@ -51,14 +51,12 @@ def grant(client: coord.Client, form: Format, ttl: int, wanted: int) -> None:
         coord lease grant 0.5
     """
     reply = client.grant(ttl=ttl / 1000, lease=wanted)
-    if form is Format.JSON:
-        print_json({"ID": reply.lease, "TTL": _seconds(reply.ttl_ms), "TTL_ms": reply.ttl_ms})
-    elif form is Format.TABLE:
-        print_table(("lease", "ttl"), [(lease_text(reply.lease), seconds_text(reply.ttl_ms))])
-    else:
-        click.echo(
-            f"lease {lease_text(reply.lease)} granted with TTL({seconds_text(reply.ttl_ms)}s)"
-        )
+    print_result(
+        form,
+        {"ID": reply.lease, "TTL": _seconds(reply.ttl_ms), "TTL_ms": reply.ttl_ms},
+        f"lease {lease_text(reply.lease)} granted with TTL({seconds_text(reply.ttl_ms)}s)",
+        Table(("lease", "ttl"), [(lease_text(reply.lease), seconds_text(reply.ttl_ms))]),
+    )
 
 
 @lease.command(name="revoke")
@@ -76,12 +74,12 @@ def revoke(client: coord.Client, form: Format, lease_id: int) -> None:
         coord lease revoke 3513a202ebaf0c0d
     """
     reply = client.revoke(lease_id)
-    if form is Format.JSON:
-        print_json({"header": header_json(reply.revision)})
-    elif form is Format.TABLE:
-        print_table(("revoked",), [(lease_text(lease_id),)])
-    else:
-        click.echo(f"lease {lease_text(lease_id)} revoked")
+    print_result(
+        form,
+        {"header": header_json(reply.revision)},
+        f"lease {lease_text(lease_id)} revoked",
+        Table(("revoked",), [(lease_text(lease_id),)]),
+    )
 
 
 @lease.command(name="keep-alive")
@@ -123,18 +121,18 @@ def ttl(client: coord.Client, form: Format, lease_id: int, keys: bool) -> None:
         coord lease ttl 3513a202ebaf0c0d --keys
     """
     reply = client.time_to_live(lease_id, keys)
-    if form is Format.JSON:
-        print_json(_time_to_live_json(reply))
-    elif form is Format.TABLE:
-        row = (
-            lease_text(reply.lease),
-            seconds_text(reply.granted_ms),
-            seconds_text(reply.remaining_ms) if reply.remaining_ms >= 0 else "expired",
-            " ".join(readable(key) for key in reply.keys),
-        )
-        print_table(("lease", "granted", "remaining", "keys"), [row])
-    else:
-        click.echo(_time_to_live_text(reply, keys))
+    row = (
+        lease_text(reply.lease),
+        seconds_text(reply.granted_ms),
+        seconds_text(reply.remaining_ms) if reply.remaining_ms >= 0 else "expired",
+        " ".join(readable(key) for key in reply.keys),
+    )
+    print_result(
+        form,
+        lambda: _time_to_live_json(reply),
+        lambda: _time_to_live_text(reply, keys),
+        Table(("lease", "granted", "remaining", "keys"), [row]),
+    )
 
 
 @lease.command(name="list")
@@ -148,21 +146,20 @@ def list_leases(client: coord.Client, form: Format) -> None:
         coord lease list
     """
     lease_ids = client.leases().leases
-    if form is Format.JSON:
-        print_json({"leases": [{"id": lease_id} for lease_id in lease_ids]})
-    elif form is Format.TABLE:
-        print_table(("lease",), [(lease_text(lease_id),) for lease_id in lease_ids])
-    else:
-        click.echo("\n".join([f"found {len(lease_ids)} leases", *map(lease_text, lease_ids)]))
+    print_result(
+        form,
+        {"leases": [{"id": lease_id} for lease_id in lease_ids]},
+        "\n".join([f"found {len(lease_ids)} leases", *map(lease_text, lease_ids)]),
+        Table(("lease",), ((lease_text(lease_id),) for lease_id in lease_ids)),
+    )
 
 
 def _print_renewal(reply: LeaseKeepAliveReply, form: Format) -> None:
-    if form is Format.JSON:
-        print_json({"ID": reply.lease, "TTL": _seconds(reply.ttl_ms), "TTL_ms": reply.ttl_ms})
-    else:
-        click.echo(
-            f"lease {lease_text(reply.lease)} keepalived with TTL({seconds_text(reply.ttl_ms)})"
-        )
+    print_result(
+        form,
+        {"ID": reply.lease, "TTL": _seconds(reply.ttl_ms), "TTL_ms": reply.ttl_ms},
+        f"lease {lease_text(reply.lease)} keepalived with TTL({seconds_text(reply.ttl_ms)})",
+    )
 
 
 def _time_to_live_text(reply: LeaseTimeToLiveReply, keys: bool) -> str:

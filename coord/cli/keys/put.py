@@ -14,8 +14,8 @@ from coord.cli.output import (
     header_json,
     kv_json,
     print_bytes,
-    print_json,
     print_kvs_table,
+    print_result,
     write_out,
 )
 from coord.protocol.requests import Put, PutReply
@@ -54,12 +54,12 @@ def put(client: coord.Client, form: Format, **options: Any) -> None:
         ignore_value=op.ignore_value,
         ignore_lease=op.ignore_lease,
     )
-    if form is Format.SIMPLE:
-        print_put(reply)
-    elif form is Format.JSON:
-        print_json(put_json(reply))
-    else:
-        print_kvs_table([reply.prev_kv] if reply.prev_kv else [])
+    print_result(
+        form,
+        lambda: put_json(reply),
+        lambda: print_put(reply),
+        lambda: print_kvs_table([reply.prev_kv] if reply.prev_kv else []),
+    )
 
 
 def put_op(

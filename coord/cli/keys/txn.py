@@ -12,7 +12,7 @@ from coord.cli.keys.delete import delete_json, print_delete
 from coord.cli.keys.get import get_json, print_get
 from coord.cli.keys.put import print_put, put_json
 from coord.cli.keys.txn_text import parse_compare, parse_operation, split_parts
-from coord.cli.output import Format, header_json, print_bytes, print_json, print_table, write_out
+from coord.cli.output import Format, header_json, print_bytes, print_result, print_table, write_out
 from coord.process.text_files import read_text_input
 from coord.protocol.requests import DeleteReply, PutReply, RangeReply, TxnOpReply, TxnReply
 
@@ -51,16 +51,15 @@ def txn(client: coord.Client, form: Format, interactive: bool) -> None:
         [parse_operation(line) for line in success],
         [parse_operation(line) for line in failure],
     )
-    if form is Format.JSON:
-        print_json(_txn_json(reply))
-    elif form is Format.TABLE:
+
+    def print_rows() -> None:
         answers = [
             (type(op_reply).__name__.removesuffix("Reply"), str(op_reply))
             for op_reply in reply.replies
         ]
         print_table(("outcome", "SUCCESS" if reply.succeeded else "FAILURE"), answers)
-    else:
-        _print_txn(reply)
+
+    print_result(form, lambda: _txn_json(reply), lambda: _print_txn(reply), print_rows)
 
 
 def _prompt_for_lines() -> Iterator[str]:

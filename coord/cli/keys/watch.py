@@ -7,7 +7,7 @@ import click
 import coord
 from coord.cli.arguments import BYTES, REVISION, lease_text
 from coord.cli.connection import with_client
-from coord.cli.output import Format, kv_json, print_bytes, print_json, readable, write_out
+from coord.cli.output import Format, kv_json, print_bytes, print_result, readable, write_out
 from coord.client.watch import WatchBatch
 from coord.protocol.model import Event
 
@@ -43,12 +43,16 @@ def watch(client: coord.Client, form: Format, key: bytes, rev: int, **options: A
     """
     with client.watch(key, start_revision=rev, **options) as changes:
         for batch in changes:
-            if form is Format.JSON:
-                print_json(_batch_json(batch))
-            elif form is Format.TABLE:
-                click.echo("\n".join(_event_row(event) for event in batch.events))
-            else:
-                print_bytes(*(line for event in batch.events for line in _event_lines(event)))
+            _print_batch(batch, form)
+
+
+def _print_batch(batch: WatchBatch, form: Format) -> None:
+    print_result(
+        form,
+        lambda: _batch_json(batch),
+        lambda: print_bytes(*(line for event in batch.events for line in _event_lines(event))),
+        lambda: "\n".join(map(_event_row, batch.events)),
+    )
 
 
 def _event_lines(event: Event) -> list[bytes]:

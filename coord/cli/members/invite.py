@@ -23,7 +23,7 @@ from coord.cli.members.operator import (
     replace_stopped,
 )
 from coord.cli.members.service import note_members
-from coord.cli.output import Format, print_json, write_out
+from coord.cli.output import Format, print_result, write_out
 from coord.cli.security.cert import DAYS, LOOPBACK
 from coord.config import MEMBER_NAME, NodeConfig
 from coord.durations import span_text
@@ -123,11 +123,16 @@ def invite(
         )
     newcomer = parcel.settings.get("advertise-client", parcel.settings["listen-client"])
     note_members(member, [config.advertise_client, *parcel.others, newcomer])
-    if form is Format.JSON:
-        print_json({"name": name, "invitation": new_invitation.text, "expiresInMs": ttl_ms})
-        return
-    click.echo(f"run this as root on {plain_host(address)}, within {span_text(ttl_ms)}:", err=True)
-    click.echo(f"coord member join {new_invitation.text}")
+
+    def print_text() -> None:
+        click.echo(
+            f"run this as root on {plain_host(address)}, within {span_text(ttl_ms)}:", err=True
+        )
+        click.echo(f"coord member join {new_invitation.text}")
+
+    print_result(
+        form, {"name": name, "invitation": new_invitation.text, "expiresInMs": ttl_ms}, print_text
+    )
 
 
 def _parcel(

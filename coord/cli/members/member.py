@@ -7,7 +7,7 @@ from coord.cli.connection import with_client
 from coord.cli.exits import ExitCode
 from coord.cli.lazy_commands import LazyCommands
 from coord.cli.members import invitation
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_result, write_out
 from coord.doctor.clusters import reported_members
 from coord.errors import Unavailable
 from coord.protocol.requests import MembersReply, MemberState, StatusReply
@@ -100,16 +100,15 @@ def add(client: coord.Client, form: Format, name: str, address: str, learner: bo
         coord member add n4 tcp://127.0.0.1:7441
     """
     reply = client.add_member(name, address, learner=learner)
-    if form is Format.SIMPLE:
-        new_member = _find(reply, name)
-        click.echo(f"{name} is expected at {new_member.peer}; start it:")
-        peers = ",".join(member_state.peer for member_state in reply.members if member_state.node)
-        click.echo(
-            f"coord serve --name {name} --join {peers} --listen-peer {new_member.peer}"
-            " --listen-client ADDRESS --data-dir FOLDER"
-        )
-    else:
-        _show(reply, form)
+    peers = ",".join(member_state.peer for member_state in reply.members if member_state.node)
+    peer = _find(reply, name).peer
+    _show(
+        reply,
+        form,
+        f"{name} is expected at {peer}; start it:\n"
+        f"coord serve --name {name} --join {peers} --listen-peer {peer}"
+        " --listen-client ADDRESS --data-dir FOLDER",
+    )
 
 
 @member.command(name="remove")
@@ -127,7 +126,7 @@ def remove(client: coord.Client, form: Format, name: str) -> None:
         coord member remove n3
     """
     invitation.withdraw(client, name)
-    _print_result(client.remove_member(name), form, f"{name} is no longer a member")
+    _show(client.remove_member(name), form, f"{name} is no longer a member")
 
 
 @member.command(name="promote")
@@ -143,7 +142,7 @@ def promote(client: coord.Client, form: Format, name: str) -> None:
     Example:
         coord member promote n4
     """
-    _print_result(client.promote_member(name), form, f"{name} votes")
+    _show(client.promote_member(name), form, f"{name} votes")
 
 
 @member.command(name="move")
@@ -161,7 +160,7 @@ def move(client: coord.Client, form: Format, name: str, address: str) -> None:
     Example:
         coord member move n2 tcp://127.0.0.1:7521
     """
-    _print_result(client.move_member(name, address), form, f"{name} now has the address {address}")
+    _show(client.move_member(name, address), form, f"{name} now has the address {address}")
 
 
 @member.command(name="replace")
@@ -182,33 +181,23 @@ def replace(client: coord.Client, form: Format, name: str, address: str) -> None
         coord member replace n2
     """
     words = f"{name} can rejoin: start it with an empty data folder"
-    _print_result(client.replace_member(name, address), form, words)
-
-
-def _print_result(reply: MembersReply, form: Format, words: str) -> None:
-    if form is Format.SIMPLE:
-        click.echo(words)
-    else:
-        _show(reply, form)
+    _show(client.replace_member(name, address), form, words)
 
 
 def _find(reply: MembersReply, name: str) -> MemberState:
     return next(member_state for member_state in reply.members if member_state.name == name)
 
 
-def _show(reply: MembersReply, form: Format) -> None:
-    if form is Format.JSON:
-        print_json(
-            {
-                "header": {"cluster_id": reply.cluster},
-                "members": [_as_json(member_state) for member_state in reply.members],
-            }
-        )
-    elif form is Format.TABLE:
-        print_table(_COLUMNS, map(_row, reply.members))
-    else:
-        for member_state in reply.members:
-            click.echo(", ".join(_row(member_state)))
+def _show(reply: MembersReply, form: Format, text: str = "") -> None:
+    print_result(
+        form,
+        lambda: {
+            "header": {"cluster_id": reply.cluster},
+            "members": [_as_json(member_state) for member_state in reply.members],
+        },
+        text or (", ".join(_row(member_state)) for member_state in reply.members),
+        Table(_COLUMNS, map(_row, reply.members)),
+    )
 
 
 def _row(member_state: MemberState) -> tuple[str, ...]:

@@ -11,7 +11,7 @@ import click
 import coord
 from coord.cli.connection import with_client
 from coord.cli.exits import ExitCode
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_note, print_result, write_out
 from coord.client.config.settings import endpoints_from
 from coord.doctor.links import SILENT_MS
 from coord.durations import span_text
@@ -57,17 +57,23 @@ def health(client: coord.Client, form: Format) -> int:
     endpoints = endpoints_from(click.get_current_context().params["endpoints"], os.environ)
     with ThreadPoolExecutor(ASIDE_MAX) as aside:
         checks = list(aside.map(lambda endpoint: _check(client, endpoint), endpoints or ("",)))
-    if form is Format.JSON:
-        print_json([_as_json(check) for check in checks])
-    elif form is Format.TABLE:
-        rows = [(check.endpoint, not check.error, _took(check), check.error) for check in checks]
-        print_table(("endpoint", "health", "took", "error"), rows)
-    else:
+
+    def print_text() -> None:
         for check in checks:
             click.echo(_as_line(check), err=bool(check.error))
-    if form is not Format.JSON:
+
+    def print_warnings() -> None:
         for warning in (warning for check in checks for warning in check.warnings):
             click.echo(f"warning: {warning}", err=True)
+
+    rows = ((check.endpoint, not check.error, _took(check), check.error) for check in checks)
+    print_result(
+        form,
+        map(_as_json, checks),
+        print_text,
+        Table(("endpoint", "health", "took", "error"), rows),
+    )
+    print_note(form, print_warnings)
     return ExitCode.UNAVAILABLE if any(check.error for check in checks) else ExitCode.OK
 
 

@@ -8,7 +8,7 @@ from click.core import ParameterSource
 import coord
 from coord.cli.connection import with_client
 from coord.cli.exits import ExitCode
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_result, write_out
 from coord.doctor.catching_up import catch_up_text
 from coord.doctor.clusters import foreigners, own_cluster
 from coord.doctor.links import Links
@@ -40,13 +40,12 @@ def status(client: coord.Client, form: Format) -> int:
     context = click.get_current_context()
     is_chosen = context.get_parameter_source("timeout_ms") is not ParameterSource.DEFAULT
     answers = client.statuses(timeout=context.params["timeout_ms"] / 1000 if is_chosen else None)
-    if form is Format.JSON:
-        print_json([_as_json(endpoint, answer) for endpoint, answer in sorted(answers.items())])
-    elif form is Format.TABLE:
-        print_table(_COLUMNS, (_row(endpoint, answer) for endpoint, answer in _sorted(answers)))
-    else:
-        for endpoint, answer in _sorted(answers):
-            click.echo(", ".join(_row(endpoint, answer)))
+    print_result(
+        form,
+        (_as_json(endpoint, answer) for endpoint, answer in sorted(answers.items())),
+        lambda: (", ".join(_row(endpoint, answer)) for endpoint, answer in _sorted(answers)),
+        lambda: Table(_COLUMNS, (_row(endpoint, answer) for endpoint, answer in _sorted(answers))),
+    )
     replies = {at: answer for at, answer in answers.items() if isinstance(answer, StatusReply)}
     for foreigner in foreigners(replies):
         click.echo(str(foreigner), err=True)

@@ -4,7 +4,7 @@ import click
 
 import coord
 from coord.cli.connection import with_client
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_result, write_out
 from coord.errors import ErrorCode, error_from
 from coord.protocol.requests import MemberStatus
 
@@ -29,12 +29,12 @@ def transfer_leader(client: coord.Client, form: Format, member: str | None) -> N
     names = {known.node: known.name for known in members}
     # 0: the leader has not named its choice.
     name = names.get(reply.target, "another member")
-    if form is Format.JSON:
-        print_json({"target": reply.target, "name": name})
-    elif form is Format.TABLE:
-        print_table(("transferring leadership to", "id"), [(name, f"{reply.target:x}")])
-    else:
-        click.echo(f"transferring leadership to {name}")
+    print_result(
+        form,
+        {"target": reply.target, "name": name},
+        f"transferring leadership to {name}",
+        Table(("transferring leadership to", "id"), [(name, f"{reply.target:x}")]),
+    )
 
 
 def _find(text: str, members: tuple[MemberStatus, ...]) -> MemberStatus:

@@ -8,7 +8,7 @@ import click
 import msgspec
 
 from coord.cli.arguments import BYTES
-from coord.cli.output import Format, print_bytes, print_json, print_table, readable, write_out
+from coord.cli.output import Format, Table, print_bytes, print_result, readable, write_out
 from coord.cli.recipes.connection import with_aio_client
 from coord.client.ops import key_bytes
 from coord.protocol.model import Event, EventKind, KeyValue
@@ -85,15 +85,20 @@ async def get(client: SessionStore, form: Format, app: str, name: str | None, pr
         if not kvs_by_key:
             raise click.ClickException(f"{app} has no setting {name}")
     kvs = [kv for _, kv in sorted(kvs_by_key.items())]
-    if form is Format.JSON:
-        print_json({_name(kv.key, start): _value(kv.value) for kv in kvs})
-    elif form is Format.TABLE:
-        rows = [(_name(kv.key, start), kv.value, kv.mod_revision) for kv in kvs]
-        print_table(("name", "value", "revision"), rows)
-    elif name is not None:
-        print_bytes(kvs[0].value)
-    else:
-        print_bytes(*(_line(kv, start) for kv in kvs))
+
+    def print_text() -> None:
+        if name is not None:
+            print_bytes(kvs[0].value)
+        else:
+            print_bytes(*(_line(kv, start) for kv in kvs))
+
+    rows = ((_name(kv.key, start), kv.value, kv.mod_revision) for kv in kvs)
+    print_result(
+        form,
+        lambda: {_name(kv.key, start): _value(kv.value) for kv in kvs},
+        print_text,
+        Table(("name", "value", "revision"), rows),
+    )
 
 
 @config.command(name="set")
@@ -121,12 +126,12 @@ async def set_(
     """
     revision = await _open_history(client, prefix, app, name).write(value)
     await _record_activity(client, "set", _app_folder(prefix, app) + name)
-    if form is Format.JSON:
-        print_json({"revision": revision})
-    elif form is Format.TABLE:
-        print_table(("name", "value", "revision"), [(name, value, revision)])
-    else:
-        click.echo("OK")
+    print_result(
+        form,
+        {"revision": revision},
+        "OK",
+        Table(("name", "value", "revision"), [(name, value, revision)]),
+    )
 
 
 @config.command(name="history")
@@ -149,10 +154,9 @@ async def history(client: SessionStore, form: Format, app: str, name: str, prefi
     edits = await _open_history(client, prefix, app, name).read()
     if not edits:
         raise click.ClickException(f"{app} has no setting {name}")
-    if form is Format.JSON:
-        print_json([_edit_json(edit) for edit in edits])
-    else:
-        print_table(("edit", "time", "by", "value"), [_edit_row(edit) for edit in edits])
+    print_result(
+        form, map(_edit_json, edits), Table(("edit", "time", "by", "value"), map(_edit_row, edits))
+    )
 
 
 @config.command(name="undo")
@@ -181,10 +185,7 @@ async def undo(
     await setting.undo(edit)
     await _record_activity(client, "undo", _app_folder(prefix, app) + name)
     current = (await setting.read())[-1]
-    if form is Format.JSON:
-        print_json(_edit_json(current))
-    else:
-        click.echo(f"{name} is now {_edit_value(current)}")
+    print_result(form, lambda: _edit_json(current), lambda: f"{name} is now {_edit_value(current)}")
 
 
 def _open_history(client: SessionStore, prefix: str, app: str, name: str) -> SettingHistory:
@@ -244,14 +245,18 @@ async def follow(client: SessionStore, form: Format, app: str, prefix: str) -> N
 
 def _print_change(kv: KeyValue, start: bytes, form: Format, *, gone: bool) -> None:
     name = _name(kv.key, start)
-    if form is Format.JSON:
+
+    def to_json() -> object:
         value = None if gone else _value(kv.value)
-        print_json({"name": name, "value": value, "gone": gone, "revision": kv.mod_revision})
-    elif form is Format.TABLE:
-        text = "(gone)" if gone else readable(kv.value)
-        click.echo(f"{kv.mod_revision:>10}  {name}  {text}")
-    else:
-        print_bytes(b"-" + name.encode() if gone else _line(kv, start))
+        return {"name": name, "value": value, "gone": gone, "revision": kv.mod_revision}
+
+    text = "(gone)" if gone else readable(kv.value)
+    print_result(
+        form,
+        to_json,
+        lambda: print_bytes(b"-" + name.encode() if gone else _line(kv, start)),
+        f"{kv.mod_revision:>10}  {name}  {text}",
+    )
 
 
 def _is_gone(event: Event) -> bool:

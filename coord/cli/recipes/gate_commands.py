@@ -7,7 +7,7 @@ import click
 import msgspec
 
 from coord.cli.arguments import BYTES, SECONDS
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_result, write_out
 from coord.cli.recipes.connection import with_aio_client
 from coord.cli.recipes.queue_gate import SIGNAL, QueueGate
 from coord.cli.recipes.queue_items import folder, prefixed
@@ -138,15 +138,15 @@ def _unix_ms(at: str) -> int:
 
 
 def _print(name: str, explanation: Explanation | None, form: Format) -> None:
-    if form is Format.JSON:
-        fields = {} if explanation is None else msgspec.to_builtins(explanation)
-        print_json({"queue": name, "is_open": explanation is None or explanation.is_open, **fields})
-    elif explanation is None:
-        click.echo(f"{name} has no gate")
-    elif form is Format.TABLE:
-        print_table(("condition", "value", "target", "met by"), _rows(explanation.verdict))
+    if explanation is None:
+        print_result(form, {"queue": name, "is_open": True}, f"{name} has no gate")
     else:
-        click.echo(explanation)
+        print_result(
+            form,
+            {"queue": name, "is_open": explanation.is_open, **msgspec.to_builtins(explanation)},
+            str(explanation),
+            Table(("condition", "value", "target", "met by"), _rows(explanation.verdict)),
+        )
 
 
 def _rows(evaluation: ConditionState, depth: int = 0) -> list[tuple[str, int, int, str]]:

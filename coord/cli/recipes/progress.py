@@ -12,7 +12,7 @@ from rich.progress_bar import ProgressBar
 from rich.table import Table
 from rich.text import Text
 
-from coord.cli.output import PIPED_WIDTH, Format, print_json, write_out
+from coord.cli.output import PIPED_WIDTH, Format, print_result, write_out
 from coord.cli.recipes.connection import with_aio_client
 from coord.cli.rich_console import EscapingConsole
 from coord.recipes.parts.interfaces import SessionStore
@@ -72,16 +72,13 @@ def _tasks_by_name(board: Board, tasks: str) -> dict[str, Progress]:
 
 
 def _print_once(tasks: Tasks, form: Format) -> None:
-    if form is Format.JSON:
-        print_json(
-            {name: msgspec.to_builtins(task_progress) for name, task_progress in tasks.items()}
-        )
-    elif form is Format.TABLE:
-        width = None if sys.stdout.isatty() else PIPED_WIDTH
-        EscapingConsole(width=width).print(_table(tasks))
-    else:
-        for name, task_progress in tasks.items():
-            click.echo(_line(name, task_progress))
+    width = None if sys.stdout.isatty() else PIPED_WIDTH
+    print_result(
+        form,
+        {name: msgspec.to_builtins(task_progress) for name, task_progress in tasks.items()},
+        map(_line, tasks, tasks.values()),
+        lambda: EscapingConsole(width=width).print(_table(tasks)),
+    )
 
 
 class _Changes:
@@ -97,18 +94,20 @@ class _Changes:
             self._first.pop(name, None)
         for name in sorted({*before, *now}):
             task_progress = now.get(name)
-            if task_progress == before.get(name):
-                continue
-            if self._form is Format.JSON:
-                fields: dict[str, Any] = (
-                    {} if task_progress is None else msgspec.to_builtins(task_progress)
-                )
-                rate = None if task_progress is None else self._per_second(name, task_progress)
-                print_json(
-                    {"task": name, "gone": task_progress is None, **fields, "per_second": rate}
-                )
-            else:
-                click.echo(f"-{name}" if task_progress is None else _line(name, task_progress))
+            if task_progress != before.get(name):
+                line = f"-{name}" if task_progress is None else _line(name, task_progress)
+                print_result(self._form, self._to_json(name, task_progress), line)
+
+    def _to_json(self, name: str, task_progress: Progress | None) -> dict[str, Any]:
+        if task_progress is None:
+            return {"task": name, "gone": True, "per_second": None}
+        rate = self._per_second(name, task_progress)
+        return {
+            "task": name,
+            "gone": False,
+            **msgspec.to_builtins(task_progress),
+            "per_second": rate,
+        }
 
     def _per_second(self, name: str, task_progress: Progress) -> float | None:
         now_s = time.monotonic()

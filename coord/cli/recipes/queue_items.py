@@ -11,10 +11,10 @@ import click
 from coord.cli.arguments import BYTES, SECONDS
 from coord.cli.output import (
     Format,
+    Table,
     bytes_json,
     print_bytes,
-    print_json,
-    print_table,
+    print_result,
     readable,
     warn_cut,
     write_out,
@@ -126,12 +126,12 @@ async def put(
     queue = Queue(client, folder(prefix, name))
     reply = await client.txn(success=[queue.putting(body, first=first) for body in bodies])
     ids = [readable(getattr(put, "key", b"").removeprefix(queue.ready)) for put in reply.replies]
-    if form is Format.JSON:
-        print_json({"revision": reply.revision, "ids": ids})
-    elif form is Format.TABLE:
-        print_table(("id", "body"), zip(ids, bodies, strict=True))
-    else:
-        click.echo("\n".join(ids))
+    print_result(
+        form,
+        {"revision": reply.revision, "ids": ids},
+        "\n".join(ids),
+        Table(("id", "body"), zip(ids, bodies, strict=True)),
+    )
 
 
 @click.command(name="take", cls=RestCommand)
@@ -247,16 +247,22 @@ async def items(
         for kv in reply.kvs:
             holder, _, item = kv.key.removeprefix(start).rpartition(b"/")
             item_rows.append((place, readable(item), readable(holder), kv.claims, kv.value))
-    if form is Format.JSON:
+
+    def to_json() -> object:
         fields = ("place", "id", "by", "attempts")
-        print_json([
+        return [
             dict(zip(fields, row[:4], strict=True)) | {"body": bytes_json(row[4])}
             for row in item_rows
-        ])  # fmt: skip
-    elif form is Format.TABLE:
-        print_table(("place", "id", "by", "attempts", "body"), item_rows)
-    else:
-        print_bytes(*(f"{row[0]} {row[1]} {row[2] or '-'} ".encode() + row[4] for row in item_rows))
+        ]
+
+    print_result(
+        form,
+        to_json,
+        lambda: print_bytes(
+            *(f"{row[0]} {row[1]} {row[2] or '-'} ".encode() + row[4] for row in item_rows)
+        ),
+        Table(("place", "id", "by", "attempts", "body"), item_rows),
+    )
     warn_cut(is_cut, limit, "items per state")
 
 
@@ -265,13 +271,15 @@ async def _print_counts(client: KeyStore, prefix: str, form: Format) -> None:
     for name in await queue_names(client, prefix):
         counts = await Queue(client, folder(prefix, name)).counts()
         rows.append((name, counts.ready, counts.held, counts.done, counts.dead))
-    if form is Format.JSON:
-        print_json({row[0]: dict(zip(PLACES, row[1:], strict=True)) for row in rows})
-    elif form is Format.TABLE:
-        print_table(("queue", *PLACES), rows)
-    else:
-        for name, ready, held, done, dead in rows:
-            click.echo(f"{name} ready {ready} held {held} done {done} dead {dead}")
+    print_result(
+        form,
+        {row[0]: dict(zip(PLACES, row[1:], strict=True)) for row in rows},
+        (
+            f"{name} ready {ready} held {held} done {done} dead {dead}"
+            for name, ready, held, done, dead in rows
+        ),
+        Table(("queue", *PLACES), rows),
+    )
 
 
 async def queue_names(client: KeyStore, prefix: str) -> list[str]:
@@ -287,11 +295,18 @@ async def queue_names(client: KeyStore, prefix: str) -> list[str]:
 
 
 def _print_item(form: Format, item: Claimed, outcome: str) -> None:
-    if form is Format.JSON:
+    def to_json() -> object:
         fields = {"id": item.id, "attempt": item.attempt, "body": bytes_json(item.body)}
-        print_json({**fields, "outcome": outcome})
-    elif form is Format.TABLE:
-        click.echo(f"{item.id}  {item.attempt:>3}  {outcome:9}  {readable(item.body)}")
-    elif outcome == "taken":
-        print_bytes(item.body)
+        return {**fields, "outcome": outcome}
+
+    def print_text() -> None:
+        if outcome == "taken":
+            print_bytes(item.body)
+
+    print_result(
+        form,
+        to_json,
+        print_text,
+        f"{item.id}  {item.attempt:>3}  {outcome:9}  {readable(item.body)}",
+    )
     sys.stdout.flush()

@@ -2,13 +2,14 @@
 
 import asyncio
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 import click
 import msgspec
 
 from coord.cli.arguments import SECONDS
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_result, print_table, write_out
 from coord.cli.recipes.connection import with_aio_client
 from coord.recipes.parts.interfaces import SessionStore
 from coord.recipes.registry import PREFIX, WEIGHT_MAX, Instance, Registry
@@ -81,12 +82,12 @@ async def register(
     """
     instance = Instance(address, weight, _metadata(meta))
     async with Registry(client, prefix).register(name, instance, ttl=ttl_ms / 1000) as presence:
-        if form is Format.JSON:
-            print_json({"service": name, "lease": presence.lease, **_builtins(instance)})
-        elif form is Format.TABLE:
-            _print_instances([instance])
-        else:
-            click.echo(f"{name} is registered at {address}")
+        print_result(
+            form,
+            lambda: {"service": name, "lease": presence.lease, **_builtins(instance)},
+            f"{name} is registered at {address}",
+            lambda: _print_instances([instance]),
+        )
         await asyncio.get_running_loop().create_future()  # until a signal cancels us
 
 
@@ -107,26 +108,28 @@ async def list_(client: SessionStore, form: Format, name: str | None, prefix: st
     """
     registry = Registry(client, prefix)
     services = {name: await registry.lookup(name)} if name else await registry.services()
-    if form is Format.JSON:
-        print_json(
-            {
-                service_name: [_builtins(i) for i in services[service_name]]
-                for service_name in services
-            }
-        )
-    elif form is Format.TABLE:
-        print_table(
-            ("service", "address", "weight", "metadata"),
-            [
-                (service_name, i.address, i.weight, _meta_text(i))
-                for service_name in services
-                for i in services[service_name]
-            ],
-        )
-    else:
+
+    def print_text() -> None:
         for service_name, instances in services.items():
             for instance in instances:
                 click.echo(instance.address if name else f"{service_name} {instance.address}")
+
+    print_result(
+        form,
+        lambda: {
+            service_name: [_builtins(i) for i in services[service_name]]
+            for service_name in services
+        },
+        print_text,
+        Table(
+            ("service", "address", "weight", "metadata"),
+            (
+                (service_name, i.address, i.weight, _meta_text(i))
+                for service_name in services
+                for i in services[service_name]
+            ),
+        ),
+    )
 
 
 @service.command(name="follow")
@@ -149,13 +152,12 @@ async def follow(client: SessionStore, form: Format, name: str, prefix: str) -> 
     async with Registry(client, prefix).follow(name) as instances:
         live = instances.living
         while True:
-            if form is Format.JSON:
-                listed = [_builtins(instance) for instance in live]
-                print_json({"revision": instances.revision, "instances": listed})
-            elif form is Format.TABLE:
-                _print_instances(live)
-            else:
-                click.echo(" ".join(instance.address for instance in live) or "nobody")
+            print_result(
+                form,
+                {"revision": instances.revision, "instances": list(map(_builtins, live))},
+                " ".join(instance.address for instance in live) or "nobody",
+                partial(_print_instances, live),
+            )
             live = await instances.change()
 
 

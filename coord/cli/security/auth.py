@@ -5,7 +5,7 @@ import click
 import coord
 from coord.cli.connection import with_client
 from coord.cli.lazy_commands import LazyCommands
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_result, write_out
 
 
 @click.group(
@@ -70,16 +70,16 @@ def status(client: coord.Client, form: Format) -> None:
     """
     auth_status = client.auth.status()
     user = client.whoami()
-    if form is Format.JSON:
-        print_json(
-            {"enabled": auth_status.enabled, "authRevision": auth_status.revision, "user": user}
-        )
-    elif form is Format.TABLE:
-        print_table(
-            ("enabled", "revision", "user"), [(auth_status.enabled, auth_status.revision, user)]
-        )
-    else:
+
+    def print_text() -> None:
         click.echo(f"Authentication Status: {str(auth_status.enabled).lower()}")
         click.echo(f"AuthRevision: {auth_status.revision}")
         if user:
             click.echo(f"User: {user}")
+
+    print_result(
+        form,
+        {"enabled": auth_status.enabled, "authRevision": auth_status.revision, "user": user},
+        print_text,
+        Table(("enabled", "revision", "user"), [(auth_status.enabled, auth_status.revision, user)]),
+    )

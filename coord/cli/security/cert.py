@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_result, write_out
 from coord.errors import Misuse
 
 if TYPE_CHECKING:
@@ -240,41 +240,39 @@ def show(names: tuple[str, ...], path: Path, form: Format) -> None:
 
 def _print(certificates: "Iterable[tuple[Path, Certificate]]", form: Format) -> None:
     now = _now()
-    if form is Format.JSON:
-        print_json(
-            [
-                {
-                    "name": certificate.name,
-                    "kind": certificate.kind.value,
-                    "hosts": list(certificate.hosts),
-                    "signedBy": certificate.signed_by,
-                    "begins": certificate.begins.isoformat(),
-                    "ends": certificate.ends.isoformat(),
-                    "file": str(file),
-                }
-                for file, certificate in certificates
-            ]
+    columns = ("name", "kind", "hosts", "signed by", "ends", "days left", "file")
+    rows = (
+        (
+            *(
+                certificate.name,
+                certificate.kind.value,
+                ", ".join(certificate.hosts),
+                certificate.signed_by,
+            ),
+            *(_day(certificate.ends), (certificate.ends - now).days, file),
         )
-    elif form is Format.TABLE:
-        columns = ("name", "kind", "hosts", "signed by", "ends", "days left", "file")
-        rows = (
-            (
-                *(
-                    certificate.name,
-                    certificate.kind.value,
-                    ", ".join(certificate.hosts),
-                    certificate.signed_by,
-                ),
-                *(_day(certificate.ends), (certificate.ends - now).days, file),
-            )
+        for file, certificate in certificates
+    )
+    print_result(
+        form,
+        (
+            {
+                "name": certificate.name,
+                "kind": certificate.kind.value,
+                "hosts": list(certificate.hosts),
+                "signedBy": certificate.signed_by,
+                "begins": certificate.begins.isoformat(),
+                "ends": certificate.ends.isoformat(),
+                "file": str(file),
+            }
             for file, certificate in certificates
-        )
-        print_table(columns, rows)
-    else:
-        for _, certificate in certificates:
-            click.echo(
-                f"{certificate.name} {certificate.kind.value} ends {certificate.ends.isoformat()}"
-            )
+        ),
+        (
+            f"{certificate.name} {certificate.kind.value} ends {certificate.ends.isoformat()}"
+            for _, certificate in certificates
+        ),
+        Table(columns, rows),
+    )
 
 
 def _due_for_renewal(folder: "CertificateFolder", now: datetime) -> list[str]:

@@ -5,7 +5,7 @@ import click
 
 import coord
 from coord.cli.connection import with_client
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_result, write_out
 from coord.cli.security.near_names import near_names
 
 
@@ -40,10 +40,7 @@ def add(client: coord.Client, form: Format, name: str, owner: str) -> None:
     """
     with near_names(client, user=owner):
         text = client.auth.add_token(name, owner)
-    if form is Format.JSON:
-        print_json({"name": name, "user": owner, "token": text})
-    else:
-        click.echo(text)
+    print_result(form, {"name": name, "user": owner, "token": text}, text)
 
 
 @token.command(name="list")
@@ -57,14 +54,13 @@ def list_(client: coord.Client, form: Format) -> None:
         coord token list -w json
     """
     tokens = client.auth.tokens()
-    if form is Format.JSON:
-        print_json({"tokens": [attrs.asdict(token) for token in tokens]})
-    elif form is Format.TABLE:
-        rows = [(token.name, token.user, "yes" if token.is_valid else "no") for token in tokens]
-        print_table(("token", "user", "valid"), rows)
-    else:
-        for token in tokens:
-            click.echo(token.name)
+    rows = ((token.name, token.user, "yes" if token.is_valid else "no") for token in tokens)
+    print_result(
+        form,
+        {"tokens": [attrs.asdict(token) for token in tokens]},
+        (token.name for token in tokens),
+        Table(("token", "user", "valid"), rows),
+    )
 
 
 @token.command(name="revoke")

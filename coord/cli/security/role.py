@@ -12,7 +12,15 @@ from coord.cli.arguments import BYTES
 from coord.cli.connection import with_client
 from coord.cli.etcdctl_aliases import GroupWithOtherNames
 from coord.cli.exits import ExitCode
-from coord.cli.output import Format, bytes_json, print_json, print_table, readable, write_out
+from coord.cli.output import (
+    Format,
+    Table,
+    bytes_json,
+    print_result,
+    print_table,
+    readable,
+    write_out,
+)
 from coord.cli.security.near_names import near_names
 from coord.cli.security.ready_made_roles import add_ready_made, bind_queues, kinds
 from coord.client import ops
@@ -192,13 +200,12 @@ def list_(client: coord.Client, form: Format) -> None:
         coord role list -w table
     """
     roles = client.auth.roles()
-    if form is Format.JSON:
-        print_json({"roles": [role_info.name for role_info in roles]})
-    elif form is Format.TABLE:
-        _print_table(roles)
-    else:
-        for role_info in roles:
-            click.echo(role_info.name)
+    print_result(
+        form,
+        {"roles": [role_info.name for role_info in roles]},
+        (role_info.name for role_info in roles),
+        lambda: _print_table(roles),
+    )
 
 
 @role.command(name="show")
@@ -214,13 +221,11 @@ def show(client: coord.Client, form: Format, name: str) -> None:
     """
     with near_names(client, role=name):
         role_info = client.auth.role(name)
-    if form is Format.JSON:
-        permissions = [_as_json(grant) for grant in role_info.permissions]
-        recipe = {"recipe": role_info.recipe.options} if role_info.recipe else {}
-        print_json({"role": role_info.name, "perm": permissions, **recipe})
-    elif form is Format.TABLE:
-        _print_table([role_info])
-    else:
+    permissions = [_as_json(grant) for grant in role_info.permissions]
+    recipe = {"recipe": role_info.recipe.options} if role_info.recipe else {}
+    data = {"role": role_info.name, "perm": permissions, **recipe}
+
+    def print_text() -> None:
         click.echo(f"Role {role_info.name}")
         for title, other in (("KV Read:", Access.WRITE), ("KV Write:", Access.READ)):
             click.echo(title)
@@ -229,6 +234,8 @@ def show(client: coord.Client, form: Format, name: str) -> None:
                     click.echo(f"\t{_keys(grant)}")
         if role_info.recipe:
             click.echo(f"Recipe: {role_info.recipe.options}")
+
+    print_result(form, data, print_text, lambda: _print_table([role_info]))
 
 
 @role.command(name="remove")
@@ -346,25 +353,14 @@ def _print_renewals(renewals: Sequence["Renewal"], form: Format, *, dry_run: boo
     def changes(renewal: "Renewal") -> dict[str, Sequence[Permission]]:
         return {"added": renewal.added, "removed": renewal.removed, "withheld": renewal.withheld}
 
-    if form is Format.JSON:
-        roles = [
-            {"role": renewal.before.name, "was": renewal.standing.value, "recipe": recipe(renewal)}
-            | {what: [*map(_as_json, given)] for what, given in changes(renewal).items()}
-            for renewal in renewals
-        ]
-        print_json({"dry_run": dry_run, "roles": roles})
-    elif form is Format.TABLE:
-        rows = (
-            (
-                renewal.before.name,
-                renewal.standing,
-                recipe(renewal),
-                *map(len, changes(renewal).values()),
-            )
-            for renewal in renewals
-        )
-        print_table(("role", "was", "recipe", "added", "removed", "withheld"), rows)
-    else:
+    roles = [
+        {"role": renewal.before.name, "was": renewal.standing.value, "recipe": recipe(renewal)}
+        | {what: [*map(_as_json, given)] for what, given in changes(renewal).items()}
+        for renewal in renewals
+    ]
+    data = {"dry_run": dry_run, "roles": roles}
+
+    def print_text() -> None:
         for renewal in renewals:
             click.echo(f"{renewal.before.name}: {renewal.summary(is_done=not dry_run)}")
             for what, given in changes(renewal).items():
@@ -372,6 +368,22 @@ def _print_renewals(renewals: Sequence["Renewal"], form: Format, *, dry_run: boo
                     click.echo(f"\t{what}: {grant.access.name.lower()} {_keys(grant, True)}")
         if not renewals:
             click.echo("There are no roles to renew")
+
+    rows = (
+        (
+            renewal.before.name,
+            renewal.standing,
+            recipe(renewal),
+            *map(len, changes(renewal).values()),
+        )
+        for renewal in renewals
+    )
+    print_result(
+        form,
+        data,
+        print_text,
+        Table(("role", "was", "recipe", "added", "removed", "withheld"), rows),
+    )
 
 
 def _print_table(roles: Iterable[RoleInfo]) -> None:

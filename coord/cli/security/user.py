@@ -18,7 +18,7 @@ from coord.auth.names import normal_name
 from coord.cli.access import access
 from coord.cli.connection import with_client
 from coord.cli.etcdctl_aliases import GroupWithOtherNames
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, print_result, print_table, write_out
 from coord.cli.security.near_names import near_names
 from coord.cli.security.new_password import new_password, new_password_options
 from coord.cli.security.server_passwords import NOW, ServerPasswords, server_of
@@ -92,16 +92,10 @@ def list_(client: coord.Client, form: Format) -> None:
         coord user list -w table
     """
     users = client.auth.users()
-    if form is Format.JSON:
-        names = [user_info.name for user_info in users]
-        print_json(
-            {"users": names, "roles": {user_info.name: user_info.roles for user_info in users}}
-        )
-    elif form is Format.TABLE:
-        _print_table(users)
-    else:
-        for user_info in users:
-            click.echo(user_info.name)
+    names = [user_info.name for user_info in users]
+    data = {"users": names, "roles": {user_info.name: user_info.roles for user_info in users}}
+
+    print_result(form, data, (user_info.name for user_info in users), lambda: _print_table(users))
 
 
 @user.command(name="show")
@@ -117,13 +111,12 @@ def show(client: coord.Client, form: Format, name: str) -> None:
     """
     with near_names(client, user=name):
         user_info = client.auth.user(name)
-    if form is Format.JSON:
-        print_json({"user": user_info.name, "roles": user_info.roles})
-    elif form is Format.TABLE:
-        _print_table([user_info])
-    else:
-        click.echo(f"User: {user_info.name}")
-        click.echo(f"Roles: {' '.join(user_info.roles)}".rstrip())
+    print_result(
+        form,
+        {"user": user_info.name, "roles": user_info.roles},
+        [f"User: {user_info.name}", f"Roles: {' '.join(user_info.roles)}".rstrip()],
+        lambda: _print_table([user_info]),
+    )
 
 
 @user.command(name="passwd")

@@ -6,7 +6,7 @@ from pathlib import Path
 import click
 
 import coord
-from coord.cli.output import Format, print_json, write_out
+from coord.cli.output import Format, print_result, write_out
 from coord.cli.security.server_passwords import ServerPasswords
 from coord.cli.security.standard_users import choose_roles, split_generation
 from coord.cli.servers.machine_options import root_option
@@ -94,10 +94,7 @@ def _copy_user(machine: Machine, user: str, name: str) -> str:
 
 
 def _print(form: Format, name: str, value: str) -> None:
-    if form is Format.JSON:
-        print_json({name: value})
-    else:
-        click.echo(value)
+    print_result(form, {name: value}, value)
 
 
 def _save(machine: Machine, path: Path, text: str) -> None:

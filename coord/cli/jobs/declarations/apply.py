@@ -14,7 +14,7 @@ from coord.cli.jobs.parts.confirmation import YES, confirm, write_file
 from coord.cli.jobs.parts.data_files import data_text, form_of
 from coord.cli.jobs.parts.job_store import with_job_store
 from coord.cli.jobs.parts.schedule_store import signed
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_result, write_out
 from coord.errors import NotDone
 from coord.workers.declarations.document import manifest_as_data
 from coord.workers.declarations.store import ManifestStore
@@ -163,21 +163,22 @@ async def export(
 
 
 def _print(changes: Sequence[Change], form: Format, summary: str) -> None:
-    if form is Format.JSON:
-        print_json([change_json(change) for change in changes])
-    elif form is Format.TABLE:
-        rows = [
-            (
-                change.kind,
-                change.name,
-                change.action,
-                len(change.drift.edits),
-                len(change.drift.conflicts),
-            )
-            for change in changes
-        ]
-        print_table(("kind", "name", "action", "edits", "conflicts"), rows)
-    else:
-        for line in (line for change in changes for line in change_lines(change)):
-            click.echo(line)
-        click.echo(summary.format_map(Counter[str](change.action for change in changes)))
+    rows = (
+        (
+            change.kind,
+            change.name,
+            change.action,
+            len(change.drift.edits),
+            len(change.drift.conflicts),
+        )
+        for change in changes
+    )
+    print_result(
+        form,
+        map(change_json, changes),
+        lambda: [
+            (line for change in changes for line in change_lines(change)),
+            summary.format_map(Counter[str](change.action for change in changes)),
+        ],
+        Table(("kind", "name", "action", "edits", "conflicts"), rows),
+    )

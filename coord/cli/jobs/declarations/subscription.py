@@ -3,7 +3,7 @@
 import click
 
 from coord.cli.jobs.parts.job_store import with_job_store
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_result, write_out
 from coord.workers.events.subscription import read_subscriptions, unsubscribe
 from coord.workers.jobs.store import JobStore
 
@@ -34,28 +34,24 @@ async def list_(store: JobStore, form: Format) -> None:
         coord subscription list -w json
     """
     subscriptions = sorted((await read_subscriptions(store.client, store.places)).items())
-    if form is Format.JSON:
-        print_json(
-            [
-                {
-                    "handler": name,
-                    "types": subscription.types,
-                    "only": subscription.names,
-                    "queue": subscription.queue,
-                }
-                for name, subscription in subscriptions
-            ]
-        )
-        return
     rows = [
         (name, ",".join(subscription.types), ",".join(subscription.names), subscription.queue)
         for name, subscription in subscriptions
     ]
-    if form is Format.TABLE:
-        print_table(("handler", "types", "only", "queue"), rows)
-    else:
-        for row in rows:
-            click.echo(" ".join(row))
+    print_result(
+        form,
+        (
+            {
+                "handler": name,
+                "types": subscription.types,
+                "only": subscription.names,
+                "queue": subscription.queue,
+            }
+            for name, subscription in subscriptions
+        ),
+        (" ".join(row) for row in rows),
+        Table(("handler", "types", "only", "queue"), rows),
+    )
 
 
 @subscription.command(name="remove")

@@ -4,7 +4,7 @@ import click
 
 from coord.cli.arguments import SECONDS
 from coord.cli.jobs.parts.job_store import with_job_store
-from coord.cli.output import Format, print_json, write_out
+from coord.cli.output import Format, print_result, write_out
 from coord.errors import Refused
 from coord.workers.doctor.problems import ProblemStore
 from coord.workers.jobs.store import JobStore
@@ -69,10 +69,11 @@ async def acknowledge(
         await problems.withdraw(chosen)
     else:
         await problems.acknowledge(chosen, reason, duration=duration_ms and duration_ms / 1000)
-    if form is Format.JSON:
-        print_json([{"about": finding.about, "problem": finding.problem} for finding in chosen])
-        return
-    for finding in chosen:
-        click.echo(
+    print_result(
+        form,
+        ({"about": finding.about, "problem": finding.problem} for finding in chosen),
+        (
             f"{'withdrawn' if withdraw else 'acknowledged'}: {finding.about}: {finding.text}"
-        )
+            for finding in chosen
+        ),
+    )

@@ -6,7 +6,7 @@ import click
 import msgspec
 
 from coord.cli.jobs.parts.job_store import with_job_store
-from coord.cli.output import Format, print_json, print_table, warn_cut, write_out
+from coord.cli.output import Format, Table, print_result, warn_cut, write_out
 from coord.workers.formatting.job_text import when
 from coord.workers.jobs.activity import Activity
 from coord.workers.jobs.store import JobStore
@@ -43,10 +43,7 @@ async def activity(store: JobStore, form: Format, words: Sequence[str], limit: i
 
 
 def _print(records: Sequence[Activity], form: Format) -> None:
-    if form is Format.JSON:
-        print_json(msgspec.to_builtins(records))
-        return
-    rows = [
+    rows = (
         (
             when(record.unix_ms),
             record.by,
@@ -56,8 +53,12 @@ def _print(records: Sequence[Activity], form: Format) -> None:
             record.detail,
         )
         for record in records
-    ]
-    print_table(("time", "by", "from", "action", "what", "detail"), rows)
+    )
+    print_result(
+        form,
+        lambda: msgspec.to_builtins(records),
+        Table(("time", "by", "from", "action", "what", "detail"), rows),
+    )
 
 
 def _what(record: Activity) -> str:

@@ -10,7 +10,7 @@ from coord.cli.exits import ExitCode
 from coord.cli.jobs.declarations.apply_source import of_application
 from coord.cli.jobs.parts.application import named_app
 from coord.cli.jobs.parts.job_store import with_job_store
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_result, write_out
 from coord.doctor.finding import Finding, Severity, Subject, see, warning
 from coord.errors import CoordError, NotDone
 from coord.workers.declarations.store import ManifestStore
@@ -75,14 +75,13 @@ async def doctor(
     all_findings[problems:problems] = unstored + approvals
     endpoints = click.get_current_context().params.get("endpoints")
     report = document(facts, all_findings, endpoints, with_values=with_values)
-    if form is Format.JSON:
-        print_json(report)
-    elif form is Format.TABLE:
-        rows = ((finding.severity.value, finding.about, finding.text) for finding in all_findings)
-        print_table(("severity", "about", "finding"), rows)
-    else:
-        for line in lines(all_findings, with_values=with_values):
-            click.echo(line)
+    rows = ((finding.severity.value, finding.about, finding.text) for finding in all_findings)
+    print_result(
+        form,
+        report,
+        lambda: lines(all_findings, with_values=with_values),
+        Table(("severity", "about", "finding"), rows),
+    )
     if out is not None:
         try:
             write_archive(out, list(lines(all_findings, with_values=with_values)), report)

@@ -7,7 +7,7 @@ import click
 
 from coord.cli.jobs.parts.confirmation import YES, confirm, for_all_possible
 from coord.cli.jobs.parts.job_store import with_job_store
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_result, write_out
 from coord.errors import NotDone, Refused
 from coord.workers.flows.suspensions import as_error_group, suspended_groups
 from coord.workers.formatting.job_text import when
@@ -73,10 +73,7 @@ async def errors(
              group.sample)
             for group in groups
         ]  # fmt: skip
-        if form is Format.JSON:
-            print_json([group_json(group) for group in groups])
-        else:
-            print_table(COLUMNS, rows)
+        print_result(form, map(group_json, groups), Table(COLUMNS, rows))
         return
     group = next((group for group in groups if group.id == chosen), None)
     state, adjective = (State.LATER, "retrying") if wake else (State.DEAD, "dead")

@@ -33,7 +33,7 @@ from rich.text import Text
 
 from coord.cli.arguments import SECONDS
 from coord.cli.jobs.parts.job_store import with_job_store
-from coord.cli.output import PIPED_WIDTH, Format, print_json, write_out
+from coord.cli.output import PIPED_WIDTH, Format, read_and_print, write_out
 from coord.cli.rich_console import EscapingConsole
 from coord.client.concurrency.tasks import first_of
 from coord.errors import CoordError, ErrorCode
@@ -76,15 +76,20 @@ async def top(store: JobStore, form: Format, interval_ms: int, once: bool) -> No
         coord top
         coord top --once -w json
     """
-    if form is Format.JSON:
-        print_json(as_json(await read_overview(store), Rates({}, {})))
-    elif once or form is Format.SIMPLE or not sys.stdout.isatty():
+
+    async def read_json() -> object:
+        return as_json(await read_overview(store), Rates({}, {}))
+
+    async def print_once() -> None:
         width = None if sys.stdout.isatty() else PIPED_WIDTH
         console = EscapingConsole(width=width)
         now = await read_overview_with_messages(store, ROWS_MAX["errors"])
         console.print(screen(now, Rates({}, {}), "", now.unix_ms))
-    else:
-        await _live(store, interval_ms)
+
+    is_live = sys.stdout.isatty() and not once
+    await read_and_print(
+        form, read_json, print_once, (lambda: _live(store, interval_ms)) if is_live else None
+    )
 
 
 def screen(

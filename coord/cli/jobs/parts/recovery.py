@@ -9,7 +9,7 @@ import click
 from attrs import frozen
 
 from coord.cli.jobs.parts.confirmation import YES, confirm
-from coord.cli.output import Format, print_json, write_out
+from coord.cli.output import Format, print_result, write_out
 from coord.errors import Refused
 from coord.workers.jobs.calls.order import order_limit_in
 from coord.workers.jobs.concurrently import with_each
@@ -73,11 +73,12 @@ class Recovery:
             # Oldest first, so that the oldest job gets a unique key that several jobs had.
             wanted = [job_id for job_id in wanted if await attempt(bring_back, job_id)]
             await store.activity.record("uncancel", "queue", queue, _jobs(len(wanted)))
-        if self.form is Format.JSON:
-            print_json({"ids": list(map(str, wanted)), "refused": refused, "dryRun": self.dry_run})
-        else:
-            verb = "would bring" if self.dry_run else "brought"
-            click.echo(f"{verb} back {_jobs(len(wanted))} of {queue}")
+        verb = "would bring" if self.dry_run else "brought"
+        print_result(
+            self.form,
+            {"ids": list(map(str, wanted)), "refused": refused, "dryRun": self.dry_run},
+            f"{verb} back {_jobs(len(wanted))} of {queue}",
+        )
         if refused:
             raise Refused(f"{_jobs(len(refused))} cannot be brought back; see above")
 

@@ -7,7 +7,7 @@ from typing import Any, cast
 import click
 
 from coord.cli.jobs.parts.application import job_space_options, named_app
-from coord.cli.output import Format, print_json, print_table
+from coord.cli.output import Format, Table, print_result
 from coord.cli.recipes.connection import with_aio_client
 from coord.process.user import this_person as this_person
 from coord.recipes.parts.interfaces import SessionStore
@@ -77,9 +77,9 @@ def warn(text: str) -> None:
 
 def print_edit(form: Format, name: str, revision: int, what: str) -> None:
     """Print that a schedule was changed."""
-    if form is Format.JSON:
-        print_json({"name": name, "revision": revision})
-    elif form is Format.TABLE:
-        print_table(("name", "what", "revision"), [(name, what, revision)])
-    else:
-        click.echo(f"{name} {what}")
+    print_result(
+        form,
+        {"name": name, "revision": revision},
+        f"{name} {what}",
+        Table(("name", "what", "revision"), [(name, what, revision)]),
+    )

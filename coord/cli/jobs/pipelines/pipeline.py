@@ -1,6 +1,7 @@
 """`coord pipeline`: start, inspect, signal, cancel and retry pipelines."""
 
 from collections.abc import Sequence
+from itertools import starmap
 from typing import Any
 
 import click
@@ -14,7 +15,14 @@ from coord.cli.jobs.parts.redraw import shown, watch_option
 from coord.cli.jobs.parts.removed_options import removed_options, removed_stages
 from coord.cli.jobs.parts.run_params import param_option, parse_params
 from coord.cli.lazy_commands import LazyCommands
-from coord.cli.output import Format, print_json, print_table, warn_cut, write_out
+from coord.cli.output import (
+    Format,
+    Table,
+    print_result,
+    read_and_print,
+    warn_cut,
+    write_out,
+)
 from coord.errors import Refused
 from coord.process.user import this_person
 from coord.workers.formatting.pipeline_text import (
@@ -104,10 +112,7 @@ async def start(
     at = local_time(parse_time(due, zone), zone) if due else None
     given = parse_params(params, {}) or None
     pipeline_id = await _pipelines(store).start(definition, once, due=at, params=given)
-    if form is Format.JSON:
-        print_json({"id": pipeline_id})
-    else:
-        click.echo(pipeline_id)
+    print_result(form, {"id": pipeline_id}, pipeline_id)
 
 
 @pipeline.command(name="list")
@@ -141,15 +146,16 @@ async def list_(
         runs = await pipelines.list(ended=ended, limit=limit + 1, after=after)
         is_cut = len(runs) > limit
         runs = runs[:limit]
-        if form is Format.JSON:
-            print_json([run_json(name, run) for name, run in runs])
-        elif form is Format.TABLE:
+
+        def line(name: str, run: Run) -> str:
+            state = "rejected" if run.is_rejected else run.state.value
+            return f"{name} {run.name} {state} {run.info or ''}".rstrip()
+
+        async def read_table() -> Table:
             rows = [run_row(name, run, await _lacking(pipelines, name, run)) for name, run in runs]
-            print_table(COLUMNS, rows)
-        else:
-            for name, run in runs:
-                state = "rejected" if run.is_rejected else run.state.value
-                click.echo(f"{name} {run.name} {state} {run.info or ''}".rstrip())
+            return Table(COLUMNS, rows)
+
+        await read_and_print(form, starmap(run_json, runs), starmap(line, runs), read_table)
         if is_cut:
             warn_cut(is_cut, limit, "pipelines", f"continue with --after {runs[-1][0]}")
 
@@ -171,14 +177,15 @@ async def explain(store: JobStore, form: Format, job: JobId) -> None:
         coord pipeline explain mail:5000000000000012a0000
     """
     explanation = await explain_job(_pipelines(store), job)
-    if form is Format.JSON:
+
+    def to_json() -> object:
         fields = as_json(explanation)
         fields["pipeline"] = (
             None if explanation.pipeline is None else explanation_json(explanation.pipeline)
         )
-        print_json(fields)
-    else:
-        click.echo("\n".join(explanation.lines()))
+        return fields
+
+    print_result(form, to_json, lambda: "\n".join(explanation.lines()))
 
 
 @pipeline.command(name="signal")
@@ -299,19 +306,13 @@ async def retry(
     if not options["dry_run"]:
         announce(step.effect for step in plan if step.action != "keep")
         await pipelines.retry(id_, stage, **asked)
-    if form is Format.JSON:
-        print_json({"id": id_, "stages": as_json(plan)})
-    elif options["dry_run"]:
-        click.echo("\n".join(map(str, plan)))
+
+    if options["dry_run"]:
+        lines = [str(step) for step in plan]
     else:
-        click.echo(
-            "\n".join(
-                [
-                    f"{id_} continues",
-                    *(str(step) for step in plan if step.action in ("redo", "extend")),
-                ]
-            )
-        )
+        repeated = (str(step) for step in plan if step.action in ("redo", "extend"))
+        lines = [f"{id_} continues", *repeated]
+    print_result(form, {"id": id_, "stages": as_json(plan)}, "\n".join(lines))
 
 
 @pipeline.command(name="give-up")
@@ -331,10 +332,7 @@ async def give_up(store: JobStore, form: Format, job: JobId, reason: str) -> Non
     """
     announce((await plan_give_up(store.job_space, job, reason)).lines)
     await _pipelines(store).give_up(job, reason, by=this_person())
-    if form is Format.JSON:
-        print_json({"job": str(job)})
-    else:
-        click.echo(f"{job} is given up")
+    print_result(form, {"job": str(job)}, f"{job} is given up")
 
 
 @pipeline.command(name="mark-done")
@@ -358,10 +356,7 @@ async def mark_done(
     removed = removed_stages(options)
     announce((await plan_mark_done(_pipelines(store), id_, stage, removed)).lines)
     await _pipelines(store).mark_done(id_, stage, reason, by=this_person(), removed=removed)
-    if form is Format.JSON:
-        print_json({"id": id_, "stage": stage})
-    else:
-        click.echo(f"stage {stage} of {id_} is marked as done")
+    print_result(form, {"id": id_, "stage": stage}, f"stage {stage} of {id_} is marked as done")
 
 
 @pipeline.command(name="open-gate")
@@ -386,10 +381,9 @@ async def open_gate(
     removed = removed_stages(options)
     announce((await plan_open_gate(_pipelines(store), id_, stage, removed)).lines)
     await _pipelines(store).open_gate(id_, stage, reason, by=this_person(), removed=removed)
-    if form is Format.JSON:
-        print_json({"id": id_, "stage": stage})
-    else:
-        click.echo(f"opened the gate of stage {stage} in pipeline {id_}")
+    print_result(
+        form, {"id": id_, "stage": stage}, f"opened the gate of stage {stage} in pipeline {id_}"
+    )
 
 
 @pipeline.command(name="remove")

@@ -6,7 +6,7 @@ from coord.cli.jobs.parts.approval_options import ALLOW_OUTDATED, IF_RETRIES
 from coord.cli.jobs.parts.confirmation import REASON
 from coord.cli.jobs.parts.job_store import with_job_store
 from coord.cli.jobs.parts.period_option import PERIOD, resolve_due
-from coord.cli.output import Format, print_json, write_out
+from coord.cli.output import Format, print_result, write_out
 from coord.process.user import this_person
 from coord.workers.jobs.interfaces import user_of
 from coord.workers.jobs.store import JobStore
@@ -112,7 +112,4 @@ async def _find_pipeline(store: JobStore, id_: str, due: str | None, period: str
 
 
 def _print_decision(form: Format, pipeline: str, name: str, decision: str) -> None:
-    if form is Format.JSON:
-        print_json({"id": pipeline, "name": name})
-    else:
-        click.echo(f"{name} is {decision}")
+    print_result(form, {"id": pipeline, "name": name}, f"{name} is {decision}")

@@ -10,7 +10,7 @@ from rich.progress import Progress as RichProgress
 from coord.cli.arguments import SECONDS
 from coord.cli.jobs.parts.job_store import with_job_store
 from coord.cli.jobs.parts.redraw import APART_S, watch_option
-from coord.cli.output import Format, print_json, write_out
+from coord.cli.output import Format, print_result, write_out
 from coord.cli.rich_console import EscapingConsole
 from coord.errors import ErrorCode, Unavailable
 from coord.process.terminal import clear_screen
@@ -56,10 +56,11 @@ async def show(store: JobStore, form: Format, id_: str, watch: bool) -> None:
     async def show_now() -> PipelineExplanation:
         explanation = await pipelines.explain(id_, brief=form is not Format.JSON)
         review = await read_review(store.job_space, id_, await pipelines.spec(id_), explanation.run)
-        if form is Format.JSON:
-            print_json(explanation_json(explanation) | {"review": review_json(review)})
-        else:
-            click.echo(hide_url_secrets("\n".join((*explanation.lines(), *review_lines(review)))))
+        print_result(
+            form,
+            lambda: explanation_json(explanation) | {"review": review_json(review)},
+            lambda: hide_url_secrets("\n".join((*explanation.lines(), *review_lines(review)))),
+        )
         sys.stdout.flush()
         return explanation
 
@@ -100,10 +101,7 @@ async def wait(
             run = await (_wait_with_progress(pipelines, id_) if progress else pipelines.wait(id_))
     except TimeoutError:
         raise Unavailable("the pipeline has not ended in time", ErrorCode.TIMED_OUT) from None
-    if form is Format.JSON:
-        print_json(run_json(id_, run))
-    else:
-        click.echo(run.state.value)
+    print_result(form, lambda: run_json(id_, run), run.state.value)
     if run.state is not RunState.DONE:
         raise PipelineFailed(
             f"pipeline {id_} ended {run.state.value}: {hide_url_secrets(run.cause)}"

@@ -13,7 +13,7 @@ from coord.cli.jobs.parts.known_names import known_option, warn_unknown
 from coord.cli.jobs.parts.redraw import shown, watch_option
 from coord.cli.jobs.queues.gate_condition import condition_of, condition_options
 from coord.cli.option_help import CommonFirstCommand
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_result, write_out
 from coord.errors import ErrorCode, Unavailable
 from coord.workers.formatting.gate_text import COLUMNS, explanation_json, gate_json, gate_row
 from coord.workers.formatting.job_text import when
@@ -135,13 +135,12 @@ async def list_(store: JobStore, form: Format, watch: bool) -> None:
 
     async def show_all() -> None:
         gate_states = await gates.list()
-        if form is Format.JSON:
-            print_json([gate_json(definition, state) for definition, state in gate_states])
-        elif form is Format.TABLE:
-            print_table(COLUMNS, [gate_row(definition, state) for definition, state in gate_states])
-        else:
-            for definition, state in gate_states:
-                click.echo(f"{definition.name} {state.word}")
+        print_result(
+            form,
+            (gate_json(definition, state) for definition, state in gate_states),
+            (f"{definition.name} {state.word}" for definition, state in gate_states),
+            Table(COLUMNS, (gate_row(definition, state) for definition, state in gate_states)),
+        )
 
     await shown(store.client, GatePlaces(store.places).now, show_all, watch=watch)
 
@@ -164,13 +163,16 @@ async def show(store: JobStore, form: Format, name: str, history: bool) -> None:
     gates = _gates(store)
     explanation = await gates.explain(name)
     notes = await gates.history(name) if history else ()
-    if form is Format.JSON:
-        print_json({**explanation_json(explanation), "history": as_json(notes)})
-        return
-    click.echo("\n".join(explanation.lines()))
-    for note in notes:
-        user = (f"user {note.user}",) if note.user else ()
-        click.echo(f"{when(note.unix_ms)} {note.what} {'; '.join((*note.by, *user))}".rstrip())
+
+    def print_text() -> None:
+        click.echo("\n".join(explanation.lines()))
+        for note in notes:
+            user = (f"user {note.user}",) if note.user else ()
+            click.echo(f"{when(note.unix_ms)} {note.what} {'; '.join((*note.by, *user))}".rstrip())
+
+    print_result(
+        form, lambda: {**explanation_json(explanation), "history": as_json(notes)}, print_text
+    )
 
 
 @gate.command(name="signal")

@@ -7,7 +7,13 @@ import click
 from coord.cli.arguments import SECONDS
 from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
 from coord.cli.jobs.parts.known_names import known_limits, known_option, warn_unknown
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import (
+    Format,
+    Table,
+    print_result,
+    read_and_print,
+    write_out,
+)
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.rule import NUMBER_MAX, Rule, check_rule_name
@@ -96,10 +102,14 @@ async def set_(
     name = check_rule_name(name)
     warn_unknown("limit", name, await known_limits(store, name), only_known=only_known)
     await limits.set(name, rule)
-    if form is Format.SIMPLE:
-        click.echo(f"{name}: {rule}")
-    else:
-        _print([await limits.show(name)], form)
+
+    async def read_json() -> object:
+        return [_view_json(await limits.show(name))]
+
+    async def read_table() -> Table:
+        return _table([await limits.show(name)])
+
+    await read_and_print(form, read_json, f"{name}: {rule}", read_table)
 
 
 @limit.command(name="remove")
@@ -164,19 +174,18 @@ async def explain(store: JobStore, form: Format, job_id: JobId) -> None:
         raise click.ClickException(
             f"job {job_id} is not waiting for a limit; `coord job show` prints its state"
         )
-    if form is Format.JSON:
-        print_json([_status_json(status) for status in standings])
-    elif form is Format.TABLE:
-        rows = [_status_json(status) for status in standings]
-        columns = tuple(dict.fromkeys(name for row in rows for name in row))
-        print_table(columns, [tuple(row.get(column, "") for column in columns) for row in rows])
-    else:
+
+    async def print_text() -> None:
         for status in standings:
             click.echo(_sentence(status))
-        pipelines = PipelineStore(store.job_space)
-        for reason in (await explain_job(pipelines, job_id)).reasons:
+        for reason in (await explain_job(PipelineStore(store.job_space), job_id)).reasons:
             if reason.what in ("order", "gate", "pause"):
                 click.echo(reason.words)
+
+    rows = [_status_json(status) for status in standings]
+    columns = tuple(dict.fromkeys(name for row in rows for name in row))
+    table = Table(columns, ([row.get(column, "") for column in columns] for row in rows))
+    await read_and_print(form, rows, print_text, table)
 
 
 def _limits(store: JobStore) -> LimitStore:
@@ -184,16 +193,18 @@ def _limits(store: JobStore) -> LimitStore:
 
 
 def _print(views: Sequence[LimitView], form: Format) -> None:
-    if form is Format.JSON:
-        print_json([_view_json(view) for view in views])
-    elif form is Format.TABLE:
-        columns = COLUMNS + COST_COLUMNS * any(view.units is not None for view in views)
-        print_table(columns, [_row(view)[: len(columns)] for view in views])
-    else:
-        for view in views:
-            counts = f"{view.admitted_text}, {view.waiting_count} waiting"
-            user = f", set by user {view.set_user}" if view.set_user else ""
-            click.echo(f"{view.name}: {view.rule_text}{user}; {counts}")
+    print_result(form, map(_view_json, views), map(_line, views), _table(views))
+
+
+def _line(view: LimitView) -> str:
+    counts = f"{view.admitted_text}, {view.waiting_count} waiting"
+    user = f", set by user {view.set_user}" if view.set_user else ""
+    return f"{view.name}: {view.rule_text}{user}; {counts}"
+
+
+def _table(views: Sequence[LimitView]) -> Table:
+    columns = COLUMNS + COST_COLUMNS * any(view.units is not None for view in views)
+    return Table(columns, (_row(view)[: len(columns)] for view in views))
 
 
 def _row(view: LimitView) -> tuple[object, ...]:

@@ -12,7 +12,14 @@ from coord.cli.jobs.parts.known_names import known_option, known_queues, warn_un
 from coord.cli.jobs.parts.redraw import shown, watch_option
 from coord.cli.jobs.parts.skipped_undos import warn_of_skipped_undos
 from coord.cli.lazy_commands import LazyCommands
-from coord.cli.output import Format, print_json, print_table, warn_cut, write_out
+from coord.cli.output import (
+    Format,
+    Table,
+    print_result,
+    read_and_print,
+    warn_cut,
+    write_out,
+)
 from coord.errors import Refused
 from coord.workers.formatting.job_text import job_json, when
 from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
@@ -88,20 +95,9 @@ async def show(store: JobStore, form: Format, name: str, watch: bool) -> None:
 
     async def show_one() -> None:
         view = await store.view(name)
-        if form is not Format.SIMPLE:
-            _print_views([view], form)
-            return
-        for state in COUNTED:
-            click.echo(f"{state.label:9} {view.counts[state]}")
-        if view.suspended:
-            click.echo(f"suspended {view.suspended}")
-        if view.limit:
-            click.echo(f"limit     {view.limit}")
-        for why, summary in sorted(view.shut.items()):
-            click.echo(f"closed by {why} {summary}".rstrip())
-        if view.paused_by:
-            click.echo(f"paused by user {view.paused_by}")
-        await _print_oldest(store, view)
+        await read_and_print(
+            form, map(_view_json, [view]), lambda: _print_view(store, view), _table([view])
+        )
 
     await shown(store.client, store.places.queue(name).prefix, show_one, watch=watch)
 
@@ -273,36 +269,46 @@ async def _print_oldest(store: JobStore, view: QueueView) -> None:
 
 
 def _print_dead(jobs: Sequence[JobStatus], form: Format) -> None:
-    if form is Format.JSON:
-        print_json([job_json(status) for status in jobs])
-        return
-    rows = []
-    for status in jobs:
+    def row(status: JobStatus) -> tuple[object, ...]:
         outcome = status.ending
         cause = hide_url_secrets(headline(outcome.cause)) if outcome else ""
         ended = when(outcome.ended_unix_ms) if outcome else ""
-        rows.append((str(status.id), status.name, outcome.attempt if outcome else "", ended, cause))
-    if form is Format.TABLE:
-        print_table(("id", "name", "attempts", "ended", "cause"), rows)
-    else:
-        for row in rows:
-            click.echo("  ".join(map(str, row)).rstrip())
+        return (str(status.id), status.name, outcome.attempt if outcome else "", ended, cause)
+
+    print_result(
+        form,
+        map(job_json, jobs),
+        ("  ".join(map(str, row(status))).rstrip() for status in jobs),
+        Table(("id", "name", "attempts", "ended", "cause"), map(row, jobs)),
+    )
 
 
 def _print_views(views: Sequence[QueueView], form: Format) -> None:
-    if form is Format.JSON:
-        print_json([_view_json(view) for view in views])
-        return
-    rows = [
-        (view.name, *(view.counts[state] for state in COUNTED), view.limit, " ".join(view.shut))
-        for view in views
-    ]
-    if form is Format.TABLE:
-        paired = zip(rows, views, strict=True)
-        print_table(COLUMNS, [(*row[:-2], view.suspended, *row[-2:]) for row, view in paired])
-        return
-    for row in rows:
-        click.echo(" ".join(str(cell) for cell in row).rstrip())
+    lines = (" ".join(map(str, _row(view))).rstrip() for view in views)
+    print_result(form, map(_view_json, views), lines, _table(views))
+
+
+def _table(views: Sequence[QueueView]) -> Table:
+    return Table(COLUMNS, (_row(view, view.suspended) for view in views))
+
+
+def _row(view: QueueView, *more_counts: int) -> tuple[object, ...]:
+    counts = (view.counts[state] for state in COUNTED)
+    return (view.name, *counts, *more_counts, view.limit, " ".join(view.shut))
+
+
+async def _print_view(store: JobStore, view: QueueView) -> None:
+    for state in COUNTED:
+        click.echo(f"{state.label:9} {view.counts[state]}")
+    if view.suspended:
+        click.echo(f"suspended {view.suspended}")
+    if view.limit:
+        click.echo(f"limit     {view.limit}")
+    for why, summary in sorted(view.shut.items()):
+        click.echo(f"closed by {why} {summary}".rstrip())
+    if view.paused_by:
+        click.echo(f"paused by user {view.paused_by}")
+    await _print_oldest(store, view)
 
 
 def _view_json(view: QueueView) -> dict[str, Any]:

@@ -6,7 +6,7 @@ import click
 
 from coord.cli.jobs.parts.job_store import with_job_store
 from coord.cli.jobs.parts.known_names import known_option, known_queues, warn_unknown
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_result, write_out
 from coord.errors import Refused
 from coord.workers.jobs.admission.quota_usage import read_quotas
 from coord.workers.jobs.quota import (
@@ -110,14 +110,13 @@ def _quotas(store: JobStore) -> QuotaStore:
 
 
 def _print(views: Sequence[QuotaView], form: Format) -> None:
-    if form is Format.JSON:
-        print_json([_as_json(view) for view in views])
-    elif form is Format.TABLE:
-        rows = [(view.name, str(view), f"{view.share:.0%}") for view in views]
-        print_table(("quota", "used", "share"), rows)
-    else:
-        for view in views:
-            click.echo(f"{view.name}: {view}{'; full' if view.is_full else ''}")
+    rows = ((view.name, str(view), f"{view.share:.0%}") for view in views)
+    print_result(
+        form,
+        map(_as_json, views),
+        (f"{view.name}: {view}{'; full' if view.is_full else ''}" for view in views),
+        Table(("quota", "used", "share"), rows),
+    )
 
 
 def _as_json(view: QuotaView) -> dict[str, object]:

@@ -7,7 +7,7 @@ import click
 from coord.cli.jobs.parts.redraw import shown, watch_option
 from coord.cli.jobs.parts.schedule_store import search_options, with_schedules
 from coord.cli.lazy_commands import LazyCommands
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_result, write_out
 from coord.workers.errors import UnknownSchedule
 from coord.workers.formatting.change_text import declared_json, drift_lines, drift_word
 from coord.workers.formatting.schedule_text import (
@@ -22,7 +22,6 @@ from coord.workers.formatting.schedule_text import (
 )
 from coord.workers.reconcile.plan import Drift
 from coord.workers.schedules.queries.listing import Search, SortBy, rank_of
-from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.timetable.times import iso
 
@@ -96,23 +95,19 @@ async def list_(
             schedules = [listed for listed in schedules if listed.schedule.name in names]
         now_unix_ms = store.timer.now_unix_ms()
         schedules.sort(key=lambda listed: rank_of(listed.schedule, sort, now_unix_ms))
-        if form is Format.JSON:
-            print_json(
-                [
-                    as_json(listed) | declared_json(drift.get(listed.schedule.name))
-                    for listed in schedules
-                ]
-            )
-        elif form is Format.TABLE:
-            rows = [
-                (*row(listed), drift_word(drift.get(listed.schedule.name))) for listed in schedules
-            ]
-            print_table((*COLUMNS, "source"), rows)
-        else:
-            for listed in schedules:
-                click.echo(
-                    f"{line(listed)}  {drift_word(drift.get(listed.schedule.name))}".rstrip()
-                )
+        rows = ((*row(listed), drift_word(drift.get(listed.schedule.name))) for listed in schedules)
+        print_result(
+            form,
+            (
+                as_json(listed) | declared_json(drift.get(listed.schedule.name))
+                for listed in schedules
+            ),
+            (
+                f"{line(listed)}  {drift_word(drift.get(listed.schedule.name))}".rstrip()
+                for listed in schedules
+            ),
+            Table((*COLUMNS, "source"), rows),
+        )
 
     await shown(store.client, store.places.space.schedules, show_all, watch=watch)
 
@@ -132,13 +127,12 @@ async def show(store: ScheduleStore, form: Format, name: str) -> None:
     fired = await store.firings(name)
     standing = await store.standing(name)
     drift = (await store.drift(name)).get(name)
-    if form is Format.JSON:
-        print_json(as_json(listed, fired, standing) | declared_json(drift))
-    elif form is Format.TABLE:
-        print_table(COLUMNS, [row(listed)])
-    else:
-        for text in (*lines(listed, fired, standing), *drift_lines(drift or Drift(""))):
-            click.echo(text)
+    print_result(
+        form,
+        lambda: as_json(listed, fired, standing) | declared_json(drift),
+        lambda: (*lines(listed, fired, standing), *drift_lines(drift or Drift(""))),
+        lambda: Table(COLUMNS, [row(listed)]),
+    )
 
 
 @schedule.command(name="next")
@@ -166,13 +160,12 @@ async def next_(store: ScheduleStore, form: Format, name: str, count: int) -> No
     listed = await store.find(name)
     times = await store.next(name, count)
     zone = zone_of(listed.schedule.rule)
-    if form is Format.JSON:
-        print_json([{"due_unix_ms": due, "due": iso(due, zone)} for due in times])
-    elif form is Format.TABLE:
-        print_table(("due", "due (UTC)"), [(iso(due, zone), iso(due)) for due in times])
-    else:
-        for due in times:
-            click.echo(iso(due, zone))
+    print_result(
+        form,
+        ({"due_unix_ms": due, "due": iso(due, zone)} for due in times),
+        (iso(due, zone) for due in times),
+        Table(("due", "due (UTC)"), ((iso(due, zone), iso(due)) for due in times)),
+    )
 
 
 @schedule.command(name="history")
@@ -194,16 +187,7 @@ async def history(store: ScheduleStore, form: Format, name: str) -> None:
     versions = await store.history(name)
     if not versions:
         raise UnknownSchedule(name)
-    if form is Format.JSON:
-        print_json([version_json(version) for version in versions])
-        return
-    before: Schedule | None = None
-    texts = []
-    for version in versions:
-        texts.append(version_line(version, before))
-        before = version.edit.schedule
-    if form is Format.TABLE:
-        print_table(("number", "edit"), [text.split("  ", 1) for text in texts])
-    else:
-        for text in texts:
-            click.echo(text)
+    befores = [None, *(version.edit.schedule for version in versions)]
+    texts = list(map(version_line, versions, befores))
+    table = Table(("number", "edit"), (text.split("  ", 1) for text in texts))
+    print_result(form, map(version_json, versions), texts, table)

@@ -9,7 +9,7 @@ import msgspec
 from coord.cli.jobs.parts.confirmation import YES, confirm
 from coord.cli.jobs.parts.schedule_store import STOP_RUNS, print_edit, signed, warn, with_schedules
 from coord.cli.jobs.schedules.schedule_undo import print_action
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_note, print_result, write_out
 from coord.workers.errors import UnknownSchedule
 from coord.workers.formatting.schedule_text import next_text
 from coord.workers.schedules.store import ScheduleStore
@@ -77,14 +77,14 @@ async def stop_runs_(store: ScheduleStore, form: Format, name: str) -> None:
         coord schedule stop-runs report
     """
     stopped = await store.stop_runs(name)
-    if form is Format.JSON:
-        print_json({"name": name, **msgspec.structs.asdict(stopped)})
-    elif form is Format.TABLE:
-        print_table(("name", "cancelled", "ending"), [(name, stopped.cancelled, stopped.ending)])
-    else:
-        click.echo(f"{name}: {stopped.cancelled} cancelled, {stopped.ending} asked to end")
-    if stopped.stopped and form is not Format.JSON:
-        warn(stopped.warning)
+    print_result(
+        form,
+        {"name": name, **msgspec.structs.asdict(stopped)},
+        f"{name}: {stopped.cancelled} cancelled, {stopped.ending} asked to end",
+        Table(("name", "cancelled", "ending"), [(name, stopped.cancelled, stopped.ending)]),
+    )
+    if stopped.stopped:
+        print_note(form, lambda: warn(stopped.warning))
 
 
 @click.command(name="continue")
@@ -105,12 +105,12 @@ async def continue_(store: ScheduleStore, form: Format, name: str, run: str, fai
         coord schedule continue newsletter --failed
     """
     run_id = str(await store.continue_run(name, run, failed=failed))
-    if form is Format.JSON:
-        print_json({"name": name, "run": run_id})
-    elif form is Format.TABLE:
-        print_table(("name", "run"), [(name, run_id)])
-    else:
-        click.echo(f"{name}: starting the {'failed' if failed else 'stopped'} jobs of run {run_id}")
+    print_result(
+        form,
+        {"name": name, "run": run_id},
+        f"{name}: starting the {'failed' if failed else 'stopped'} jobs of run {run_id}",
+        Table(("name", "run"), [(name, run_id)]),
+    )
 
 
 @click.command(name="skip")
@@ -172,13 +172,7 @@ async def expire(store: ScheduleStore, form: Format) -> None:
         coord schedule expire
     """
     names = await store.expire()
-    if form is Format.JSON:
-        print_json(names)
-    elif form is Format.TABLE:
-        print_table(("name",), [(name,) for name in names])
-    else:
-        for name in names:
-            click.echo(name)
+    print_result(form, names, names, Table(("name",), ((name,) for name in names)))
 
 
 @click.command(name="resume")
@@ -264,9 +258,9 @@ async def remove(
     elif runs := await store.unended(name):
         warn(f"unfinished runs continue: {' '.join(run.id for run in runs)}")
     count = await store.forget(name)
-    if form is Format.JSON:
-        print_json({"name": name, "edits": count})
-    elif form is Format.TABLE:
-        print_table(("name", "edits"), [(name, count)])
-    else:
-        click.echo(f"{name} deleted, {count} edits")
+    print_result(
+        form,
+        {"name": name, "edits": count},
+        f"{name} deleted, {count} edits",
+        Table(("name", "edits"), [(name, count)]),
+    )

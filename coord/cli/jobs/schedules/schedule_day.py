@@ -8,7 +8,7 @@ import msgspec
 from attrs import evolve
 
 from coord.cli.jobs.parts.schedule_store import with_schedules
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_result, write_out
 from coord.workers.doctor.approvals import describe_awaited_signals
 from coord.workers.formatting.run_text import progress_text
 from coord.workers.jobs.run_info import local_time
@@ -70,13 +70,12 @@ async def day(store: ScheduleStore, form: Format, day: str, zone: str, **filters
     rows = [
         _row(evolve(line, note=notes.get(line.id, line.note)), page.zone) for line in occurrences
     ]
-    if form is Format.JSON:
-        print_json(msgspec.to_builtins(occurrences))
-    elif form is Format.TABLE:
-        print_table(("time", "outcome", "name", "title", "text", "note"), rows)
-    else:
-        for row in rows:
-            click.echo("  ".join(filter(None, row)))
+    print_result(
+        form,
+        lambda: msgspec.to_builtins(occurrences),
+        ("  ".join(filter(None, row)) for row in rows),
+        Table(("time", "outcome", "name", "title", "text", "note"), rows),
+    )
     report_omissions(page)
 
 

@@ -9,7 +9,7 @@ from attrs import evolve
 from coord.cli.jobs.parts.confirmation import YES, confirm
 from coord.cli.jobs.parts.schedule_store import signed, warn, with_schedules
 from coord.cli.jobs.schedules.schedule_day import day_filters, read_day, report_omissions
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_result, write_out
 from coord.errors import Refused
 from coord.workers.schedules.bulk_actions.occurrence_actions import (
     OccurrenceAction,
@@ -84,13 +84,12 @@ async def occurrences(
         done = await store.act_on_occurrences(action, agreed, zone=zone, **options)
         result = evolve(done, rejected=(*result.rejected, *done.rejected))
         verb = _DONE[action]
-    if form is Format.JSON:
-        print_json(msgspec.to_builtins(result))
-    elif form is Format.TABLE:
-        print_table(("name", "time", "result"), _rows(result, verb, zone))
-    else:
-        for row in _rows(result, verb, zone):
-            click.echo("  ".join(row))
+    print_result(
+        form,
+        lambda: msgspec.to_builtins(result),
+        lambda: ("  ".join(row) for row in _rows(result, verb, zone)),
+        lambda: Table(("name", "time", "result"), _rows(result, verb, zone)),
+    )
     for warning in result.warnings:
         warn(warning)
     if result.action:

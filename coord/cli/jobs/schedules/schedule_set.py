@@ -11,7 +11,7 @@ from coord.cli.jobs.parts.known_names import known_option, warn_if_unrunnable
 from coord.cli.jobs.parts.schedule_store import signed, with_schedules
 from coord.cli.jobs.schedules.schedule_options import GivenOptions, schedule_options
 from coord.cli.option_help import CommonFirstCommand
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_result, write_out
 from coord.recipes.parts.timer import WallTimer
 from coord.workers.formatting.schedule_text import COLUMNS, as_json, line, row, zone_of
 from coord.workers.functions import json_form
@@ -112,18 +112,15 @@ async def set_(
     )
     listed = await store.get(name)
     assert listed is not None
-    if form is Format.JSON:
-        print_json(as_json(listed))
-    elif form is Format.TABLE:
-        print_table(COLUMNS, [row(listed)])
-    else:
-        click.echo(line(listed))
+    print_result(
+        form, lambda: as_json(listed), lambda: line(listed), lambda: Table(COLUMNS, [row(listed)])
+    )
 
 
 def _print_dry(schedule: Schedule, form: Format) -> None:
     times = list(islice(dues(schedule.rule, WallTimer().now_unix_ms(), 2**63), SHOWN))
-    if form is Format.JSON:
-        print_json({**json_form.as_json(schedule), "dues_unix_ms": times})
-        return
-    for due in times:
-        click.echo(iso(due, zone_of(schedule.rule)))
+    print_result(
+        form,
+        lambda: {**json_form.as_json(schedule), "dues_unix_ms": times},
+        (iso(due, zone_of(schedule.rule)) for due in times),
+    )

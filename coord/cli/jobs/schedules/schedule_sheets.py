@@ -1,7 +1,7 @@
 """`coord schedule export`, `import` and `edit`: many schedules as the rows of a spreadsheet."""
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import IO, Any
 
 import click
@@ -9,7 +9,13 @@ import msgspec
 
 from coord.cli.jobs.parts.confirmation import YES, confirm, write_file
 from coord.cli.jobs.parts.schedule_store import STOP_RUNS, search_options, signed, with_schedules
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import (
+    Format,
+    Table,
+    print_note,
+    print_result,
+    write_out,
+)
 from coord.workers.schedules.bulk_actions.action_work import Progress
 from coord.workers.schedules.queries.listing import Search
 from coord.workers.schedules.sheets.cells import DateOrder
@@ -163,8 +169,8 @@ async def import_(
         progress=_reporter("checked"),
     )
     is_complete = bool(source or remove) or not plan.is_export
-    if given["form"] is not Format.JSON and not plan.bad_rows:
-        _print_summary(plan, is_complete=is_complete)
+    if not plan.bad_rows:
+        print_note(given["form"], lambda: _print_summary(plan, is_complete=is_complete))
     if (
         is_complete
         and not (keep or given["dry_run"] or plan.bad_rows)
@@ -225,9 +231,8 @@ async def _show_and_apply(
     created = sum(change.is_new for change in plan.changes)
     action = ""
     changed = len(plan.changes) - created
-    if form is not Format.JSON:
-        _print(plan, form)
-        click.echo(f"{created} to create, {changed} to change, {plan.unchanged} unchanged")
+    print_note(form, lambda: _print(plan, form))
+    print_note(form, f"{created} to create, {changed} to change, {plan.unchanged} unchanged")
     try:
         plan.check()
         if plan.planned and not dry_run:
@@ -240,13 +245,9 @@ async def _show_and_apply(
         elif plan.recorded and not dry_run:
             await store.apply_plan(plan, **how)
     finally:
-        if form is Format.JSON:
-            print_json(
-                {field: msgspec.to_builtins(getattr(plan, field)) for field in _JSON_FIELDS}
-                | {"action": action}
-            )
-    if action and form is not Format.JSON:
-        click.echo(f"done; to undo it: coord schedule undo --action {action}")
+        print_result(form, lambda: _plan_json(plan, action), None)
+    if action:
+        print_note(form, f"done; to undo it: coord schedule undo --action {action}")
 
 
 def _still_sending(plan: ChangePlan) -> list[str]:
@@ -286,22 +287,29 @@ def _print(plan: ChangePlan, form: Format) -> None:
             click.echo(f"conflict in {conflict.name}, {cell.column}: {values}", err=True)
     if plan.conflicts or plan.kept_edits:
         click.echo("to choose a side, add --use-file NAME or --keep-current NAME", err=True)
-    if form is Format.TABLE:
-        rows = [
-            (change.name, cell.column, cell.before, cell.after)
-            for change in plan.changes
-            for cell in change.cells
-        ]
-        print_table(("name", "column", "before", "after"), rows)
-    for change in plan.changes if form is Format.SIMPLE else ():
-        click.echo(f"{'create' if change.is_new else 'change'} {change.name}")
-        for cell in change.cells:
-            before = "" if change.is_new else f"{cell.before!r} -> "
-            click.echo(f"  {cell.column}: {before}{cell.after!r}")
+    rows = (
+        (change.name, cell.column, cell.before, cell.after)
+        for change in plan.changes
+        for cell in change.cells
+    )
+    print_note(form, _change_lines(plan), Table(("name", "column", "before", "after"), rows))
     for warning in _warnings(plan):
         click.echo(f"warning: {warning}", err=True)
     for bad in plan.bad_rows:
         click.echo(str(bad), err=True)
+
+
+def _change_lines(plan: ChangePlan) -> Iterator[str]:
+    for change in plan.changes:
+        yield f"{'create' if change.is_new else 'change'} {change.name}"
+        for cell in change.cells:
+            before = "" if change.is_new else f"{cell.before!r} -> "
+            yield f"  {cell.column}: {before}{cell.after!r}"
+
+
+def _plan_json(plan: ChangePlan, action: str) -> dict[str, object]:
+    fields = {field: msgspec.to_builtins(getattr(plan, field)) for field in _JSON_FIELDS}
+    return fields | {"action": action}
 
 
 def _warnings(plan: ChangePlan) -> list[str]:

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 import click
 
 from coord.cli.jobs.parts.schedule_store import STOP_RUNS, print_edit, signed, warn, with_schedules
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_result, write_out
 from coord.errors import Refused
 from coord.workers.formatting.schedule_text import changes, rule_text, who
 from coord.workers.functions.json_form import as_json
@@ -120,19 +120,20 @@ async def actions(store: ScheduleStore, form: Format) -> None:
         coord schedule actions
     """
     records = [action async for action in store.actions()]
-    if form is Format.JSON:
-        print_json([as_json(action) for action in records])
-        return
-    rows = [
-        (
-            *(action.id, iso(action.at_unix_ms), who(action.by, action.user), action.what),
-            " ".join(action.names[:NAMES_SHOWN])
-            + (f" and {action.count - NAMES_SHOWN} more" if action.count > NAMES_SHOWN else ""),
-            *("undone" if action.undone_by else action.state, action.why),
-        )
-        for action in records
-    ]
-    _print_rows(form, ("id", "time", "by", "what", "schedules", "state", "why"), rows)
+
+    def print_text() -> None:
+        rows = [
+            (
+                *(action.id, iso(action.at_unix_ms), who(action.by, action.user), action.what),
+                " ".join(action.names[:NAMES_SHOWN])
+                + (f" and {action.count - NAMES_SHOWN} more" if action.count > NAMES_SHOWN else ""),
+                *("undone" if action.undone_by else action.state, action.why),
+            )
+            for action in records
+        ]
+        _print_rows(form, ("id", "time", "by", "what", "schedules", "state", "why"), rows)
+
+    print_result(form, map(as_json, records), print_text)
 
 
 @click.command(name="removed")
@@ -178,10 +179,10 @@ def print_action(form: Format, result: ActionResult, what: str) -> None:
         Refused: it has failed for some schedules.
     """
     failed = {name: str(error) for name, error in result.failed.items()}
-    if form is Format.JSON:
-        shown = {"action": result.id, "done": result.done, "left": {**result.left}}
-        print_json(shown | {"failed": failed, "warnings": result.warnings})
-    else:
+    shown = {"action": result.id, "done": result.done, "left": {**result.left}}
+    data = shown | {"failed": failed, "warnings": result.warnings}
+
+    def print_text() -> None:
         rows = [(name, what) for name in result.done]
         rows += [(name, f"left alone: {why}") for name, why in result.left.items()]
         _print_rows(
@@ -191,15 +192,16 @@ def print_action(form: Format, result: ActionResult, what: str) -> None:
             warn(text)
         if result.id:
             click.echo(f"to undo it: coord schedule undo --action {result.id}", err=True)
+
+    print_result(form, data, print_text)
     if failed:
         raise Refused(f"the action failed for {len(failed)} of the schedules")
 
 
 def _print_rows(form: Format, columns: tuple[str, ...], rows: Sequence[tuple[str, ...]]) -> None:
-    if form is Format.JSON:
-        print_json([dict(zip(columns, row, strict=True)) for row in rows])
-    elif form is Format.TABLE:
-        print_table(columns, rows)
-    else:
-        for row in rows:
-            click.echo("  ".join(filter(None, row)))
+    print_result(
+        form,
+        (dict(zip(columns, row, strict=True)) for row in rows),
+        ("  ".join(filter(None, row)) for row in rows),
+        Table(columns, rows),
+    )

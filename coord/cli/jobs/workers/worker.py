@@ -10,7 +10,7 @@ import msgspec
 from coord.cli.arguments import SECONDS
 from coord.cli.jobs.parts.job_store import with_job_store
 from coord.cli.lazy_commands import LazyCommands
-from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.output import Format, Table, print_result, write_out
 from coord.errors import CoordError, ErrorCode, MaybeDone, NotDone, Unavailable
 from coord.recipes.parts.interfaces import KeyStore, next_batch, only
 from coord.recipes.parts.waits import until_gone
@@ -53,24 +53,23 @@ async def list_(store: JobStore, form: Format) -> None:
         coord worker list -w json
     """
     workers = await read_worker_functions(store.client, store.places)
-    if form is Format.JSON:
-        print_json([_json(worker_info) for worker_info in workers])
-    elif form is Format.TABLE:
-        columns = (
-            "worker",
-            "host",
-            "pid",
-            "queues",
-            "slots",
-            "running",
-            "done",
-            "failed",
-            "ending",
-        )
-        print_table((*columns, "functions"), map(_row, workers))
-    else:
-        for worker_info in workers:
-            click.echo(worker_info.worker.name)
+    columns = (
+        "worker",
+        "host",
+        "pid",
+        "queues",
+        "slots",
+        "running",
+        "done",
+        "failed",
+        "ending",
+    )
+    print_result(
+        form,
+        map(_json, workers),
+        (worker_info.worker.name for worker_info in workers),
+        Table((*columns, "functions"), map(_row, workers)),
+    )
 
 
 @worker.command(name="show")
@@ -91,13 +90,14 @@ async def show(store: JobStore, form: Format, name: str, stacks: bool) -> None:
     key = store.places.stacks(name)
     answer = await _ask(store, name, WorkerCommand.STACKS, key) if stacks else b""
     dump = answer.decode(errors="replace")
-    if form is Format.JSON:
-        print_json({**_json(entry), **({"stacks": dump} if stacks else {})})
-        return
-    for line in _lines(entry):
-        click.echo(line)
-    if stacks:
-        click.echo(dump)
+
+    def print_text() -> None:
+        for line in _lines(entry):
+            click.echo(line)
+        if stacks:
+            click.echo(dump)
+
+    print_result(form, lambda: {**_json(entry), **({"stacks": dump} if stacks else {})}, print_text)
 
 
 def _make_order_command(order: WorkerCommand) -> Any:
