@@ -18,7 +18,10 @@ from coord.backup.archive import Archive
 from coord.certificates.folder import AUTHORITY, CertificateFolder
 from coord.certificates.issuer import renew
 from coord.testing.local_cluster import free_base_port
-from tests.integration.servers import Host
+from coord.version import VERSION
+from tests.integration.servers import SHOP, Host
+from tests.releases.shop_site import PREVIOUS_COMMIT, extract_previous
+from tests.violations import guaranteed
 from tests.waiting import until
 from tests.workers.alerts.inboxes import http_inbox
 
@@ -32,16 +35,20 @@ DEPLOY = Path(__file__).resolve().parents[3] / "deploy"
 IMAGE = (DEPLOY / "Containerfile").read_text()
 
 
-@pytest.fixture
-def services():
+def read_services(file):
     done = subprocess.run(
-        ["docker-compose", "-f", DEPLOY / "compose.yaml", "config", "--format", "json"],
+        ["docker-compose", "-f", file, "config", "--format", "json"],
         env=os.environ | {"APP": "shop", "APP_DIR": "/srv/app"},
         capture_output=True,
         text=True,
     )
     assert (done.returncode, done.stderr) == (0, "")
     return json.loads(done.stdout)["services"]
+
+
+@pytest.fixture
+def services():
+    return read_services(DEPLOY / "compose.yaml")
 
 
 class Containers:
@@ -186,5 +193,44 @@ def test_the_services_run_a_job_renew_certificates_and_are_restored(services, tm
         containers.start("member")
         shown = host.run(f"coord job show {job} --timeout 120 --endpoints app-secrets/app.conn")
         assert "done" in shown.split()
+    finally:
+        containers.stop()
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("codecs", ["", "Encryption({1: bytes(32)})"])
+def test_waiting_jobs_survive_the_upgrade_from_the_previous_release(services, tmp_path, codecs):
+    (previous := tmp_path / "previous").mkdir()
+    assert extract_previous(previous)
+    show = ["git", "show", f"{PREVIOUS_COMMIT}:deploy/compose.yaml"]
+    (previous / "compose.yaml").write_bytes(subprocess.check_output(show, cwd=DEPLOY))
+    host = Host(tmp_path, {"PYTHONPATH": f"{previous}:{tmp_path}/srv/app"})
+    shop = SHOP.replace("import App", "import App, Encryption")
+    (tmp_path / "srv/app/shop.py").write_text(shop.replace("App()", f"App(codecs=[{codecs}])"))
+    containers = Containers(host, read_services(previous / "compose.yaml"))
+    as_app = {"COORD_ENDPOINTS": "app-secrets/app.conn"}
+    try:
+        containers.up()
+        host.wait_for_log("worker", "application loaded")
+        host.run("coord queue pause default", **as_app)
+        program = "import shop; print(*(shop.add.enqueue(n, 1).id for n in range(5)))"
+        waiting = host.python(program, **as_app).split()
+        containers.stop()
+        assert VERSION not in host.run("coord version")
+
+        for log in tmp_path.glob("*.log"):
+            log.unlink()
+        host.variables.clear()
+        containers.services = services
+        containers.up()
+        if codecs:
+            host.wait_for_log("worker", "became steward")
+            host.run("coord job seal -A shop", **as_app)
+        host.run("coord queue resume default", **as_app)
+        program = (
+            f"import shop; print([shop.app.handle(id).result(timeout=120) for id in {waiting}])"
+        )
+        with guaranteed():
+            assert host.python(program, **as_app) == "[1, 2, 3, 4, 5]"
     finally:
         containers.stop()
