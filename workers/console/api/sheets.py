@@ -8,9 +8,8 @@ import msgspec
 from starlette.requests import Request
 
 from coord.errors import Refused
-from coord.process.user import on_behalf_of
 from coord.workers.console.api.schedules import Name
-from coord.workers.console.console import Console, console_of, schedules_with_app
+from coord.workers.console.console import console_of, schedules_with_app
 from coord.workers.console.operation import Body, operation
 from coord.workers.console.responses import read_request_catalog
 from coord.workers.schedules.bulk_actions.action_work import Progress
@@ -54,6 +53,8 @@ class Import(Checked, frozen=True):
     `source` names the sheet, and stays the same for all versions of the file. `remove` lists the
     schedules to remove, from `absent` of a preview. `partial` replaces both for an export of some
     schedules: its rows stay in their sheets, and no row counts as deleted.
+
+    The pages send `saved_unix_ms`, the time of the file. Later changes are then conflicts.
     """
 
     file: bytes
@@ -66,6 +67,7 @@ class Import(Checked, frozen=True):
     source: str = ""
     remove: tuple[Name, ...] = ()
     partial: bool = False
+    saved_unix_ms: int | None = None
 
 
 class ChosenFile(Body, frozen=True):
@@ -231,15 +233,8 @@ async def _plan_changes(request: Request, body: Import | EditOfMany) -> ChangePl
             by=console_of(request).user,
             next_period=next_period,
             progress=progress,
-            _importer=_importer_of(console_of(request)),
+            _importer=Importer(bool(console_of(request).person), body.saved_unix_ms),
         )
-
-
-def _importer_of(console: Console) -> Importer:
-    if not console.person:
-        return Importer.PROGRAM
-    is_known = on_behalf_of.get() or console.cluster_user
-    return Importer.KNOWN_PERSON if is_known else Importer.ANONYMOUS_PERSON
 
 
 def _to_preview(plan: ChangePlan) -> ChangePreview:

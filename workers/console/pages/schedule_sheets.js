@@ -92,7 +92,7 @@ export function importForm({ draw, go }) {
       const content = { file: await base64Of(file), encoding, sheet };
       const name = sheet ? `${file.name} (${sheet})` : file.name;
       work.file = await post(`${PATH}/import/recognize`, { ...content, name }, LONG_MS);
-      return { ...content, zone, dates, ...suggestedSheet(work.file) };
+      return { ...content, zone, dates, saved_unix_ms: Math.trunc(file.lastModified), ...suggestedSheet(work.file) };
     };
     // The order of dates has no effect on which sheet the file is.
     const isSameSheet = event.target.name === "dates" && current?.body;

@@ -13,7 +13,7 @@ recognition  finds the sheet of which a file is a new version, and the options t
 export      writes schedules as a file
 imported_rows  merges a row with what has changed since its last import (no I/O)
 exported_rows  merges a row with what has changed since its export (no I/O)
-overwritten_edits  reports a row that would replace somebody else's change (no I/O)
+overwritten_edits  reports a row that would replace a newer value (no I/O)
 row_import  finds the base of a row, merges it, and applies the user's choice
 excluded_days  adds and removes excluded days in a bulk edit (no I/O)
 changes     what a file or an edit would change, for people to check before it is applied

@@ -272,6 +272,7 @@ class SheetPlanner:
         rows = _parse_rows(
             table, find_parameters(_function_names(table, stored_schedules), self.catalog), request
         )
+        _reject_other_case(rows, stored_schedules.keys() - {*options.remove}, request)
         absent = await self._absent_rows(stored_schedules, rows, options)
         for name, choice in options.choices.items():
             if choice not in get_args(Choice):
@@ -595,6 +596,21 @@ def _parse_rows(
             rows_by_name[name] = row
             request.rows[name] = number
     return rows_by_name
+
+
+def _reject_other_case(
+    rows: dict[str, dict[str, str]], stored: Collection[str], request: _Request
+) -> None:
+    """Make it a bad row if a new name differs only in case from a stored name or an earlier row."""
+    spellings = {name.lower(): name for name in stored}
+    for name in [name for name in rows if name not in stored]:
+        if (other := spellings.setdefault(name.lower(), name)) != name:
+            error = (
+                f"{other} differs from this name only in upper and lower case, and both would be "
+                f"sent; write {other} to change that schedule, or choose another name"
+            )
+            request.bad_rows.append(BadRow(request.rows[name], name, error))
+            del rows[name]
 
 
 def _replace_text(schedule: Schedule, old: str, new: str, warnings: list[str]) -> dict[str, str]:

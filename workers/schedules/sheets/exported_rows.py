@@ -6,8 +6,7 @@ What an import does with changes since the export:
 - It was changed, and differently in the file: keeps it, and reports a conflict.
 - The user has imported a value, and the file now has a new one: takes it, but reports a return to
   an earlier one as a conflict.
-- The user's import has been corrected, or undone by somebody else: keeps the correction, and
-  reports a conflict. Without logins, all users of a console count as one person.
+- The user's import has been corrected or undone: keeps the correction, and reports a conflict.
 - The schedule was removed or forgotten: leaves it removed, and reports a conflict.
 
 A row without a `revision` is merged against its last import, so emptying that cell forces nothing.
@@ -31,6 +30,7 @@ from coord.workers.schedules.sheets.imported_rows import (
     who_edited,
     with_fields,
 )
+from coord.workers.schedules.sheets.overwritten_edits import Importer
 
 
 @frozen
@@ -63,6 +63,7 @@ def merge_with_export(
     wanted: Schedule,
     author: tuple[str, str],
     imports: Collection[str],
+    importer: Importer,
 ) -> MergedRow:
     """Merge a row with the current schedule, using the exported version as the base.
 
@@ -74,6 +75,7 @@ def merge_with_export(
         author: `by` and `user` of the import. A new value replaces what this person has imported
             since, so that they can keep working in the same file. It replaces no other edit.
         imports: the IDs of the actions in `since` that were imports.
+        importer: only a program can apply a file again after its own undo.
     """
     if present is None:
         return MergedRow(None, wanted, f"{describe_edit(since[-1], 'removed')} since the export")
@@ -93,14 +95,13 @@ def merge_with_export(
         )
         is_own = (last_version.edit.by, last_version.edit.user) == author
         is_withdrawn = last_version.edit.what == "undo" and (
-            is_own or last_version.rolled_back_action in actions
+            (is_own and not importer.is_person) or last_version.rolled_back_action in actions
         )
         is_exported = same(base.get(name, ABSENT), row_fields.get(name, ABSENT))
         if is_own and not is_new and last_version.edit.action in imports:
-            reverted_fields.append(
-                name
-            )  # or it is an older copy of the file, which must change nothing
-        if is_new and is_own and (is_withdrawn or last_version.edit.action in imports):
+            reverted_fields.append(name)  # it may be an older copy, which must change nothing
+        is_newer = is_new and not importer.has_file_older_than(last_version.edit)
+        if is_newer and is_own and (is_withdrawn or last_version.edit.action in imports):
             base[name] = current_fields.get(name, ABSENT)
         elif not (is_new or is_exported or is_withdrawn):
             # The row's value was corrected, if only back to the exported one: both sides differ.

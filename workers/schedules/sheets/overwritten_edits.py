@@ -1,12 +1,18 @@
-"""Keeps an import in the console from silently replacing somebody else's change. Pure functions.
+"""Keeps an import in the console from silently replacing a newer value. Pure functions.
 
-The console guesses which sheet a file is, so the base of a merge can come from somebody else's
-file. This check does not use that base. It reads from the history who last changed each setting.
+The invariant: a row without a revision replaces a value without a conflict only if
+
+- the importer's name made the last change of that setting. A creation, an undo and a restore are
+  changes; only a rollback is not.
+- the setting has never had the row's value, and
+- the file was saved after that last change.
+
+The last two conditions also hold where all people have one name, as in a console without logins.
+The console guesses which sheet a file is, so this check reads the history, and not a sheet's base.
 """
 
 from collections.abc import Collection, Sequence
 from contextlib import suppress
-from enum import Enum, auto
 
 from attrs import Factory, define, evolve, frozen
 
@@ -15,19 +21,30 @@ from coord.workers.reconcile.merge import ABSENT, Fields, changed_fields, same, 
 from coord.workers.schedules.bulk_actions.action_plans import describe_edit
 from coord.workers.schedules.edits.history import Version, source_of
 from coord.workers.schedules.edits.kind import ScheduleKind
-from coord.workers.schedules.schedule import Schedule
+from coord.workers.schedules.schedule import Edit, Schedule
 from coord.workers.schedules.sheets.imported_rows import MergedRow, labels, with_fields
 
 
-class Importer(Enum):
-    """Who makes an import."""
+@frozen
+class Importer:
+    """Who makes an import.
 
-    PROGRAM = auto()
-    """A program or a command. It names its sheet, so the merge alone decides."""
-    KNOWN_PERSON = auto()
-    """A user of a console that tells people apart."""
-    ANONYMOUS_PERSON = auto()
-    """A user of a console that records all people under one name."""
+    Attributes:
+        is_person: whether it is a user of the console. A program or a command names its sheet, so
+            the merge alone decides.
+        saved_unix_ms: when the person's file was last saved; None if that is unknown.
+    """
+
+    is_person: bool = False
+    saved_unix_ms: int | None = None
+
+    def has_file_older_than(self, edit: Edit) -> bool:
+        """Tell whether the file is known to have been saved before an edit."""
+        return self.saved_unix_ms is not None and self.saved_unix_ms < edit.at_unix_ms
+
+
+PROGRAM = Importer()
+_BEFORE_CREATION = object()
 
 
 @frozen
@@ -38,7 +55,7 @@ class _Change:
 
 @define
 class _Setting:
-    """The history of one setting: the changes that were not undone, oldest first.
+    """The history of one setting: the changes that were not rolled back, oldest first.
 
     `declined_values` are values that imported rows had, but that their imports did not store.
     """
@@ -47,15 +64,12 @@ class _Setting:
     declined_values: list[object] = Factory(list)
 
     def add_change(self, change: _Change, new_value: object) -> None:
-        """Add a change, unless it is a rollback or its author's undo of the previous one."""
-        edit = change.version.edit
-        if self.changes and edit.what == "undo" and same(self.changes[-1].old_value, new_value):
-            undone = self.changes[-1].version.edit
-            is_own = (edit.by, edit.user) == (undone.by, undone.user)
-            if is_own or change.version.rolled_back_action:
-                self.changes.pop()
-                return
-        self.changes.append(change)
+        """Add a change, unless it is the rollback of the previous one."""
+        is_rollback = change.version.rolled_back_action
+        if is_rollback and self.changes and same(self.changes[-1].old_value, new_value):
+            self.changes.pop()
+        else:
+            self.changes.append(change)
 
     def has_had(self, value: object) -> bool:
         earlier_values = (*(change.old_value for change in self.changes), *self.declined_values)
@@ -64,7 +78,7 @@ class _Setting:
 
 @frozen
 class EditGuard:
-    """Turns a row into a conflict where it would replace a change that may be somebody else's."""
+    """Turns a row into a conflict where it would replace a value that may be newer."""
 
     kind: ScheduleKind
     importer: Importer
@@ -86,7 +100,7 @@ class EditGuard:
             from_row: the schedule that the row describes.
         """
         by_default = merged.file if merged.default == "file" else merged.current
-        if self.importer is Importer.PROGRAM or by_default is None or not history:
+        if not self.importer.is_person or by_default is None or not history:
             return merged
         if present is None:
             return self._protect_removal(history[-1], merged)
@@ -103,9 +117,13 @@ class EditGuard:
         }
         if not disputed:
             return merged
+        last_change = disputed[min(disputed)]
+        verb = "created" if last_change is history[0] else "edited"
+        file = (
+            "the older file" if self.importer.has_file_older_than(last_change.edit) else "the file"
+        )
         conflict = (
-            f"{describe_edit(disputed[min(disputed)], 'edited')}, "
-            f"and the file has a different {labels(disputed)}"
+            f"{describe_edit(last_change, verb)}, and {file} has a different {labels(disputed)}"
         )
         kept_names = with_whole_groups(disputed, self.kind.groups(present_fields, new_fields))
         current = present  # if the file's other changes do not fit the kept values
@@ -125,22 +143,20 @@ class EditGuard:
     def _is_disputed(
         self, name: str, setting: _Setting, new_value: object, merged: MergedRow
     ) -> bool:
-        """Tell whether a new value would replace a change that may be somebody else's."""
+        """Tell whether a new value may be older than the one that it would replace."""
         if not setting.changes:
             return False
         edit = setting.changes[-1].version.edit
         if name == "paused" and not new_value and source_of(edit) is None:
             return False  # an import never ends a person's pause
-        if (edit.by, edit.user) == self.author:
-            return self.importer is Importer.ANONYMOUS_PERSON and setting.has_had(new_value)
+        if setting.has_had(new_value) or self.importer.has_file_older_than(edit):
+            return True
         # A sheet that is new to the row reports a conflict already, and wins with a new value.
-        return merged.default == "current" or setting.has_had(new_value)
+        return (edit.by, edit.user) != self.author and merged.default == "current"
 
     def _protect_removal(self, removal: Version, merged: MergedRow) -> MergedRow:
-        """Make it a conflict if a row would re-create a schedule that others may have removed."""
-        edit = removal.edit
-        is_trusted = self.importer is Importer.KNOWN_PERSON or edit.what == "undo"
-        if removal.rolled_back_action or (is_trusted and (edit.by, edit.user) == self.author):
+        """Make it a conflict if a row would re-create a removed schedule."""
+        if removal.rolled_back_action:
             return merged
         conflict = f"{describe_edit(removal, 'removed')}, but the file has its row"
         return MergedRow(None, merged.file, conflict)
@@ -148,9 +164,9 @@ class EditGuard:
     def _read_settings(
         self, history: Sequence[Version], names: Collection[str]
     ) -> dict[str, _Setting]:
-        """Return the history of some settings. The creation of the schedule is not a change."""
+        """Return the history of some settings."""
         settings = {name: _Setting() for name in names}
-        old_fields: Fields | None = None
+        old_fields: Fields = {"paused": False}  # anybody may pause what was never paused
         for version in history:
             if version.edit.schedule is None:
                 continue
@@ -160,7 +176,9 @@ class EditGuard:
                 value = fields.get(name, ABSENT)
                 if not same(imported_value := imported.get(name, ABSENT), value):
                     setting.declined_values.append(imported_value)
-                if old_fields and not same(old_value := old_fields.get(name, ABSENT), value):
-                    setting.add_change(_Change(version, old_value), value)
+                if not same(old_value := old_fields.get(name, ABSENT), value):
+                    is_creation = version is history[0]
+                    change = _Change(version, _BEFORE_CREATION if is_creation else old_value)
+                    setting.add_change(change, value)
             old_fields = fields
         return settings

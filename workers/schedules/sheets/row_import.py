@@ -2,8 +2,8 @@
 
 Choosing the file restores a removed schedule with its pause and skips. To keep it removed, delete
 its row. If a schedule has no recorded import, the row wins by default, and the preview lists the
-edits that it overwrites. If you undo your own import, you can apply the same file again. Somebody
-else's undo of a change counts as a correction.
+edits that it overwrites. A program that undoes its own import can apply the same file again. Any
+other undo counts as a correction.
 """
 
 from collections.abc import Mapping, Sequence
@@ -193,6 +193,7 @@ class RowImporter:
                 wanted=from_row,
                 author=self.author,
                 imports=imports,
+                importer=self.importer,
             )
         # The exported schedule was deleted if the history of this name starts after the export. A
         # schedule that was written directly as a key exists without a history.

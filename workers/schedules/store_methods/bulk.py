@@ -28,7 +28,7 @@ from coord.workers.schedules.sheets.changes import (
 from coord.workers.schedules.sheets.csv_file import Separator
 from coord.workers.schedules.sheets.export import export_schedules
 from coord.workers.schedules.sheets.imported_rows import Choice
-from coord.workers.schedules.sheets.overwritten_edits import Importer
+from coord.workers.schedules.sheets.overwritten_edits import PROGRAM, Importer
 from coord.workers.schedules.store_methods.reads import ScheduleReads
 
 
@@ -205,7 +205,7 @@ class BulkActions(ScheduleReads):
         by: str = "",
         next_period: bool | None = None,
         progress: Progress | None = None,
-        _importer: Importer = Importer.PROGRAM,
+        _importer: Importer = PROGRAM,
     ) -> ChangePlan:
         """Return what a CSV or .xlsx file would create and change; nothing is changed.
 
