@@ -2,6 +2,9 @@
 
 In the end, its data must equal a plain calculation from its input. The only options that it states
 say what its work is: a queue, a partition, a debounce key and a period.
+
+A person acts only once: the retries of a scheduled job end at its next time, so an outage that is
+longer than its schedule's interval leaves a dead job, which is retried in the end.
 """
 
 import logging
@@ -204,6 +207,11 @@ def test_the_data_equals_a_plain_calculation(seed, caplog):
     with Kit(business.app, start=START, check_flows=False) as kit:
         history = History(seed, business, kit)
         history.play()
+        for status in kit.jobs(state=State.DEAD):
+            if status.name == "rotate":
+                business.app.jobs.replay(status.id)
+        kit.run()
+        business.intervals["rotate"].sort()
         dead_names = {status.name for status in kit.jobs(state=State.DEAD)}
     assert business.mails == history.mails
     assert business.ledger == history.ledger

@@ -432,7 +432,7 @@ def no_new_backfill(places: SchedulePlaces, snapshot: ScheduleSnapshot) -> Compa
 def job_of(known: ScheduleSnapshot, fire: Interval, now_unix_ms: int, *, overlap: bool) -> Job:
     """Return the job to enqueue for a scheduled time."""
     schedule = known.schedule
-    job = _fit_default_retries(schedule, fire, now_unix_ms)
+    job = schedule.job
     limits = job.limits
     whole_queue_limit = queue_limit(schedule.queue)
     if known.queue_limited and whole_queue_limit not in limits:
@@ -450,31 +450,23 @@ def job_of(known: ScheduleSnapshot, fire: Interval, now_unix_ms: int, *, overlap
         limits=limits,
         needs_hooks=True,
         headers=job.headers | {SCHEDULE_RULE: rule_header(schedule.rule)} | jitter_header,
+        _patience_end_unix_ms=_patience_end_unix_ms(schedule, fire, now_unix_ms),
     )
 
 
-def _fit_default_retries(schedule: Schedule, interval: Interval, now_unix_ms: int) -> Job:
-    """Return the schedule's job, with its default retries adapted to the schedule.
+def _patience_end_unix_ms(schedule: Schedule, interval: Interval, now_unix_ms: int) -> int:
+    """Return when the default retries of a run's job end; 0 if they take their usual time.
 
-    If the schedule drops no time, no other run processes this interval. The job is then retried as
-    long as any other, and at least as often as the schedule is due, because later times wait for
-    it. A schedule that drops late runs also drops late retries.
+    They end at the next scheduled time, so that one bad run does not block the following ones,
+    unless each time must have its own run. A schedule that drops late runs also drops late retries.
     """
-    job = schedule.job
-    if not job.backoff.patient:
-        return job
-    next_unix_ms = next_due(schedule.rule, now_unix_ms)
+    if not schedule.job.backoff.patient or schedule.owes_all:
+        return 0
+    ends = [] if interval.is_for_the_past else [next_due(schedule.rule, now_unix_ms)]
     if not schedule.runs_however_late:
         start_unix_ms = now_unix_ms if interval.is_requested else interval.due_unix_ms
-        end_unix_ms = start_unix_ms + schedule.jitter_ms + schedule.catch_up_ms
-        if next_unix_ms and not interval.is_for_the_past:
-            end_unix_ms = min(end_unix_ms, next_unix_ms)
-        return msgspec.structs.replace(job, _patience_end_unix_ms=end_unix_ms)
-    if next_unix_ms and (following_unix_ms := next_due(schedule.rule, next_unix_ms)):
-        max_ms = min(job.backoff.max_ms, max(job.backoff.base_ms, following_unix_ms - next_unix_ms))
-        backoff = msgspec.structs.replace(job.backoff, max_ms=max_ms)
-        return msgspec.structs.replace(job, backoff=backoff)
-    return job
+        ends.append(start_unix_ms + schedule.jitter_ms + schedule.catch_up_ms)
+    return min(filter(None, ends), default=0)
 
 
 def _run_tags(schedule: Schedule, interval: Interval) -> tuple[str, ...]:

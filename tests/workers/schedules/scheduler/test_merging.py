@@ -131,14 +131,14 @@ KINDS = ["job", "checkpoint", "durable", "pipeline"]
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_an_outage_leaves_no_gap_and_repeats_nothing(kind):
+def test_an_outage_within_an_interval_leaves_no_gap_and_repeats_nothing(kind):
     hourly = Hourly(kind)
     with Kit(hourly.app, start=START, check_flows=False) as kit:
         kit.advance(minutes=90)
         hourly.is_broken = lambda start: True
-        kit.advance(hours=5)
+        kit.advance(minutes=50)
         hourly.is_broken = lambda start: False
-        kit.advance(minutes=100)
+        kit.advance(minutes=350)
         assert not hourly.holes()
     assert hourly.loaded == list(range(8))
     assert hourly.prepared == sorted(set(hourly.prepared))
@@ -150,7 +150,10 @@ def test_an_hour_that_keeps_failing_is_the_only_hole_and_a_repair_fills_it(kind,
     hourly = Hourly(kind)
     hourly.is_broken = lambda start: start == 1
     with Kit(hourly.app, start=START, check_flows=False) as kit:
-        kit.advance(hours=10, minutes=1)
+        kit.advance(hours=3, minutes=50)
+        if kind != "pipeline":  # the jobs of its stages do not know the schedule's next time
+            assert hourly.loaded == [0, 2]
+        kit.advance(hours=6, minutes=11)
         (hole,) = hourly.holes()
         assert hourly.loaded == [0, *range(2, 10)]
         hourly.is_broken = lambda start: False
@@ -168,15 +171,19 @@ def test_an_hour_that_keeps_failing_is_the_only_hole_and_a_repair_fills_it(kind,
     assert sorted(hourly.loaded) == list(range(10))
 
 
-def test_a_frequent_schedule_recovers_within_one_of_its_intervals():
+def test_after_a_long_outage_each_failed_run_is_a_hole_and_the_next_is_on_time():
     loader = Loader()
     with Kit(loader.app, start=START) as kit:
-        loader.app.schedule("load", "*/5 * * * *", loader.load)
-        loader.error = ConnectionRefusedError()
-        kit.advance(hours=2)
-        loader.error = None
-        kit.advance(minutes=5)
-    assert loader.runs[-1].due == START + timedelta(hours=2, minutes=5)
+        loader.app.schedule("load", "0 * * * *", loader.load)
+        fail_until(kit, loader, hours=3, minutes=1)
+        kit.advance(hours=1)
+        holes = [record for record in kit.schedules.intervals("load") if record.is_hole]
+        assert [hole.due.hour for hole in holes] == [1, 2]
+        assert {job.id for job in kit.jobs(state=State.DEAD)} == {hole.id for hole in holes}
+        kit.schedules.start_backfill("load", START + timedelta(hours=1), warn=len)
+        kit.advance(minutes=1)
+    assert [run.due.hour for run in loader.runs] == [3, 4, 1, 2]
+    loader.runs.sort(key=lambda run: run.due)
     loader.assert_no_gaps()
 
 
