@@ -2,8 +2,8 @@
 
 from collections.abc import Sequence, Set
 from contextlib import suppress
-from typing import Any
 
+import msgspec
 from attrs import frozen
 
 from coord.errors import Misuse
@@ -20,6 +20,14 @@ _LOAD_KINDS = ("job", "queue", "limit", "quota", "gate", "worker")
 _STARTING_ACTIONS = ("run", "send", "backfill")
 
 
+class ChartMark(msgspec.Struct):
+    """A marker on a chart. Its `kind` is "act" for a change, or "release"."""
+
+    unix_ms: int
+    kind: str
+    text: str
+
+
 @frozen
 class ChartSubject:
     """The jobs of a chart: those of a function ("" for all), with their queues and limits."""
@@ -31,7 +39,7 @@ class ChartSubject:
 
 async def read_activity_marks(
     console: Console, unix_ms: int, subject: ChartSubject | None = None
-) -> list[dict[str, Any]]:
+) -> list[ChartMark]:
     """Return markers for the changes since `unix_ms` that concern a subject, newest first.
 
     A chart of all jobs has no subject. It gets the changes that start, stop or limit work.
@@ -53,10 +61,7 @@ async def read_activity_marks(
             for record in records
             if any((record.kind, name) in related for name in record.names)
         ]
-    return [
-        {"unix_ms": record.unix_ms, "kind": "act", "text": _describe(record)}
-        for record in records[:MARKS_MAX]
-    ]
+    return [ChartMark(record.unix_ms, "act", _describe(record)) for record in records[:MARKS_MAX]]
 
 
 async def _find_related(

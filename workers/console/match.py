@@ -34,7 +34,7 @@ _CONDITION = re.compile(
 )
 _SEPARATOR = re.compile(r"[\s,;]+")
 _REWRITTEN = re.compile(r'[\s"\\:,{}\x00-\x1f]+')  # these may differ between a page and the store
-_STORED_NAME = re.compile(r'"name":"([^"]*)"')
+_NAME_FIELD = '"name":"'  # the first such field of a stored job or outcome names its function
 Argument = Annotated[str, msgspec.Meta(pattern="^[^=]+=", examples=["customer=42"])]
 Defaults = Callable[[str], Mapping[str, object]]
 """Returns the default arguments of a function."""
@@ -105,17 +105,15 @@ class _Condition:
             if any(_is_wanted(value, wanted) for value in values)
         ]
 
-    def make_prefilter(self) -> Callable[[str], bool]:
-        """Return a test that the case-folded JSON of a job passes if its arguments may match."""
+    def compile_stored_patterns(self) -> tuple[re.Pattern[str], re.Pattern[str]]:
+        """Return two patterns that the case-folded JSON of a job has if its arguments match.
+
+        The first is the name before the value or a list. The second is the value in either place.
+        """
         key = re.escape(_REWRITTEN.split(self.name.rpartition(".")[2])[-1])
         word, star, _ = _REWRITTEN.split(self.readings[0][0])[0].partition("*")
         value = re.escape(_strip_zeros(word)) + ("" if star else r"\.?0*(?![0-9a-z])")
-        find_field = re.compile(rf'{key}":"?{value}').search
-        find_list = re.compile(rf'{key}":\[').search
-        find_element = re.compile(rf'[\[,]"?{value}').search
-        return lambda stored: bool(
-            find_field(stored) or (find_list(stored) and find_element(stored))
-        )
+        return re.compile(rf'{key}":(?:"?{value}|\[)'), re.compile(rf'(?:{key}":|[\[,])"?{value}')
 
 
 class JobFilter:
@@ -180,17 +178,17 @@ class JobFilter:
 
     def _make_prefilter(self, condition: _Condition) -> Callable[[str, str], bool]:
         """Return a cheap test of a condition, given a job's JSON and its case-folded form."""
-        may_have_value = condition.make_prefilter()
+        find_name, find_value = (each.search for each in condition.compile_stored_patterns())
 
         @cache
         def is_met_by_default(function: str) -> bool:
             return bool(condition.find_texts(redacted(self._defaults(function), full=True)))
 
         def may_meet(value: str, stored: str) -> bool:
-            if may_have_value(stored):
+            if find_name(stored) and find_value(stored):
                 return True
-            function = _STORED_NAME.search(value)
-            return function is not None and is_met_by_default(function[1])
+            start = value.find(_NAME_FIELD) + len(_NAME_FIELD)
+            return is_met_by_default(value[start : value.find('"', start)])
 
         return may_meet
 

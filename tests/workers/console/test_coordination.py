@@ -5,6 +5,7 @@ import base64
 from contextlib import AsyncExitStack
 from urllib.parse import urlencode
 
+import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -18,7 +19,7 @@ from coord.recipes import Election, Lock, RWLock, Semaphore
 from coord.recipes.registry import Instance, Registry
 from coord.testing.local_cluster import started_cluster
 from coord.workers.console.coordination import locks
-from coord.workers.console.coordination.display import key_json, key_text, parse_key
+from coord.workers.console.coordination.display import describe_key, key_text, parse_key
 from coord.workers.console.coordination.key_space import KeySpace
 from coord.workers.jobs.keys import Places
 from simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
@@ -46,7 +47,7 @@ def all_pages(browser, path, field, **query):
 
 
 def shown(key, value):
-    return key_json(KeyValue(key, value, 1, 1, 1), Places(), full=True)["value"]
+    return describe_key(KeyValue(key, value, 1, 1, 1), Places(), full=True).value
 
 
 @given(st.lists(st.binary() | st.sampled_from([b"\\x41", b"\\", "ü".encode()])).map(b"".join))
@@ -139,7 +140,7 @@ def test_the_holders_are_those_whom_the_recipe_admits(browser, kind, held, acqui
             found = await locks.list_locks(await KeySpace.of(browser.jobs), b"line", b"")
             assert all([task.cancel() for task in tasks[held:]])
             await asyncio.wait(tasks)
-        return found["locks"], leases
+        return msgspec.to_builtins(found.locks), leases
 
     (lock,), leases = browser.call(contend)
     assert (lock["kind"], lock["held"]) == (kind, held)

@@ -18,8 +18,19 @@ from coord.workers.jobs.role_fallback import if_permitted
 GROUP = "coord.console"
 
 
+class CeleryQueue(msgspec.Struct):
+    """A queue with its numbers of tasks. `idle` counts the connections that wait for one."""
+
+    space: str
+    name: str
+    ready: int
+    held: int
+    later: int
+    idle: int
+
+
 @operation("GET /celery", name="list_celery_queues")
-async def list_queues(request: Request) -> list[dict[str, Any]]:
+async def list_queues(request: Request) -> list[CeleryQueue]:
     """Return all Celery queues with task counts; empty if the user lacks read permission."""
     client = console_of(request).jobs.client
     queues = []
@@ -28,4 +39,4 @@ async def list_queues(request: Request) -> list[dict[str, Any]]:
         with if_permitted():
             for space in await celery.celery_spaces(client):
                 queues += await celery.celery_queues(client, space)
-    return [msgspec.structs.asdict(queue) for queue in queues]
+    return msgspec.convert(queues, list[CeleryQueue], from_attributes=True)

@@ -1,16 +1,14 @@
 """Routes that group dead and retrying jobs by error, and retry or discard a group."""
 
-from typing import Any, get_type_hints
-
 import msgspec
 from starlette.requests import Request
 
 from coord.workers.console.api.job_results import Id
-from coord.workers.console.api.jobs import ACT_JOBS, CHANGED, Action, change_jobs
+from coord.workers.console.api.jobs import ACT_JOBS, Action, ChangedJobs, change_jobs
 from coord.workers.console.console import console_of
-from coord.workers.console.operation import JsonObject, Operation, operation
+from coord.workers.console.operation import Operation, operation
 from coord.workers.doctor.failed_pushes import FailedPushes, find_failed_pushes
-from coord.workers.flows.suspensions import suspended_groups
+from coord.workers.flows.suspensions import SuspendedGroup, suspended_groups
 from coord.workers.jobs.fields.encoded import describe_encoded_values
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.error_kinds import last_failure
@@ -28,7 +26,34 @@ from coord.workers.jobs.states import State
 
 BARS = 24
 _MINUTE_MS = 60_000
-_FIRST_FAILURE = {"first_failure_unix_ms": int, "is_first_failure_exact": bool}
+
+
+class ChartedErrorGroup(ErrorGroup, frozen=True, kw_only=True):
+    """An error group, with its job counts for the intervals in `times`.
+
+    `counts` and `first_unix_ms` consider only the last failure of each job. `first_failure_unix_ms`
+    considers their earlier attempts too. It is estimated for a large group, or after many attempts.
+    """
+
+    counts: list[int]
+    first_failure_unix_ms: int
+    is_first_failure_exact: bool
+
+
+class ErrorList(msgspec.Struct):
+    """The largest error groups. `more` is the number of the others."""
+
+    groups: list[ChartedErrorGroup]
+    more: int
+    times: list[int]
+    suspended: list[SuspendedGroup]
+    failed_pushes: dict[str, FailedPushes]
+
+
+class JobCause(msgspec.Struct):
+    """An error with its traceback."""
+
+    cause: str
 
 
 class GroupBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -45,24 +70,11 @@ class GroupBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     dry_run: bool = False
 
 
-@operation(
-    "GET /errors",
-    answer={
-        "groups": [get_type_hints(ErrorGroup) | {"counts": list[int], **_FIRST_FAILURE}],
-        "more": int,
-        "times": list[int],
-        "suspended": list[JsonObject],
-        "failed_pushes": dict[str, FailedPushes],
-    },
-)
+@operation("GET /errors")
 async def list_errors(
     request: Request, queue: tuple[str, ...] = (), name: str | None = None
-) -> dict[str, Any]:
-    """Return the 200 largest error groups, each with job counts for the intervals in `times`.
-
-    `counts` and `first_unix_ms` consider only the last failure of each job. `first_failure_unix_ms`
-    considers their earlier attempts too. It is estimated for a large group, or after many attempts.
-    """
+) -> ErrorList:
+    """Return the 200 largest error groups, and the suspended durable functions by cause."""
     jobs = console_of(request).jobs
     queues = queue or await jobs.queues()
     groups = [
@@ -80,9 +92,12 @@ async def list_errors(
     times = range(end_unix_ms - BARS * step_ms, end_unix_ms + 1, step_ms)
     first_failures = await find_first_failures(jobs.job_space, groups)
     rows = [
-        msgspec.structs.asdict(group)
-        | {"counts": await counts_between(jobs.job_space, group.id, times)}
-        | {"first_failure_unix_ms": first.unix_ms, "is_first_failure_exact": first.is_exact}
+        ChartedErrorGroup(
+            **msgspec.structs.asdict(group),
+            counts=await counts_between(jobs.job_space, group.id, times),
+            first_failure_unix_ms=first.unix_ms,
+            is_first_failure_exact=first.is_exact,
+        )
         for group, first in zip(groups, first_failures, strict=True)
     ]
     suspended = [
@@ -90,36 +105,36 @@ async def list_errors(
         for group in await suspended_groups(jobs.job_space, queues)
         if name in (None, group.name)
     ]
-    return {
-        "groups": rows,
-        "more": count - len(rows),
-        "times": list(times),
-        "suspended": msgspec.to_builtins(suspended),
-        "failed_pushes": await find_failed_pushes(jobs.job_space, groups),
-    }
+    return ErrorList(
+        groups=rows,
+        more=count - len(rows),
+        times=list(times),
+        suspended=suspended,
+        failed_pushes=await find_failed_pushes(jobs.job_space, groups),
+    )
 
 
-@operation("GET /errors/{id}/messages", answer=dict[str, int])
+@operation("GET /errors/{id}/messages")
 async def list_messages(request: Request, id: str, until_unix_ms: int = 0) -> dict[str, int]:
     """Count the error messages of a group's first 256 dead jobs, the most frequent first."""
     return await count_messages(console_of(request).jobs.job_space, id, max(until_unix_ms, 0))
 
 
-@operation("GET /jobs/{id}/cause", answer={"cause": str})
-async def show_cause(request: Request, id: Id) -> dict[str, str]:
+@operation("GET /jobs/{id}/cause")
+async def show_cause(request: Request, id: Id) -> JobCause:
     """Return the last error of a job with its traceback; "" if the job is gone."""
     status = await find(console_of(request).jobs.job_space, JobId.parse(id))
-    return {
-        "cause": describe_encoded_values(last_failure(status.job).cause)
+    return JobCause(
+        cause=describe_encoded_values(last_failure(status.job).cause)
         if status and status.job
         else ""
-    }
+    )
 
 
 def _define_group_operation(verb: str, action: Action) -> Operation:
     """Define the route that applies `action` to the jobs of an error group."""
 
-    async def change(request: Request, id: str, body: GroupBody) -> JsonObject:
+    async def change(request: Request, id: str, body: GroupBody) -> ChangedJobs:
         """Change the next jobs of a group; return how many, and where to continue."""
         console = console_of(request)
         until_unix_ms = max(body.until_unix_ms, 0)
@@ -128,10 +143,10 @@ def _define_group_operation(verb: str, action: Action) -> Operation:
             console.jobs.job_space, id, ACT_JOBS, body.after, until_unix_ms, state=state
         )
         changed = await change_jobs(console, action, ids, only_dead=True, dry_run=body.dry_run)
-        return changed | {"after": after}
+        return msgspec.structs.replace(changed, after=after)
 
     route = f"POST /errors/{{id}}/{verb}"
-    return operation(route, name=f"{verb}_group", answer=CHANGED)(change)
+    return operation(route, name=f"{verb}_group")(change)
 
 
 retry_group = _define_group_operation("retry", "retry")

@@ -12,7 +12,7 @@ from coord.workers.codecs.sealing import make_sealer
 from coord.workers.console.api.job_results import Id
 from coord.workers.console.console import Console, console_of
 from coord.workers.console.idempotency import IdempotencyKey, receipts_of
-from coord.workers.console.operation import Body, Done, JsonObject, operation
+from coord.workers.console.operation import Body, Done, operation
 from coord.workers.console.responses import rounding_warnings
 from coord.workers.console.step_attempts import read_attempts
 from coord.workers.flows.foreseen_waits import foreseen_waits
@@ -60,6 +60,31 @@ class StepBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     value: Any = None
     plaintext: bool = False
     last_change: int | None = None
+
+
+class WokenJob(msgspec.Struct):
+    """The state of the job after the request."""
+
+    state: str
+
+
+class RedoneSteps(msgspec.Struct):
+    """The number of deleted records."""
+
+    forgotten: int
+
+
+class AnsweredStep(msgspec.Struct, omit_defaults=True):
+    """The name of the step, with its count. `warnings` are messages to display."""
+
+    step: str
+    warnings: list[str] = []
+
+
+class ResolvedJobs(msgspec.Struct):
+    """The number of jobs that continue."""
+
+    done: int
 
 
 async def read_journal_json(
@@ -158,34 +183,31 @@ async def _send_signal(
     return StoredSignal(is_awaited(status, body.name), list(filter(None, warnings)))
 
 
-@operation("POST /jobs/{id}/wake", name="wake_job", answer={"state": str})
-async def wake(request: Request, id: Id) -> JsonObject:
+@operation("POST /jobs/{id}/wake", name="wake_job")
+async def wake(request: Request, id: Id) -> WokenJob:
     """Run a delayed job now."""
     console = console_of(request)
-    return {"state": (await console.jobs.wake(JobId.parse(id), by=console.user)).value}
+    return WokenJob(state=(await console.jobs.wake(JobId.parse(id), by=console.user)).value)
 
 
-@operation("POST /jobs/{id}/redo", name="redo_step", answer={"forgotten": Any})
-async def redo(request: Request, id: Id, body: StepBody) -> JsonObject:
+@operation("POST /jobs/{id}/redo", name="redo_step")
+async def redo(request: Request, id: Id, body: StepBody) -> RedoneSteps:
     """Delete the journal records from a step onwards, so that those steps run again."""
     console = console_of(request)
     await _check_unchanged(request, id, body.last_change)
-    return {"forgotten": await _make_flow_store(console).redo(id, body.step, by=console.user)}
+    return RedoneSteps(
+        forgotten=await _make_flow_store(console).redo(id, body.step, by=console.user)
+    )
 
 
-@operation(
-    "POST /jobs/{id}/answer",
-    name="answer_step",
-    answer={"step": str, "warnings?": list[str]},
-)
-async def answer(request: Request, id: Id, body: StepBody) -> JsonObject:
+@operation("POST /jobs/{id}/answer", name="answer_step")
+async def answer(request: Request, id: Id, body: StepBody) -> AnsweredStep:
     """Set the result of a step."""
     console = console_of(request)
     flows = _make_flow_store(console, await _choose_codecs(request, body))
     await _check_unchanged(request, id, body.last_change)
     step = await flows.answer(id, body.step, body.value, by=console.user)
-    warnings = rounding_warnings(request)
-    return {"step": step} | ({"warnings": warnings} if warnings else {})
+    return AnsweredStep(step, rounding_warnings(request))
 
 
 @operation("POST /jobs/{id}/resolve", name="resolve_job")
@@ -197,12 +219,14 @@ async def resolve(request: Request, id: Id, body: ChoiceBody) -> Done:
     return Done()
 
 
-@operation("POST /jobs/{id}/resolve/all", answer={"done": int})
-async def resolve_all(request: Request, id: Id, body: ChoiceBody) -> JsonObject:
+@operation("POST /jobs/{id}/resolve/all")
+async def resolve_all(request: Request, id: Id, body: ChoiceBody) -> ResolvedJobs:
     """Resolve all jobs that are suspended for the same cause as this one."""
     console = console_of(request)
     await _check_unchanged(request, id, body.last_change)
-    return {"done": await _make_flow_store(console).resolve_all(id, body.choice, by=console.user)}
+    return ResolvedJobs(
+        done=await _make_flow_store(console).resolve_all(id, body.choice, by=console.user)
+    )
 
 
 async def _choose_codecs(request: Request, body: JobSignal | StepBody) -> Codecs | None:

@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing, suppress
-from typing import Annotated, Any, Literal, get_args, get_type_hints
+from typing import Annotated, Any, Literal, NotRequired, cast, get_args
 
 import msgspec
 from starlette.requests import Request
@@ -14,7 +14,6 @@ from coord.recipes.parts.paging import read_keys
 from coord.workers.child_protocol import SNOOZE_LOG_CHARS_MAX
 from coord.workers.console.api.flows import find_signal_types, read_journal_json
 from coord.workers.console.api.job_results import Id, JobState
-from coord.workers.console.api.pipelines import PIPELINE_ROW
 from coord.workers.console.console import Console, console_of
 from coord.workers.console.match import JobFilter, Match
 from coord.workers.console.operation import After, Body, JsonObject, Operation, operation
@@ -25,7 +24,7 @@ from coord.workers.console.responses import (
 )
 from coord.workers.doctor.failed_pushes import read_push_time
 from coord.workers.formatting.job_rows import JobRow, job_row
-from coord.workers.formatting.job_text import attempts_of, job_json
+from coord.workers.formatting.job_text import attempts_of
 from coord.workers.formatting.pipeline_text import explanation_json
 from coord.workers.formatting.redaction import redacted, redacted_pipeline
 from coord.workers.functions.handle import AsyncJobHandle
@@ -48,7 +47,7 @@ from coord.workers.jobs.queries.listing import Page
 from coord.workers.jobs.queries.lookup import find, find_all, find_surely
 from coord.workers.jobs.queries.newest import SearchPage, search_newest
 from coord.workers.jobs.queries.search import search
-from coord.workers.jobs.queries.status import JobStatus
+from coord.workers.jobs.queries.status import JobDescription, JobStatus, describe_job
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.states import State
@@ -64,7 +63,7 @@ ACT_JOBS = 256  # matching jobs that one request changes
 IDS_MAX = 1_000
 ERROR_LINE_CHARS_MAX = 500
 Action = Literal["retry", "cancel", "delete", "wake"]
-APPLIES = {
+APPLIES: dict[Action, frozenset[State]] = {
     "retry": frozenset({State.DEAD}),
     "cancel": frozenset({State.RUNNING, *WAITING}),
     "delete": frozenset(State) - {State.RUNNING},
@@ -77,23 +76,82 @@ _ACTIONS_THAT_END_JOBS = ("cancel", "delete")
 COUNTED = frozenset({State.RUNNING, State.DEAD, *WAITING})
 """States that the store counts. Done, cancelled and expired jobs of a queue are not separated."""
 
-JOB_ROW = get_type_hints(JobRow) | {"is_suspended?": bool}
-CHANGED = {"done": int, "refused": [{"id": str, "error": str}], "warnings": list[str], "after": str}
-ATTEMPT = {
-    **{"number": int, "cause": str, "worker": str, "started_unix_ms": int, "ended_unix_ms": int},
-    **{"log": str, "may_have_more_log": bool},
-}
-_DETAILS = {
-    **{"name": str, "queue": str, "tags": list[str], "created_unix_ms": int, "attempt": int},
-    **{"id": str, "state": str, "job": JsonObject | None, "ending": JsonObject | None},
-    **{"attempts": [ATTEMPT], "progress": JsonObject | None, "started_unix_ms": int},
-    "error": str,
-    "progressed_unix_ms": int,
-    "signal_types": dict[str, str],
-    "failed_push_unix_ms": int | None,
-    **{"waits_for": list[JsonObject], "journal": JsonObject | None, "is_cut": bool},
-    **{"stage": str, "pipeline": (PIPELINE_ROW, None), "can": list[Action], "objection": str},
-}
+
+class ListedJob(JobRow):
+    """A job in the console's list."""
+
+    is_suspended: NotRequired[bool]
+
+
+class JobPage(msgspec.Struct):
+    """A page of jobs. It may be short; the list ends when `after` is empty.
+
+    With `order`, `searched` is the number of jobs that this request has looked at, and `left` that
+    of the older ones.
+    """
+
+    jobs: list[ListedJob]
+    after: str
+    searched: int | msgspec.UnsetType = msgspec.UNSET
+    left: int | msgspec.UnsetType = msgspec.UNSET
+
+
+class JobCount(msgspec.Struct):
+    """To change only the counted jobs, pass the first response's `revision` as `until_revision`."""
+
+    count: int
+    after: str
+    revision: int
+    functions: dict[str, int] | msgspec.UnsetType = msgspec.UNSET
+
+
+class ShownAttempt(msgspec.Struct):
+    """A finished attempt. With `may_have_more_log`, `log/full` may return more than `log`."""
+
+    number: int
+    cause: str
+    worker: str
+    started_unix_ms: int
+    ended_unix_ms: int
+    log: str
+    cause_code: str
+    may_have_more_log: bool
+
+
+class JobDetails(JobDescription):
+    """A job with its attempts and journal, what it waits for, and the actions that it allows."""
+
+    run: JsonObject | None
+    attempts: list[ShownAttempt]
+    error: str
+    progress: JsonObject | None
+    started_unix_ms: int
+    progressed_unix_ms: int
+    waits_for: list[JsonObject]
+    journal: JsonObject | None
+    signal_types: dict[str, str]
+    is_cut: bool
+    stage: str
+    pipeline: JsonObject | None
+    objection: str
+    failed_push_unix_ms: int | None
+    can: list[Action]
+
+
+class RefusedJob(msgspec.Struct):
+    """A job that was not changed, and why."""
+
+    id: str
+    error: str
+
+
+class ChangedJobs(msgspec.Struct):
+    """How many jobs were changed, the refused ones, and where to continue."""
+
+    done: int
+    refused: list[RefusedJob]
+    warnings: list[str]
+    after: str
 
 
 class CancelJob(Body, frozen=True):
@@ -144,44 +202,28 @@ class JobsToChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     dry_run: bool = False
 
 
-@operation(
-    "GET /jobs",
-    query=Match,
-    answer={"jobs": [JOB_ROW], "after": str, "left?": int, "searched?": int},
-)
+@operation("GET /jobs", query=Match)
 async def list_jobs(
     request: Request,
     limit: Annotated[int, msgspec.Meta(ge=1, le=PAGE_JOBS_MAX)] = PAGE_JOBS,
     after: After = "",
     order: Literal["newest"] | None = None,
-) -> JsonObject:
-    """Return a page of the matching jobs, sorted by queue and state, or newest first.
-
-    A page may be short; the list ends when `after` is empty. With `order`, `searched` is the number
-    of jobs that this request has looked at, and `left` that of the older ones.
-    """
+) -> JobPage:
+    """Return a page of the matching jobs, sorted by queue and state, or newest first."""
     console = console_of(request)
     wanted = await make_filter(request, _parse_match(request))
     if order:
         newest_page = await _search_newest_first(console, wanted, limit, after)
         rows = await _build_rows(console, Page(newest_page.jobs, newest_page.after))
-        progress = {"searched": newest_page.searched, "left": newest_page.left}
-        return {"jobs": rows, "after": newest_page.after, **progress}
+        return JobPage(rows, newest_page.after, newest_page.searched, newest_page.left)
     page = await _search(console, wanted, frozenset(State), limit, after)
-    return {"jobs": await _build_rows(console, page), "after": page.after}
+    return JobPage(await _build_rows(console, page), page.after)
 
 
-@operation(
-    "GET /bulk/jobs/count",
-    query=Match,
-    answer={"count": int, "after": str, "revision": int, "functions?": dict[str, int]},
-)
-async def count_jobs(
-    request: Request, after: After = "", by_function: bool = False
-) -> dict[str, Any]:
+@operation("GET /bulk/jobs/count", query=Match)
+async def count_jobs(request: Request, after: After = "", by_function: bool = False) -> JobCount:
     """Return how many of the next 2,000 jobs match, and where to continue counting.
 
-    To change only the counted jobs, pass the first response's `revision` as `until_revision`.
     `by_function` adds the count of each function as `functions`.
     """
     console = console_of(request)
@@ -191,16 +233,16 @@ async def count_jobs(
         queues = match.queue or await console.jobs.queues()
         counts = [await console.jobs.counts(name) for name in queues]
         count = sum(queue_counts[state] for queue_counts in counts for state in match.state)
-        return {"count": count, "after": "", "revision": revision}
+        return JobCount(count, "", revision)
     page = await _search(
         console, await make_filter(request, match), frozenset(State), COUNT_JOBS, after
     )
-    functions = {"functions": Counter(status.name for status in page.jobs)} if by_function else {}
-    return {"count": len(page.jobs), "after": page.after, "revision": revision, **functions}
+    functions = Counter(status.name for status in page.jobs) if by_function else msgspec.UNSET
+    return JobCount(len(page.jobs), page.after, revision, functions)
 
 
-@operation("GET /jobs/{id}/details", answer=_DETAILS)
-async def show_job(request: Request, id: Id, full: bool = False) -> dict[str, Any]:
+@operation("GET /jobs/{id}/details")
+async def show_job(request: Request, id: Id, full: bool = False) -> JobDetails:
     """Return all details of a job, and what it waits for.
 
     Secrets are hidden, and long values are shortened unless `full` is true.
@@ -208,16 +250,16 @@ async def show_job(request: Request, id: Id, full: bool = False) -> dict[str, An
     console = console_of(request)
     job_id = JobId.parse(id)
     status = await find_surely(console.jobs.job_space, job_id)
-    details = job_json(status)
-    details["run"] = redacted(status.job and run_of(status.job))
-    if details["job"] is not None:
-        details["job"].get("headers", {}).pop(RUN, None)  # it has the parameters as one text
+    details = describe_job(status)
+    job, ending = details["job"], details["ending"]
+    if job is not None:
+        job.get("headers", {}).pop(RUN, None)  # it has the parameters as one text
     is_cut = False
-    for part, field in (("job", "args"), ("ending", "args"), ("ending", "result")):
-        if details[part] is not None:
-            full_value = redacted(details[part][field], full=True)
-            details[part][field] = full_value if full else redacted(details[part][field])
-            is_cut |= details[part][field] != full_value
+    for record, field in ((job, "args"), (ending, "args"), (ending, "result")):
+        if record is not None:
+            full_value = redacted(record[field], full=True)
+            record[field] = full_value if full else redacted(record[field])
+            is_cut |= record[field] != full_value
     running_job = None
     if status.state is State.RUNNING:
         running_job = await current_job(
@@ -228,7 +270,8 @@ async def show_job(request: Request, id: Id, full: bool = False) -> dict[str, An
     is_dead = status.state is State.DEAD
     return {
         **details,
-        "attempts": attempts_json(status),
+        "run": redacted(status.job and run_of(status.job)),
+        "attempts": show_attempts(status),
         "error": _last_error_line(status),
         "progress": as_json(progress),
         "started_unix_ms": running_job.started_unix_ms if running_job else 0,
@@ -238,7 +281,7 @@ async def show_job(request: Request, id: Id, full: bool = False) -> dict[str, An
         "signal_types": find_signal_types(request, status.name),
         "is_cut": is_cut,
         "stage": waits.stage,
-        "pipeline": waits.pipeline and redacted_pipeline(explanation_json(waits.pipeline)),
+        "pipeline": redacted_pipeline(explanation_json(waits.pipeline)) if waits.pipeline else None,
         "objection": (await find_retry_objection(console.jobs.job_space, status))[0]
         if is_dead
         else "",
@@ -249,10 +292,10 @@ async def show_job(request: Request, id: Id, full: bool = False) -> dict[str, An
     }
 
 
-def attempts_json(status: JobStatus) -> list[JsonObject]:
-    """Return the finished attempts of a job, and whether `log/full` may have more than each log."""
+def show_attempts(status: JobStatus) -> list[ShownAttempt]:
+    """Return the finished attempts of a job."""
     return [
-        as_json(attempt) | {"may_have_more_log": _may_have_more_log(attempt)}
+        ShownAttempt(**as_json(attempt), may_have_more_log=_may_have_more_log(attempt))
         for attempt in attempts_of(status)
     ]
 
@@ -300,7 +343,7 @@ async def cancel_job(request: Request, id: Id, body: CancelJob) -> CancelledJob:
 def _define_bulk_operation(action: Action) -> Operation:
     """Define the route that applies `action` to a list of jobs, or to all that match."""
 
-    async def change(request: Request, body: JobsToChange) -> JsonObject:
+    async def change(request: Request, body: JobsToChange) -> ChangedJobs:
         """Change many jobs; return how many, the refused ones, and where to continue."""
         console = console_of(request)
         if bool(body.ids) == (body.match is not None) or len(body.ids) > IDS_MAX:
@@ -323,10 +366,10 @@ def _define_bulk_operation(action: Action) -> Operation:
             force=body.force,
             dry_run=body.dry_run,
         )
-        return changed | {"after": after}
+        return msgspec.structs.replace(changed, after=after)
 
     route = f"POST /bulk/jobs/{action}"
-    return operation(route, name=f"{action}_jobs", answer=CHANGED)(change)
+    return operation(route, name=f"{action}_jobs")(change)
 
 
 retry_jobs, cancel_jobs, delete_jobs, wake_jobs = map(_define_bulk_operation, get_args(Action))
@@ -375,7 +418,7 @@ async def change_jobs(
     only_dead: bool = False,
     force: bool = False,
     dry_run: bool = False,
-) -> dict[str, Any]:
+) -> ChangedJobs:
     """Change jobs; return how many are `done`, the `refused` ones with reasons, and `warnings`.
 
     Raises:
@@ -404,15 +447,13 @@ async def change_jobs(
     else:
         results = await with_each(ids, change_one)
     errors = dict(zip(map(str, ids), results, strict=True))
-    refused = [
-        {"id": job_id, "error": str(refusal)} for job_id, refusal in errors.items() if refusal
-    ]
+    refused = [RefusedJob(job_id, str(refusal)) for job_id, refusal in errors.items() if refusal]
     access_errors = [
         refusal for refusal in errors.values() if refusal and refusal.code in ACCESS_STATUS
     ]
     if access_errors and len(refused) == len(errors):
         raise access_errors[0]
-    return {"done": len(errors) - len(refused), "refused": refused, "warnings": sorted(warnings)}
+    return ChangedJobs(len(errors) - len(refused), refused, sorted(warnings), "")
 
 
 async def _cancel_or_wake(
@@ -480,7 +521,7 @@ async def _search(
     )
 
 
-async def _build_rows(console: Console, page: Page) -> list[dict[str, Any]]:
+async def _build_rows(console: Console, page: Page) -> list[ListedJob]:
     """Convert a page of jobs to list rows, and flag the suspended durable functions."""
     jobs = await _load_failure_causes(console, page)
     places = console.jobs.places
@@ -494,12 +535,15 @@ async def _build_rows(console: Console, page: Page) -> list[dict[str, Any]]:
     )
     suspended = {job_id for job_id, mark in zip(delayed_ids, marks, strict=True) if mark}
     running_ms = await _read_running_times(console, jobs)
-    return [
-        job_row(status)
-        | ({"is_suspended": True} if status.id in suspended else {})
-        | ({"duration_ms": running_ms.get(status.id)} if status.state is State.RUNNING else {})
-        for status in jobs
-    ]
+    rows = []
+    for status in jobs:
+        row = cast("ListedJob", job_row(status))
+        if status.id in suspended:
+            row["is_suspended"] = True
+        if status.state is State.RUNNING:
+            row["duration_ms"] = running_ms.get(status.id)
+        rows.append(row)
+    return rows
 
 
 async def _read_running_times(console: Console, jobs: Sequence[JobStatus]) -> dict[str, int]:

@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncGenerator
 
+import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
 
@@ -14,6 +15,13 @@ from coord.workers.functions.job_log import LogReader
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.logs import log_so_far
 from coord.workers.jobs.queries.lookup import find_surely
+
+
+class LogText(msgspec.Struct, omit_defaults=True):
+    """The log of an attempt; null if there is none. With `is_cut`, there is earlier output."""
+
+    text: str | None
+    is_cut: bool = False
 
 
 @operation("GET /live", name="follow_news", events={"news": Notification})
@@ -39,21 +47,17 @@ async def last_news(request: Request, topic: str = "all") -> Notification:
     return await console_of(request).feed.last(topic)
 
 
-@operation("GET /jobs/{id}/log/last", answer={"text": str | None, "is_cut?": bool})
-async def last_output(request: Request, id: Id) -> dict[str, object]:
-    """Return the end of a running job's log; None if no worker sends it.
-
-    `is_cut` is true if there is earlier output.
-    """
+@operation("GET /jobs/{id}/log/last")
+async def last_output(request: Request, id: Id) -> LogText:
+    """Return the end of a running job's log; None if no worker sends it."""
     piece = await log_so_far(console_of(request).jobs, JobId.parse(id))
     if piece is None:
-        return {"text": None}
-    text = piece.data.decode(errors="backslashreplace")
-    return {"text": text, "is_cut": True} if piece.start else {"text": text}
+        return LogText(None)
+    return LogText(piece.data.decode(errors="backslashreplace"), is_cut=piece.start > 0)
 
 
-@operation("GET /jobs/{id}/log/full", answer={"text": str | None})
-async def full_log(request: Request, id: Id, index: int | None = None) -> dict[str, str | None]:
+@operation("GET /jobs/{id}/log/full")
+async def full_log(request: Request, id: Id, index: int | None = None) -> LogText:
     """Return all stored output of one attempt; None if there is no such attempt.
 
     `index` is the position in the job's list of attempts, from 0. Without it, this returns the
@@ -66,4 +70,4 @@ async def full_log(request: Request, id: Id, index: int | None = None) -> dict[s
         log = await reader.read_running()
     elif 0 <= index < len(reader.attempts):
         log = await reader.read_finished(index)
-    return {"text": None if log is None else log.text}
+    return LogText(None if log is None else log.text)

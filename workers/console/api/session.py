@@ -1,7 +1,5 @@
 """The user and the permissions. Sessions are for browsers, so `/api/v1` does not have them."""
 
-from typing import Any
-
 import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
@@ -14,7 +12,7 @@ from coord.workers.console.operation import (
     operation,
 )
 from coord.workers.console.responses import get, json_response, post, read_body
-from coord.workers.console.rights import find_rights
+from coord.workers.console.rights import Allowed, find_rights
 
 
 class LogIn(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -55,10 +53,10 @@ def _set_cookie(request: Request, response: Response, name: str, value: str) -> 
     )
 
 
-@operation("GET /rights", answer=dict[str, bool | list[str]])
-async def show_rights(request: Request) -> dict[str, Any]:
+@operation("GET /rights")
+async def show_rights(request: Request) -> Allowed:
     """Return the changes that the user may make, with any restriction to certain queues."""
-    return dict(await find_rights(console_of(request)))
+    return await find_rights(console_of(request))
 
 
 async def log_in(request: Request) -> Response:

@@ -14,7 +14,7 @@ from coord.recipes.parts.setting_history import (
     state_before,
 )
 from coord.workers.console.console import console_of
-from coord.workers.console.coordination.display import key_json, key_text, parse_key
+from coord.workers.console.coordination.display import describe_key, key_text, parse_key
 from coord.workers.console.coordination.key_space import KeySpace, prefix_span
 from coord.workers.console.operation import Body, Done, operation
 from coord.workers.jobs.role_fallback import if_permitted
@@ -78,8 +78,8 @@ async def list_setting_edits(request: Request, key: str = "") -> list[SettingEdi
     def describe_value(edit: Edit) -> SettingValue:
         if edit.value is None:
             return SettingValue("large" if edit.is_too_large else "deleted")
-        key_fields = key_json(KeyValue(raw_key, edit.value, 0, 0, 0), space.places)
-        return SettingValue(key_fields["form"], key_fields["value"])
+        shown = describe_key(KeyValue(raw_key, edit.value, 0, 0, 0), space.places)
+        return SettingValue(shown.form, shown.value)
 
     def describe_edit(edit: Edit) -> SettingEdit:
         previous = state_before(edits, edit.number)

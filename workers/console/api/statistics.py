@@ -2,11 +2,12 @@
 
 from typing import Any
 
+import msgspec
 from starlette.requests import Request
 
-from coord.workers.console.chart_marks import ChartSubject, read_activity_marks
+from coord.workers.console.chart_marks import ChartMark, ChartSubject, read_activity_marks
 from coord.workers.console.console import Console, console_of
-from coord.workers.console.operation import JsonObject, operation
+from coord.workers.console.operation import operation
 from coord.workers.statistics.counts import (
     KEPT_MS,
     PERIOD_MS,
@@ -20,20 +21,61 @@ from coord.workers.statistics.reader import deployments
 from coord.workers.worker_registry import read_worker_functions
 
 _HOUR_MS = 3_600_000
-_FIGURES = {
-    **dict.fromkeys(("done", "retried", "dead"), int),
-    **dict.fromkeys(("wait_p50_ms", "wait_p95_ms", "run_p50_ms", "run_p95_ms"), float | None),
-}
-_STATISTICS = {
-    **{"unix_ms": int, "period_ms": int, "total": _FIGURES},
-    **{"periods": [_FIGURES | {"unix_ms": int}], "marks": list[JsonObject]},
-    **{name: [{"ms": float, "count": int}] for name in ("waits", "runs")},
-    **dict.fromkeys(("queues", "workers", "limits"), list[str]),
-}
 
 
-@operation("GET /functions", answer=[_FIGURES | {"name": str}])
-async def list_functions(request: Request, queue: str = "") -> list[dict[str, Any]]:
+class Figures(msgspec.Struct):
+    """The outcomes of attempts, with the median and p95 of their waiting and running times."""
+
+    done: int
+    retried: int
+    dead: int
+    wait_p50_ms: float | None
+    wait_p95_ms: float | None
+    run_p50_ms: float | None
+    run_p95_ms: float | None
+
+
+class FunctionFigures(Figures):
+    """The figures of one function."""
+
+    name: str
+
+
+class PeriodFigures(Figures):
+    """The figures of the period that begins at `unix_ms`."""
+
+    unix_ms: int
+
+
+class HistogramBar(msgspec.Struct):
+    """The number of attempts with a time of about `ms`."""
+
+    ms: float
+    count: int
+
+
+class FigureSeries(msgspec.Struct):
+    """Figures in total and by period, with the changes in that time."""
+
+    period_ms: int
+    total: Figures
+    periods: list[PeriodFigures]
+    marks: list[ChartMark]
+
+
+class JobStatistics(FigureSeries):
+    """The last day of some jobs, with the queues, workers and limits that they use."""
+
+    unix_ms: int
+    waits: list[HistogramBar]
+    runs: list[HistogramBar]
+    queues: list[str]
+    workers: list[str]
+    limits: list[str]
+
+
+@operation("GET /functions")
+async def list_functions(request: Request, queue: str = "") -> list[FunctionFigures]:
     """Return the functions that have run, or that a live worker knows, with their totals."""
     console = console_of(request)
     totals: dict[str, Counts] = {}
@@ -48,13 +90,13 @@ async def list_functions(request: Request, queue: str = "") -> list[dict[str, An
         for name in registration.known.functions
     }
     return [
-        {"name": name, **_summarize_counts(totals.get(name, Counts()))}
+        FunctionFigures(name=name, **_summarize_counts(totals.get(name, Counts())))
         for name in sorted({*totals, *names})
     ]
 
 
-@operation("GET /statistics", answer=_STATISTICS)
-async def show_statistics(request: Request, queue: str = "", name: str = "") -> dict[str, Any]:
+@operation("GET /statistics")
+async def show_statistics(request: Request, queue: str = "", name: str = "") -> JobStatistics:
     """Return statistics for a `queue`, a function `name` or all jobs, in total and by period."""
     console = console_of(request)
     periods = await console.statistics.last_day()
@@ -84,27 +126,29 @@ async def show_statistics(request: Request, queue: str = "", name: str = "") -> 
     }
     subject = ChartSubject(name, {queue} if queue else queues, limits) if queue or name else None
     releases = [
-        {"unix_ms": start_unix_ms, "kind": "release", "text": f"new release {tags}".strip()}
+        ChartMark(start_unix_ms, "release", f"new release {tags}".strip())
         for start_unix_ms, tags in deployments(periods)
     ]
-    return {
-        "unix_ms": now_unix_ms,
-        "period_ms": PERIOD_MS,
-        "total": _summarize_counts(totals),
-        "periods": [
-            {"unix_ms": start_unix_ms, **_summarize_counts(counts.get(start_unix_ms, Counts()))}
+    return JobStatistics(
+        unix_ms=now_unix_ms,
+        period_ms=PERIOD_MS,
+        total=Figures(**_summarize_counts(totals)),
+        periods=[
+            PeriodFigures(
+                unix_ms=start_unix_ms, **_summarize_counts(counts.get(start_unix_ms, Counts()))
+            )
             for start_unix_ms in range(first_unix_ms, now_unix_ms + 1, PERIOD_MS)
         ],
-        "waits": _build_histogram(totals.waits),
-        "runs": _build_histogram(totals.runs),
-        "queues": sorted(queues),
-        "workers": [registration.worker.name for registration in eligible_workers],
-        "limits": sorted(limits),
-        "marks": [*releases, *await read_activity_marks(console, now_unix_ms - KEPT_MS, subject)],
-    }
+        waits=_build_histogram(totals.waits),
+        runs=_build_histogram(totals.runs),
+        queues=sorted(queues),
+        workers=[registration.worker.name for registration in eligible_workers],
+        limits=sorted(limits),
+        marks=[*releases, *await read_activity_marks(console, now_unix_ms - KEPT_MS, subject)],
+    )
 
 
-async def read_last_hour(console: Console) -> dict[str, Any]:
+async def read_last_hour(console: Console) -> FigureSeries:
     """Return the figures of all queues in the current period and the hour before it."""
     periods = await console.statistics.last_hour()
     now_unix_ms = console.jobs.job_space.timer.now_unix_ms()
@@ -113,19 +157,19 @@ async def read_last_hour(console: Console) -> dict[str, Any]:
         start_unix_ms: total(periods[start_unix_ms].of("", "") if start_unix_ms in periods else ())
         for start_unix_ms in range(first_unix_ms, now_unix_ms + 1, PERIOD_MS)
     }
-    return {
-        "period_ms": PERIOD_MS,
-        "total": _summarize_counts(total(counts.values())),
-        "periods": [
-            {"unix_ms": start_unix_ms, **_summarize_counts(period_counts)}
+    return FigureSeries(
+        period_ms=PERIOD_MS,
+        total=Figures(**_summarize_counts(total(counts.values()))),
+        periods=[
+            PeriodFigures(unix_ms=start_unix_ms, **_summarize_counts(period_counts))
             for start_unix_ms, period_counts in counts.items()
         ],
-        "marks": await read_activity_marks(console, first_unix_ms),
-    }
+        marks=await read_activity_marks(console, first_unix_ms),
+    )
 
 
 def _summarize_counts(counts: Counts) -> dict[str, Any]:
-    """Return the outcome counts, and the median and p95 of waiting and running times."""
+    """Return the fields of `Figures`."""
     quantiles = {
         f"{phase}_p{percent}_ms": quantile_ms(times, percent / 100)
         for phase, times in (("wait", counts.waits), ("run", counts.runs))
@@ -134,6 +178,6 @@ def _summarize_counts(counts: Counts) -> dict[str, Any]:
     return {"done": counts.done, "retried": counts.retried, "dead": counts.dead, **quantiles}
 
 
-def _build_histogram(times: Times) -> list[dict[str, float]]:
+def _build_histogram(times: Times) -> list[HistogramBar]:
     buckets = range(min(times), max(times) + 1) if times else ()
-    return [{"ms": middle_ms(bucket), "count": times.get(bucket, 0)} for bucket in buckets]
+    return [HistogramBar(middle_ms(bucket), times.get(bucket, 0)) for bucket in buckets]

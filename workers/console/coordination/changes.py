@@ -4,11 +4,12 @@ import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from itertools import chain
-from typing import Any
+
+import msgspec
 
 from coord.errors import ErrorCode, Refused, Unavailable
 from coord.protocol.model import Cause, Event, KeyValue
-from coord.workers.console.coordination.display import key_json, key_text
+from coord.workers.console.coordination.display import KeyVersion, describe_key, key_text
 from coord.workers.console.coordination.key_space import KeySpace, Span
 from coord.workers.jobs.interfaces import JobClient
 
@@ -17,6 +18,29 @@ CHANGES_MAX = 20
 FIRST_REVISIONS = 500  # searched for changes when a page is opened
 _REPLAYED_MAX = 2_000  # events, so that a page does not follow all writes of a busy cluster
 _REPLAY_MS = 10_000
+
+
+class KeyHistory(msgspec.Struct):
+    """Versions of a key, newest first. With `is_compacted`, the older ones are no longer stored."""
+
+    key: str
+    versions: list[KeyVersion]
+    is_compacted: bool
+    after: str
+
+
+class KeyChange(KeyVersion):
+    """A key that was "created", "changed", "expired" or "deleted"."""
+
+    change: str
+
+
+class KeyChanges(msgspec.Struct):
+    """`revision` is the next request's `since`. `is_cut` tells whether changes were omitted."""
+
+    changes: list[KeyChange]
+    revision: int
+    is_cut: bool
 
 
 async def versions_of(
@@ -30,35 +54,27 @@ async def versions_of(
         revision = kvs[0].mod_revision - 1
 
 
-async def read_versions(space: KeySpace, key: bytes, revision: int) -> dict[str, Any]:
+async def read_versions(space: KeySpace, key: bytes, revision: int) -> KeyHistory:
     """Return the versions of a key from a revision (0 for now) back towards its creation."""
-    versions: list[dict[str, Any]] = []
+    versions: list[KeyVersion] = []
     is_compacted = False
     after = 0
     try:
         async with aclosing(versions_of(space.client, key, revision)) as kvs:
             async for kv in kvs:
                 if len(versions) == VERSIONS_MAX:
-                    after = versions[-1]["mod_revision"] - 1
+                    after = versions[-1].mod_revision - 1
                     break
-                versions.append(key_json(kv, space.places, full=True))
+                versions.append(describe_key(kv, space.places, full=True))
     except Refused as error:
         if error.code is not ErrorCode.COMPACTED:
             raise
         is_compacted = True
-    return {
-        "key": key_text(key),
-        "versions": versions,
-        "is_compacted": is_compacted,
-        "after": str(after or ""),
-    }
+    return KeyHistory(key_text(key), versions, is_compacted, str(after or ""))
 
 
-async def read_changes(space: KeySpace, span: Span, since: int) -> dict[str, Any]:
-    """Return changes after a revision, newest first; with 0, those of the last revisions.
-
-    `revision` is the next call's `since`, and `is_cut` tells whether any were omitted.
-    """
+async def read_changes(space: KeySpace, span: Span, since: int) -> KeyChanges:
+    """Return changes after a revision, newest first; with 0, those of the last revisions."""
     compact_revision = (await space.client.status()).compact_revision
     revision = (await space.client.txn()).revision
     start = max(since or revision - FIRST_REVISIONS, compact_revision) + 1
@@ -67,14 +83,14 @@ async def read_changes(space: KeySpace, span: Span, since: int) -> dict[str, Any
         *(_replay_events(space, readable_span, start, revision) for readable_span in spans)
     )
     events = sorted(chain(*replays), key=lambda event: -event.kv.mod_revision)
-    return {
-        "changes": [
-            {"change": _classify_event(event), **key_json(event.kv, space.places)}
-            for event in events[:CHANGES_MAX]
-        ],
-        "revision": revision,
-        "is_cut": len(events) > CHANGES_MAX or 0 < since < compact_revision,
-    }
+    changes = [
+        KeyChange(
+            **msgspec.structs.asdict(describe_key(event.kv, space.places)),
+            change=_classify_event(event),
+        )
+        for event in events[:CHANGES_MAX]
+    ]
+    return KeyChanges(changes, revision, len(events) > CHANGES_MAX or 0 < since < compact_revision)
 
 
 async def _replay_events(

@@ -38,21 +38,34 @@ def lease_text(lease: int) -> str:
     return lease_name(lease).decode() if lease else ""
 
 
-def key_json(kv: KeyValue, places: Places, *, full: bool = False) -> dict[str, Any]:
+class KeyVersion(msgspec.Struct):
+    """One version of a key. `form` is "json" or "text", or else says why `value` is empty."""
+
+    key: str
+    form: str
+    value: str
+    bytes: int
+    version: int
+    create_revision: int
+    mod_revision: int
+    lease: str
+
+
+def describe_key(kv: KeyValue, places: Places, *, full: bool = False) -> KeyVersion:
     """Return one version of a key; without `full`, only the beginning of its value."""
     form, text = _format_value(kv, places, VALUE_BYTES_MAX if full else LISTED_BYTES_MAX)
     if full and form == "json":
         text = msgspec.json.format(text)
-    return {
-        "key": key_text(kv.key),
-        "form": form,
-        "value": text if full or len(text) <= PREVIEW_CHARS else f"{text[:PREVIEW_CHARS]}…",
-        "bytes": len(kv.value),
-        "version": kv.version,
-        "create_revision": kv.create_revision,
-        "mod_revision": kv.mod_revision,
-        "lease": lease_text(kv.lease),
-    }
+    return KeyVersion(
+        key=key_text(kv.key),
+        form=form,
+        value=text if full or len(text) <= PREVIEW_CHARS else f"{text[:PREVIEW_CHARS]}…",
+        bytes=len(kv.value),
+        version=kv.version,
+        create_revision=kv.create_revision,
+        mod_revision=kv.mod_revision,
+        lease=lease_text(kv.lease),
+    )
 
 
 def without_secrets(value: object) -> Any:

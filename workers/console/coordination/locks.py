@@ -15,12 +15,14 @@ import re
 from itertools import takewhile
 from typing import Any, Literal, NamedTuple
 
+import msgspec
+
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.timer import WallTimer
 from coord.recipes.rwlock import READ, WRITE
 from coord.workers.builds.reports import read_build
 from coord.workers.console.coordination.builds import builds_json, find_build_prefix
-from coord.workers.console.coordination.display import key_json, key_text
+from coord.workers.console.coordination.display import KeyVersion, describe_key, key_text
 from coord.workers.console.coordination.key_space import KeySpace, Span, prefix_span
 
 SCANNED_MAX = 10_000  # keys for one page, and for one lock
@@ -37,7 +39,27 @@ class Line(NamedTuple):
     kind: Literal["exclusive", "read-write", "semaphore"]
 
 
-async def list_locks(space: KeySpace, prefix: bytes, start: bytes) -> dict[str, Any]:
+class ListedLock(msgspec.Struct):
+    """A lock with `count` contenders. `held` of them hold it; null if that cannot be read."""
+
+    prefix: str
+    kind: str
+    count: int
+    held: int | None
+    holders: list[KeyVersion]
+    waiters: list[KeyVersion]
+
+
+class LockPage(msgspec.Struct):
+    """Locks and elected builds. With `is_partial`, the user may not read all keys."""
+
+    locks: list[ListedLock]
+    builds: list[dict[str, Any]]
+    is_partial: bool
+    after: str
+
+
+async def list_locks(space: KeySpace, prefix: bytes, start: bytes) -> LockPage:
     """Return the locks and builds among the keys from `start` on; the next page may repeat one."""
     low, high = prefix_span(prefix)
     kvs: list[KeyValue] = []
@@ -61,12 +83,12 @@ async def list_locks(space: KeySpace, prefix: bytes, start: bytes) -> dict[str, 
         *(read_build(space.client, build_prefix) for build_prefix in sorted(build_prefixes))
     )
     locks = await asyncio.gather(*(_read_lock(space, line) for line in sorted(lines)))
-    return {
-        "locks": [lock for lock in locks if lock["held"] is None or lock["count"]],
-        "builds": builds_json(builds, WallTimer().now_unix_ms()),
-        "is_partial": not space.rights.may_read(low, high),
-        "after": key_text(after),
-    }
+    return LockPage(
+        locks=[lock for lock in locks if lock.held is None or lock.count],
+        builds=builds_json(builds, WallTimer().now_unix_ms()),
+        is_partial=not space.rights.may_read(low, high),
+        after=key_text(after),
+    )
 
 
 def _list_spans_to_scan(space: KeySpace) -> list[Span]:
@@ -93,7 +115,7 @@ def _identify_lock(kv: KeyValue) -> Line | None:
     return Line(prefix, "exclusive")
 
 
-async def _read_lock(space: KeySpace, line: Line) -> dict[str, Any]:
+async def _read_lock(space: KeySpace, line: Line) -> ListedLock:
     """Read a lock's holders and waiters. `held` is None unless all keys could be read."""
     span = prefix_span(line.prefix)
     kvs = await space.read(*span, SCANNED_MAX + 1)
@@ -102,16 +124,16 @@ async def _read_lock(space: KeySpace, line: Line) -> dict[str, Any]:
     )
     is_complete = len(kvs) <= SCANNED_MAX and space.rights.may_read(*span)
     holder_count = await _count_holders(space, line, contenders) if is_complete else None
-    return {
-        "prefix": key_text(line.prefix),
-        "kind": line.kind,
-        "count": len(contenders),
-        "held": holder_count,
-        "holders": await _read_contenders(space, contenders[: holder_count or 0]),
-        "waiters": await _read_contenders(
+    return ListedLock(
+        prefix=key_text(line.prefix),
+        kind=line.kind,
+        count=len(contenders),
+        held=holder_count,
+        holders=await _read_contenders(space, contenders[: holder_count or 0]),
+        waiters=await _read_contenders(
             space, [] if holder_count is None else contenders[holder_count:]
         ),
-    }
+    )
 
 
 async def _count_holders(space: KeySpace, line: Line, contenders: list[KeyValue]) -> int | None:
@@ -123,8 +145,8 @@ async def _count_holders(space: KeySpace, line: Line, contenders: list[KeyValue]
     return len(list(readers)) or 1
 
 
-async def _read_contenders(space: KeySpace, contenders: list[KeyValue]) -> list[dict[str, Any]]:
+async def _read_contenders(space: KeySpace, contenders: list[KeyValue]) -> list[KeyVersion]:
     replies = await asyncio.gather(
         *(space.client.get(kv.key) for kv in contenders[:CONTENDERS_MAX])
     )
-    return [key_json(kv, space.places) for reply in replies for kv in reply.kvs]
+    return [describe_key(kv, space.places) for reply in replies for kv in reply.kvs]

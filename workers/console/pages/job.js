@@ -81,7 +81,10 @@ export function view(job, { query }, { refresh, go, draw }) {
       ["Queue", link(`/queues/${job.queue}`, job.queue)],
       ["Function", job.name && link(`/functions/${encodeURIComponent(job.name)}`, job.name)],
       ["Schedule", schedule && link(`/schedules/${encodeURIComponent(schedule)}`, schedule)],
-      ["Pipeline", job.pipeline && link(`/pipelines/${job.pipeline.id}`, pipelineTitle(job.pipeline))],
+      [
+        "Pipeline",
+        job.pipeline && link(`/pipelines/${job.pipeline.id}`, pipelineTitle(/** @type {any} */ (job.pipeline))),
+      ],
       [
         "Stage",
         job.pipeline &&
