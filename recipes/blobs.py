@@ -11,7 +11,6 @@ Cost: every method waits for a disk or a network, so async code should call it i
 import errno
 import hashlib
 import os
-import secrets
 import sys
 import traceback
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -22,7 +21,7 @@ from typing import Any, BinaryIO
 from attrs import frozen
 
 from coord.errors import Misuse
-from coord.process.file_sync import sync_file
+from coord.process.atomic_files import replacing
 from coord.protocol.limits import MIB
 from coord.recipes.errors import StorageMisconfigured, StorageUnavailable, Undecodable
 from coord.recipes.object_store import ObjectStore, error_text, hide_credentials
@@ -263,45 +262,8 @@ class BlobStore:
         )
 
 
-@contextmanager
-def replacing(path: Path, mode: int | None = None, draft: Path | None = None) -> Iterator[BinaryIO]:
-    """Open a draft that durably replaces `path` at the end of the block, unless that raises.
-
-    A file that is replaced keeps its mode; a new one gets `mode`, else that of the umask.
-    """
-    draft = draft or path.with_name(f"{path.name}.{secrets.token_hex(4)}")
-    with suppress(FileNotFoundError):
-        mode = path.stat().st_mode & 0o777
-    try:
-        # Private at first, because whoever opens the draft keeps access after a chmod.
-        with open(draft, "xb", opener=None if mode is None else _open_private) as file:
-            if mode is not None:
-                with suppress(OSError):  # some file systems have no modes
-                    draft.chmod(mode)
-            yield file
-            file.flush()
-            sync_file(file.fileno())
-        draft.replace(path)
-    except OSError as error:
-        if error.filename != str(draft):
-            raise
-        raise OSError(error.errno, error.strerror, str(path)) from error
-    finally:
-        draft.unlink(missing_ok=True)
-    if os.name == "posix":
-        folder = os.open(path.parent, os.O_RDONLY)
-        try:
-            sync_file(folder)
-        finally:
-            os.close(folder)
-
-
 def _is_path(name: str) -> bool:
     return "/" in name or "\\" in name
-
-
-def _open_private(path: str, flags: int) -> int:
-    return os.open(path, flags, 0o600)
 
 
 class _Folder:

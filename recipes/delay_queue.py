@@ -23,8 +23,9 @@ from coord.protocol.requests import Compare, Put, RangeReply, Txn, TxnOp
 from coord.recipes.election import Election, Leadership
 from coord.recipes.errors import NotLeader, SessionLost
 from coord.recipes.parts.background_loop import BackgroundLoop
-from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch, only
+from coord.recipes.parts.interfaces import KeptLease, KeyStore, only
 from coord.recipes.parts.timer import Timer, WallTimer
+from coord.recipes.parts.waits import until_changed
 from coord.recipes.queue import FIRST, Queue, QueueSettings, id_bytes
 
 MOVED_MAX = 128  # items in one transaction
@@ -190,11 +191,7 @@ class Mover:
     async def _sooner(self, first: KeyValue | None, revision: int) -> None:
         later = self._queue.later
         end = ops.prefix_end(later) if first is None else first.key
-        with UntilCompacted():
-            async with self._client.watch(
-                later, range_end=end, start_revision=revision + 1, no_delete=True
-            ) as watch:
-                await next_batch(watch)
+        await until_changed(self._client, later, revision, range_end=end, no_delete=True)
 
     def _due_unix_ms(self, kv: KeyValue) -> int:
         digits = kv.key.removeprefix(self._queue.later)[:16]

@@ -39,6 +39,7 @@ from coord.protocol.requests import ClaimReply, RangeReply, TxnOp
 from coord.recipes.delay_queue import DelayQueue, Mover
 from coord.recipes.errors import SessionLost
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch
+from coord.recipes.parts.waits import until_changed
 
 UNREAD_MAX = 500
 """Messages delivered but not yet read by the application, if the channel has no prefetch limit."""
@@ -452,11 +453,9 @@ class Consumer:
 
     async def _arrival(self, queue: str, revision: int) -> None:
         """Return when a message was added to a queue since `revision`, or may have been."""
-        with UntilCompacted():
-            async with self._client.watch(
-                self._keys.ready(queue), prefix=True, start_revision=revision + 1, no_delete=True
-            ) as watch:
-                await next_batch(watch)
+        await until_changed(
+            self._client, self._keys.ready(queue), revision, prefix=True, no_delete=True
+        )
 
 
 class DelayedMessages(DelayQueue):

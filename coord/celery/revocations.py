@@ -33,10 +33,10 @@ from coord.client.retrying import keep_running, until_answered
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import SortOrder
 from coord.recipes.parts.expiry import ExpiryLeases
-from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
+from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import read_keys
 from coord.recipes.parts.timer import WallTimer
-from coord.recipes.parts.waits import until_gone
+from coord.recipes.parts.waits import until_changed, until_gone
 
 COVERS_MS = 3 * 3_600_000
 """How long after a revocation newly sent messages are still revoked."""
@@ -154,11 +154,8 @@ class Revocations:
             await until_gone(client, first.key, first.create_revision, reply.revision)
             return
         self._may_exist = False
-        start = reply.revision + 1
         try:
-            with UntilCompacted():
-                async with client.watch(prefix, prefix=True, start_revision=start) as watch:
-                    await next_batch(watch)
+            await until_changed(client, prefix, reply.revision, prefix=True)
         finally:
             self._may_exist = True
 

@@ -26,9 +26,9 @@ from coord.errors import CoordError, Misuse, Refused
 from coord.protocol.requests import Compare, TxnOp, TxnReply
 from coord.recipes.lock import Lock
 from coord.recipes.parts.expiry import ExpiryLeases
-from coord.recipes.parts.interfaces import KeptLease, UntilCompacted, next_batch, only
+from coord.recipes.parts.interfaces import KeptLease, only
 from coord.recipes.parts.timer import WallTimer
-from coord.recipes.parts.waits import until_gone
+from coord.recipes.parts.waits import until_changed, until_gone
 
 STALLED_S = 2.0
 """A consumer takes over after this time without progress, which is safe if the sender lives."""
@@ -125,10 +125,7 @@ class UnsentMessages:
                 except TimeoutError:
                     return
             else:
-                with UntilCompacted():
-                    start = reply.revision + 1
-                    async with client.watch(unsent, prefix=True, start_revision=start) as watch:
-                        await next_batch(watch)
+                await until_changed(client, unsent, reply.revision, prefix=True)
 
     async def _send_stored(self, key: bytes, reference: bytes) -> None:
         """Publish a portion; one that is refused stays, and must not hold up the others."""

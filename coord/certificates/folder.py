@@ -3,13 +3,12 @@
 Files are replaced atomically, and keys are readable only by their owner from the beginning.
 """
 
-import os
 from collections.abc import Iterator
 from pathlib import Path
 
 from coord.certificates.issuer import Pair
 from coord.errors import Misuse
-from coord.process.file_sync import sync_file
+from coord.process.atomic_files import atomic_file
 
 AUTHORITY = "ca"
 """Base name of the authority's two files."""
@@ -96,15 +95,5 @@ def check_name(name: str) -> None:
 
 def _write(path: Path, data: bytes, mode: int) -> None:
     """Write a file atomically, with its permissions set from the beginning."""
-    fresh = path.with_name(f".{path.name}.{os.getpid()}.new")
-    fresh.unlink(missing_ok=True)
-    descriptor = os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
-    try:
-        with open(descriptor, "wb") as file:
-            file.write(data)
-            file.flush()
-            sync_file(file.fileno())
-        os.replace(fresh, path)
-    except BaseException:
-        fresh.unlink(missing_ok=True)
-        raise
+    with atomic_file(path, mode) as file:
+        file.write(data)

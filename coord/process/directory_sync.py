@@ -9,11 +9,11 @@ from coord.process.file_sync import sync_file
 _CANNOT = frozenset((errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS))
 
 
-def sync_directory(fd: int) -> None:
+def sync_directory(fd: int, *, is_strict: bool = False) -> None:
     """Make the file names in an open folder durable.
 
     Some network and user-space file systems do not support this. Durability then depends on the
-    file system.
+    file system, or with `is_strict`, the call fails.
 
     Raises:
         OSError: it failed; names may be lost.
@@ -21,11 +21,11 @@ def sync_directory(fd: int) -> None:
     try:
         sync_file(fd)
     except OSError as error:
-        if error.errno not in _CANNOT:
+        if is_strict or error.errno not in _CANNOT:
             raise
 
 
-def sync_directory_at(path: str | os.PathLike[str]) -> None:
+def sync_directory_at(path: str | os.PathLike[str], *, is_strict: bool = False) -> None:
     """Like `sync_directory`, for the folder at `path`.
 
     Raises:
@@ -33,6 +33,6 @@ def sync_directory_at(path: str | os.PathLike[str]) -> None:
     """
     fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        sync_directory(fd)
+        sync_directory(fd, is_strict=is_strict)
     finally:
         os.close(fd)

@@ -9,8 +9,8 @@ import attrs
 
 from coord.client.config.url import file_text, read_connection
 from coord.errors import NotDone
+from coord.process.atomic_files import atomic_file
 from coord.process.directory_sync import sync_directory_at
-from coord.process.file_sync import sync_file
 from coord.server_setup.layout import (
     MEMBER_ACCOUNT,
     PAGE,
@@ -59,19 +59,22 @@ def put(machine: Machine, entry: Entry) -> None:
     """Create or replace one entry."""
     make_folder(entry.path.parent)
     fresh = entry.path.with_name(f".{entry.path.name}.new")
+
+    def set_access() -> None:
+        if machine.is_real and entry.owner:
+            _give(fresh, entry.owner)
+        fresh.chmod(entry.mode)
+
     if entry.content is None:
         fresh.mkdir(mode=0o700, exist_ok=True)
+        set_access()
+        fresh.replace(entry.path)
+        sync_directory_at(entry.path.parent)
     else:
         fresh.unlink(missing_ok=True)
-        with open(os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+        with atomic_file(entry.path, 0o600, fresh) as file:
             file.write(entry.content)
-            file.flush()
-            sync_file(file.fileno())
-    if machine.is_real and entry.owner:
-        _give(fresh, entry.owner)
-    fresh.chmod(entry.mode)
-    fresh.replace(entry.path)
-    sync_directory_at(entry.path.parent)
+            set_access()
 
 
 def make_folder(path: Path) -> None:

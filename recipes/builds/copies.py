@@ -24,7 +24,8 @@ from pathlib import Path
 import msgspec
 from attrs import frozen
 
-from coord.recipes.blobs import CHUNK_BYTES, replacing
+from coord.process.atomic_files import replacing
+from coord.recipes.blobs import CHUNK_BYTES
 from coord.recipes.builds import folders, withdrawals
 from coord.recipes.builds.file_locks import FileLock
 from coord.recipes.builds.results import digest_of

@@ -17,8 +17,9 @@ import msgspec
 
 from coord.client.concurrency.greenlets import under_gevent
 from coord.errors import ErrorCode, Misuse, error_from
+from coord.process.atomic_files import replacing
 from coord.protocol.limits import VALUE_BYTES_MAX
-from coord.recipes.blobs import CHUNK_BYTES, Blob, BlobStore, replacing
+from coord.recipes.blobs import CHUNK_BYTES, Blob, BlobStore
 from coord.recipes.builds import folders
 from coord.recipes.builds.targets import draft_of
 from coord.recipes.builds.transfers import read_on_greenlets

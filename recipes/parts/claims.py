@@ -27,7 +27,8 @@ from coord.errors import CoordError, ErrorCode, MaybeDone, Refused
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Claim, ClaimReply, Compare, RangeReply, Reply, TxnOp, TxnReply
 from coord.recipes.errors import session_ends, session_lost
-from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch
+from coord.recipes.parts.interfaces import KeptLease, KeyStore
+from coord.recipes.parts.waits import until_changed
 
 Guards = Callable[[], Sequence[Compare]]
 GiveBack = Callable[[KeyValue], Awaitable[None]]
@@ -213,15 +214,9 @@ class Claimer:
         """Wait until a key may have arrived since the last claim that found nothing."""
         empty = self.empty()
         # Compaction may have hidden an arrival, so it is worth another attempt.
-        with UntilCompacted():
-            watching = self._client.watch(
-                empty.key,
-                range_end=empty.range_end,
-                start_revision=self.revision + 1,
-                no_delete=True,
-            )
-            async with watching as watch:
-                await next_batch(watch)
+        await until_changed(
+            self._client, empty.key, self.revision, range_end=empty.range_end, no_delete=True
+        )
 
     def guards(self) -> tuple[Compare, ...]:
         """Return the conditions for a claim, as they are now."""

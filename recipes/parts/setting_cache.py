@@ -7,7 +7,7 @@ from pathlib import Path
 
 import msgspec
 
-from coord.recipes.blobs import replacing
+from coord.process.atomic_files import replacing
 from coord.recipes.parts.decoding import UNREADABLE
 
 log = logging.getLogger("coord")

@@ -1,4 +1,4 @@
-"""Waits that end with the session, at a time, with a deadline, or when a key is deleted.
+"""Waits that end with the session, at a time, with a deadline, or when a key changes.
 
 They use watches and never poll.
 """
@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, TypeVar
 
 from coord.client.concurrency.tasks import first_of as first_of
+from coord.client.ops import Text
 from coord.client.retrying import until_answered
 from coord.errors import Misuse, Unavailable
 from coord.protocol.model import EventKind
@@ -56,6 +57,30 @@ async def until_set(told: asyncio.Event, timer: Timer, due_unix_ms: int | None) 
         await told.wait()
     else:
         await first_of(told.wait(), timer.until(due_unix_ms))
+
+
+async def until_changed(
+    client: KeyStore,
+    key: Text,
+    revision: int,
+    *,
+    range_end: Text | None = None,
+    prefix: bool = False,
+    no_delete: bool = False,
+) -> None:
+    """Return once a key or range has changed after `revision`, or a compaction may hide a change.
+
+    The keyword arguments are those of `watch`.
+    """
+    with UntilCompacted():
+        async with client.watch(
+            key,
+            range_end=range_end,
+            prefix=prefix,
+            start_revision=revision + 1,
+            no_delete=no_delete,
+        ) as watch:
+            await next_batch(watch)
 
 
 async def until_gone(

@@ -31,7 +31,8 @@ from gevent import monkey
 monkey.patch_all()
 import _queue, sys, gevent
 from coord.client.concurrency.portal import Portal
-from coord.recipes import BlobStore, Build, blobs
+from coord.process import atomic_files, directory_sync
+from coord.recipes import BlobStore, Build
 from coord.testing.local import LocalCluster
 
 def sync_file(_):
@@ -47,7 +48,7 @@ async def main():
             assert (await view.wait()).path.stat().st_size == 9_000_000
 
 hub = gevent.get_hub()
-blobs.sync_file = sync_file
+atomic_files.sync_file = directory_sync.sync_file = sync_file
 Portal().run(main())
 """
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from coord.recipes.blobs import replacing
+from coord.process.atomic_files import replacing
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.alerts.records import Updates
 

@@ -8,7 +8,8 @@ import msgspec
 
 from coord.errors import CoordError
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.recipes.parts.interfaces import Following, UntilCompacted, next_batch
+from coord.recipes.parts.interfaces import Following, next_batch
+from coord.recipes.parts.waits import until_changed
 from coord.workers.jobs.errors import NotKept
 from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.queries.lookup import find_at
@@ -99,9 +100,7 @@ async def _wait_until_finished(store: JobStore, job_id: JobId) -> JobOutcome | N
             return None
         if status.state in ENDED:
             return status.ending
-        with UntilCompacted():
-            async with store.client.watch(status.kv.key, start_revision=revision + 1) as watch:
-                await next_batch(watch)
+        await until_changed(store.client, status.kv.key, revision)
 
 
 async def _follow_until_finished(

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from functools import partial
 
 from coord.client import ops
-from coord.recipes.parts.interfaces import UntilCompacted, next_batch
+from coord.recipes.parts.waits import until_changed
 from coord.workers.gates.released import Access, read_access
 from coord.workers.limits.mirror import LimitMirror
 from coord.workers.steward.chore import Tenure
@@ -129,11 +129,9 @@ class QueueAccess:
         self, start: bytes, end: bytes, revision: int, *, no_delete: bool = False
     ) -> None:
         """Wait for an event in a key range after a revision, or until compaction ends the watch."""
-        with UntilCompacted():
-            async with self._tenure.client.watch(
-                start, range_end=end, start_revision=revision + 1, no_delete=no_delete
-            ) as watch:
-                await next_batch(watch)
+        await until_changed(
+            self._tenure.client, start, revision, range_end=end, no_delete=no_delete
+        )
 
     def _forget_unused(self) -> None:
         """Stop watching the queues that have neither parked nor admitted jobs."""

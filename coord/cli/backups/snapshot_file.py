@@ -11,8 +11,8 @@ from typing import BinaryIO
 
 from coord.errors import CoordError, Misuse, NotDone, ProtocolError
 from coord.gateway.rpc.snapshot_pages import content_bytes
-from coord.process.directory_sync import sync_directory_at
-from coord.process.file_sync import SyncingWriter, sync_file
+from coord.process.atomic_files import atomic_file
+from coord.process.file_sync import SyncingWriter
 from coord.protocol import limits
 from coord.store.snapshots.restart import SnapshotSummary, survey
 
@@ -60,21 +60,9 @@ def _open_target(path: Path) -> contextlib.AbstractContextManager[BinaryIO]:
         return path.open("wb")
     if path.exists() and not path.is_file():
         raise NotDone(f"{path} was not saved: it exists and is not a regular file")
-    return _replacement(path)
-
-
-@contextlib.contextmanager
-def _replacement(path: Path) -> Iterator[BinaryIO]:
     part = path.with_name(f"{path.name}.part")
-    part.unlink(missing_ok=True)  # a leftover would keep its mode
-    try:
-        with open(part, "xb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
-            yield file
-            sync_file(file.fileno())
-        part.replace(path)
-        sync_directory_at(path.parent)
-    finally:
-        part.unlink(missing_ok=True)
+    part.unlink(missing_ok=True)  # of an interrupted command
+    return atomic_file(path, 0o600, part)
 
 
 @contextlib.contextmanager

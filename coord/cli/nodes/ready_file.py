@@ -4,11 +4,11 @@ Written under a temporary name and renamed, so that readers never see a partial 
 """
 
 import json
-import os
 from collections.abc import Iterable
 from pathlib import Path
 
 from coord.cli.nodes.processes import NodePlan
+from coord.process.atomic_files import atomic_file
 
 
 def ready_text(nodes: Iterable[tuple[NodePlan, int | None]], leader: str, console: str = "") -> str:
@@ -26,6 +26,5 @@ def ready_text(nodes: Iterable[tuple[NodePlan, int | None]], leader: str, consol
 def write_ready_file(path: Path, text: str) -> None:
     """Write `text` to `path` atomically."""
     path.parent.mkdir(parents=True, exist_ok=True)
-    fresh = path.with_name(f"{path.name}.{os.getpid()}.new")
-    fresh.write_text(text)
-    os.replace(fresh, path)
+    with atomic_file(path) as file:
+        file.write(text.encode())

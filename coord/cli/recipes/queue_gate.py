@@ -18,8 +18,9 @@ from coord.recipes.errors import NotLeader
 from coord.recipes.gates.conditions import Condition, check_condition
 from coord.recipes.gates.gate import Gate
 from coord.recipes.gates.records import Declared, Explanation, decoded
-from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch, only
+from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer, WallTimer
+from coord.recipes.parts.waits import until_changed
 
 SHUT = b"shut"
 OPEN = b"open"
@@ -145,9 +146,7 @@ class QueueGate:
         )
 
     async def _changed(self, revision: int) -> None:
-        with UntilCompacted():
-            async with self._client.watch(self._state, start_revision=revision + 1) as watch:
-                await next_batch(watch)
+        await until_changed(self._client, self._state, revision)
 
     def _forgetting_opening(self) -> Sequence[TxnOp]:
         return [

@@ -39,9 +39,10 @@ from coord.recipes.errors import SessionLost, session_ends
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.claims import Claimer
 from coord.recipes.parts.idle import IdleLine, Listen
-from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch, only
+from coord.recipes.parts.interfaces import KeptLease, KeyStore, only
 from coord.recipes.parts.paging import read_keys
 from coord.recipes.parts.timer import Timer
+from coord.recipes.parts.waits import until_changed
 from coord.workers.gates.released import EVERY_REVISION, PAGE_JOBS, Access, read_access
 from coord.workers.jobs.fields import cause_codes
 from coord.workers.jobs.fleet.functions import (
@@ -327,12 +328,7 @@ class LeftJobs:
             self._guards = (unchanged_since(self._at.shut, access.revision),)
             return
         closed_prefix = self._at.shut
-        start_revision = access.revision + 1
-        with UntilCompacted():
-            async with self._client.watch(
-                closed_prefix, prefix=True, start_revision=start_revision
-            ) as watch:
-                await next_batch(watch)
+        await until_changed(self._client, closed_prefix, access.revision, prefix=True)
 
     async def _retract_announcement(self, kind: str) -> None:
         """Delete the announcement of a kind, unless there are jobs of it after all."""

@@ -6,8 +6,7 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 
-from coord.process.directory_sync import sync_directory_at
-from coord.process.file_sync import sync_file
+from coord.process.atomic_files import atomic_file
 
 
 def publish_file(target: Path, write: Callable[[Path], object]) -> None:
@@ -18,15 +17,8 @@ def publish_file(target: Path, write: Callable[[Path], object]) -> None:
     """
     aside = target.with_name(f".{target.name}.{os.getpid()}.tmp")
     aside.unlink(missing_ok=True)
-    try:
+    with atomic_file(target, draft=aside):
         write(aside)
-        with aside.open("rb") as written:
-            sync_file(written.fileno())
-        aside.replace(target)
-    except BaseException:
-        aside.unlink(missing_ok=True)
-        raise
-    sync_directory_at(target.parent)
 
 
 def copy_file(source: Path, target: Path) -> None:
