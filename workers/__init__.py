@@ -11,6 +11,9 @@ Names are imported on first use, because many commands need only a few of them.
 """
 
 from coord.lazy_names import lazy_names
+from coord.plugins import register as _register
+
+_register("replay", "coord.workers.recovery.retry")
 
 __all__, __getattr__ = lazy_names(
     __name__,

@@ -12,7 +12,7 @@ import threading
 from collections.abc import Callable, Coroutine, Iterable
 from contextlib import AbstractContextManager
 from types import TracebackType
-from typing import Any, Concatenate, ParamSpec, TypeVar, Unpack, cast
+from typing import Any, Concatenate, ParamSpec, TypeVar, Unpack
 
 from coord.aliases import Duration, refuses_bare_ms
 from coord.client import auth, factory, session, watch
@@ -357,10 +357,7 @@ class Client:
 
         The lock is reentrant for the thread that holds it. Threads may share the returned object.
         """
-        return cast(
-            "AbstractContextManager[Held]",
-            block_locks().ThreadLock(self._client, name, timeout, ttl, value),
-        )
+        return block_locks().ThreadLock(self._client, name, timeout, ttl, value)
 
 
 def connect(

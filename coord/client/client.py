@@ -461,10 +461,7 @@ class Client(NodeCalls):
                 raised if the block raised its own exception.
             NotHolder: like SessionLost, but because somebody deleted the lock's key.
         """
-        return cast(
-            "AbstractAsyncContextManager[Held]",
-            block_locks().TaskLock(self, name, timeout, ttl, value),
-        )
+        return block_locks().TaskLock(self, name, timeout, ttl, value)
 
     # --- users ---
 

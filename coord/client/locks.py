@@ -1,9 +1,10 @@
 """What `client.lock` promises. The lock itself is a recipe, which is built on the client."""
 
-import importlib
-from types import ModuleType
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from typing import Protocol
 
+from coord.plugins import load
 from coord.protocol.requests import Compare
 
 
@@ -28,6 +29,14 @@ class Held(Protocol):
         ...
 
 
-def block_locks() -> ModuleType:
-    """Return the recipe. It is loaded by name at its first use, as the names of packages are."""
-    return importlib.import_module("coord.recipes.block_lock")
+class BlockLocks(Protocol):
+    """Creates locks from an asyncio client and the arguments of `client.lock`."""
+
+    TaskLock: Callable[..., AbstractAsyncContextManager[Held]]
+    ThreadLock: Callable[..., AbstractContextManager[Held]]
+
+
+def block_locks() -> BlockLocks:
+    """Return the registered implementation."""
+    locks: BlockLocks = load("locks")
+    return locks

@@ -20,7 +20,7 @@ import itertools
 from collections import deque
 from collections.abc import Callable, Coroutine, Generator, Iterable
 from contextlib import AbstractAsyncContextManager
-from typing import Any, ParamSpec, Self, TypeVar, cast
+from typing import Any, ParamSpec, Self, TypeVar
 
 from coord.aliases import Duration, milliseconds, refuses_bare_ms, to_ms
 from coord.client import ops
@@ -391,8 +391,7 @@ class LocalClient:
         self, name: Text, *, timeout: Duration | None = None, ttl: Duration = 10, value: Text = b""
     ) -> AbstractAsyncContextManager[Held]:
         """See Client.lock."""
-        lock = block_locks().TaskLock(self, name, timeout, ttl, value)
-        return cast("AbstractAsyncContextManager[Held]", lock)
+        return block_locks().TaskLock(self, name, timeout, ttl, value)
 
     def watch(
         self,

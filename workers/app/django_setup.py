@@ -16,7 +16,7 @@ import json
 import os
 import runpy
 import sys
-from collections.abc import AsyncIterator, Iterator, Mapping
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import (
     AbstractAsyncContextManager,
     AbstractContextManager,
@@ -25,12 +25,15 @@ from contextlib import (
 )
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
 from coord.errors import Misuse
+from coord.plugins import load
 from coord.workers.app.base import AppBase
 from coord.workers.app.mysql_writes import record_new_connections, recorder_of
+from coord.workers.functions.call import Call
 from coord.workers.functions.context import Context
+from coord.workers.functions.handle import AsyncJobHandle
 from coord.workers.functions.hooks import Hooks
 
 LAUNCH = "COORD_DJANGO_LAUNCH"
@@ -56,14 +59,28 @@ def set_up_django() -> bool:
     return True
 
 
-def find_transaction_support() -> Any:
-    """Return the module that makes any `App` follow Django's transactions; None without Django.
+class TransactionSupport(Protocol):
+    """Makes any `App` follow Django's transactions."""
 
-    It is loaded by name, like a backend of Django, because it builds on this package.
-    """
+    def enqueue_with_transaction(
+        self, app: AppBase, calls: Sequence[Call[Any]]
+    ) -> list[AsyncJobHandle[Any]]:
+        """Attach calls to the open transaction, and return their handles; [] without one."""
+
+    async def enqueue_with_transaction_async(
+        self, app: AppBase, calls: Sequence[Call[Any]]
+    ) -> list[AsyncJobHandle[Any]]:
+        """Like `enqueue_with_transaction`, on an event loop."""
+
+    def share_outboxes(self, app: AppBase) -> None:
+        """Declare the outboxes that an application shares with a backend."""
+
+
+def find_transaction_support() -> TransactionSupport | None:
+    """Return the registered implementation; None if Django is not set up."""
     registry = getattr(sys.modules.get("django.apps"), "apps", None)
     is_set_up = registry is not None and registry.apps_ready
-    return importlib.import_module("coord.django.other_apps") if is_set_up else None
+    return load("django transactions") if is_set_up else None
 
 
 def lacks_settings(error: Exception) -> bool:

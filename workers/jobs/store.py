@@ -9,8 +9,10 @@ key: with `WhenTaken.KEEP`, the second call returns the id of the first job.
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
 from contextlib import aclosing
 from functools import cache, partial
+from typing import Protocol
 
 from coord.aliases import Duration, refuses_bare_ms, to_ms, to_seconds
+from coord.plugins import load
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
@@ -41,6 +43,13 @@ from coord.workers.jobs.states import State, parse_state
 LIST_JOBS = 100
 ALONE_MAX = 16  # up to this many waits per queue have their own watch; more share watches
 NEW_MS = 20  # for this long after enqueuing a job, a watch can start at its creation
+
+
+class Replayer(Protocol):
+    """Retries a dead job. That also repairs its pipeline or journal, which this layer lacks."""
+
+    async def replay(self, job_space: JobSpace, job_id: JobId, by: str, *, force: bool) -> None:
+        """See `JobStore.replay`."""
 
 
 class JobStore:
@@ -376,10 +385,8 @@ class JobStore:
         if undo:
             await cancellation.undo_dead(self.job_space, job_id, by)
         else:
-            # This released method only forwards upward; the import contracts list the exception.
-            from coord.workers.recovery import retry as job_retry
-
-            await job_retry.replay(self.job_space, job_id, by, force=force)
+            replayer: Replayer = load("replay")
+            await replayer.replay(self.job_space, job_id, by, force=force)
 
     async def list(
         self, queue: str, state: State | str, limit: int = LIST_JOBS, after: str = ""
