@@ -41,6 +41,10 @@ class _FixedRunTimes(RunTimes):
         """Return whether jobs count as short, which claiming ahead requires."""
         return self._jobs > 0
 
+    def is_instant(self, name: str) -> bool:
+        """Return whether jobs count as instant, so that their writes wait for each other."""
+        return self._jobs > 0
+
     def ahead(self, slots: int) -> int:
         """Return how many jobs to claim beyond the slots."""
         return self._jobs

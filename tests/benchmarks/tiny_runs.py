@@ -188,6 +188,7 @@ RUNS = (
         r"lock killed # s - - yes", {"KINDS": ("lock",), "FAULTS": ("killed",)},
         judges_speed=True,
     ),
+    Run("jobs.site_costs --rounds 1 one-attempt", "one-attempt ratio # ms: all # caller #"),
     Run("jobs.job_cpu --rounds 1", "client # us .* member # us .* children # us .* all # us"),
     Run("console.alert_checks --schedules 3", "3 schedules: CPU # s in the check"),
     Run("workers.large_fleet --workers 10 --seconds 1", "1 of 1 jobs are done; 0 workers lost"),

@@ -48,6 +48,10 @@ class RunTimes:
         """Tell whether jobs of this name are known to be short."""
         return self._by_name_us.get(name, SHORT_US) < SHORT_US
 
+    def is_instant(self, name: str) -> bool:
+        """Tell whether jobs of this name are known to take less time than a write to the store."""
+        return self._by_name_us.get(name, INSTANT_US) < INSTANT_US
+
     @property
     def are_instant(self) -> bool:
         """Whether the recent jobs took less time than a write to the store does."""

@@ -29,6 +29,7 @@ from coord.workers.worker.running.runner import Runner
 from coord.workers.worker.session_context import SessionContext
 
 AHEAD_OF_RECORDS = 4  # jobs per slot; one that waits for its record takes a round trip
+REFILL_AT = 2  # such jobs per slot
 # The maximum number of suspect jobs that wait without using a slot.
 SUSPECTS_MAX = 1_000
 
@@ -94,12 +95,15 @@ class FreeCapacity:
         if not self._may_claim:
             return 0
         prefetch_count = 0
+        waiting_count = len(self._dispatcher.backlog)
         if has_backlog and not (self.kept.count or self._pool.is_stalled):
             prefetch_count = self._run_times.ahead(self._pool.slots)
             if self.is_recording:
                 prefetch_count = min(prefetch_count, AHEAD_OF_RECORDS * self._pool.slots)
+                is_stocked = waiting_count > REFILL_AT * self._pool.slots
+                if is_stocked or self._runner.start_group.is_running():
+                    return 0  # few large claims, which share their log entries, cost less
         free_slots = self._free_slots - self.kept.count
-        waiting_count = len(self._dispatcher.backlog)
         is_behind = (waiting_count and not self._pool.has_few_processes) or self._gatherer.calls
         if is_behind and not prefetch_count:
             return 0

@@ -145,11 +145,14 @@ class Committer:
         wants_success: Callable[[str], bool] = lambda _: False,
         check_lease: Callable[[], Awaitable[None]] | None = None,
         on_no_space: Callable[[Iterable[HeldJob]], None] = lambda _: None,
+        is_delayed: Callable[[], bool] = lambda: False,
     ) -> None:
         """Prepare; `check_lease` is awaited before an outcome is given up as stale.
 
-        `on_no_space` is told the jobs whose outcomes must wait until the store has room.
+        `on_no_space` is told the jobs whose outcomes must wait until the store has room. Nothing
+        is sent while `is_delayed`; call `flush_soon` when that ends.
         """
+        self._is_delayed = is_delayed
         self._on_no_space = on_no_space
         self._check_lease = check_lease
         self._wants_success = wants_success
@@ -209,7 +212,7 @@ class Committer:
         self._scheduled = False
         if self._group is None:
             return
-        while self._entries and self._can_send_more():
+        while self._entries and not self._is_delayed() and self._can_send_more():
             count = 1 if self._entries[0].alone else SETTLEMENTS_MAX
             self._spawn(partial(self._send, _Batch(self._entries[:count], self._refusals)))
             del self._entries[:count]

@@ -65,7 +65,10 @@ class DecisionWriter:
             wants_success=member.subscriptions.wants_success,
             check_lease=context.check_lease,
             on_no_space=context.held.awaiting_space.update,
+            is_delayed=runner.start_group.is_running,
         )
+        runner.start_group.on_end(self._committer.flush_soon)
+        runner.start_group.on_end(self._claimer.update_soon)
 
     def start(self, group: asyncio.TaskGroup) -> None:
         """Start the committer and the watch of `permits`, which must have been entered."""
@@ -113,6 +116,7 @@ class DecisionWriter:
                 pipeline_jobs.append(job_and_decision)
         if ready_to_commit:
             self._committer.settle_all(ready_to_commit)
+        self._runner.start_group.remove(held for held, _ in decisions)
         for job_and_decision in pipeline_jobs:
             self._runner.stops.on_decision(*job_and_decision)
         self._claimer.update_soon()  # after the committer, so that the claim shares its entry

@@ -5,6 +5,7 @@ dispatcher                    gives jobs to the children in order
 gatherer, pending_batches     collect the jobs of batch functions
 isolation                     keeps a job from being ended by the crash of another (no I/O)
 claim_records, start_reports  record starts and checkpoints; tell the steward of starts
+start_group                   lets recorded starts and outcomes of instant jobs share a log entry
 job_requests, canceller       watch requests about running jobs, and cancel them
 progress_watch                stops attempts that exceed their `progress_timeout`
 log_writer                    stores the pages of long logs

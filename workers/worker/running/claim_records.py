@@ -3,7 +3,7 @@
 A start is recorded before it happens, unless the job is short, has attempts to spare and was never
 lost. That job's start is recorded only if it turns out to be long. See `jobs.attempts`.
 
-A record takes a write and a round trip, which makes an empty job twenty times as expensive. A job
+A record takes a write and a round trip, which makes an empty job several times as expensive. A job
 is short if its function usually takes less than half a second, and is then recorded after a second
 or two. A job within 256 bytes of the maximum size has no room for the record, so each claim counts
 as an attempt.
@@ -26,6 +26,7 @@ from coord.workers.jobs.job import Job, decode_job, encode_job
 from coord.workers.jobs.lifecycle import attempts
 from coord.workers.worker.children.child_pool import ChildPool
 from coord.workers.worker.held_job import HeldJob
+from coord.workers.worker.running.start_group import StartGroup
 
 SCAN_S = 1.0  # interval of the search for new checkpoints and unrecorded starts
 REWRITE_BYTES_PER_S = 100_000  # of one job; a checkpoint writes its arguments again
@@ -52,6 +53,7 @@ class ClaimRecords:
         self,
         client: KeyStore,
         pool: ChildPool,
+        start_group: StartGroup,
         on_recorded: Callable[[Sequence[tuple[HeldJob, bool]]], None],
     ) -> None:
         """Prepare; `on_recorded` gets jobs, each with whether its claim still stands."""
@@ -61,6 +63,7 @@ class ClaimRecords:
         self._on_recorded = on_recorded
         self._added = asyncio.Event()
         self._answered = asyncio.Event()
+        self._start_group = start_group
 
     def add(self, held: HeldJob, *, in_company: bool) -> None:
         """Record that a job starts or runs, with its last checkpoint.
@@ -111,12 +114,13 @@ class ClaimRecords:
         while True:
             await self._added.wait()
             self._added.clear()
-            while batch := self._next_batch():
+            while batch := await self._next_batch():
                 await self._send(batch)
                 self._answered.set()
 
-    def _next_batch(self) -> dict[HeldJob, _Record]:
+    async def _next_batch(self) -> dict[HeldJob, _Record]:
         """Return the oldest pending records that fit in a transaction, and mark them as sent."""
+        await self._start_group.wait()
         batch: dict[HeldJob, _Record] = {}
         size_bytes = 0
         for held, record in self.pending.items():

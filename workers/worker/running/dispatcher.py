@@ -32,6 +32,7 @@ from coord.workers.worker.running.gatherer import Gatherer
 from coord.workers.worker.running.isolation import DEFER_MS, Suspects, SuspectSeparation
 from coord.workers.worker.running.job_requests import LogFeeds
 from coord.workers.worker.running.pipeline_stops import PipelineStops
+from coord.workers.worker.running.start_group import StartGroup
 
 SWEEP_S = 0.1
 BACKLOG_WAIT_S = 0.25  # how long a claimed job may wait for a child
@@ -54,6 +55,8 @@ class Dispatcher:
         stops: PipelineStops,
         log_feeds: LogFeeds,
         records: ClaimRecords,
+        start_group: StartGroup,
+        is_instant: Callable[[str], bool],
         timer: Timer,
         is_in_doubt: Callable[[], bool],
         is_congested: Callable[[], bool],
@@ -63,6 +66,7 @@ class Dispatcher:
         """Begin with an empty backlog.
 
         Args:
+            is_instant: tells whether a function's jobs take less time than a write.
             is_in_doubt: tells whether the claims may have ended.
             is_congested: tells whether too many bytes of outcomes wait to be stored.
             settle: stores the outcome of a job that will not start here.
@@ -78,6 +82,8 @@ class Dispatcher:
         self._recorded_last_attempts: set[HeldJob] = set()
         """The last attempts whose starts are recorded and whose outcomes are not."""
         self._records = records
+        self._start_group = start_group
+        self._is_instant = is_instant
         self._is_in_doubt = is_in_doubt
         self._is_congested = is_congested
         self._name = worker
@@ -268,7 +274,9 @@ class Dispatcher:
         return any(held in self._records.pending for held in jobs_of(job_or_call))
 
     def _on_given(self, jobs: Sequence[HeldJob]) -> None:
-        """Request the output of newly started jobs whose logs are being followed."""
+        """Group newly started jobs if the next needs a record, and request followed logs."""
+        if self.backlog and self.backlog[0].needs_record:
+            self._start_group.add(held for held in jobs if self._is_instant(held.job.name))
         if self._log_feeds.requests.keys:
             for held in jobs:
                 self._log_feeds.started(held)

@@ -24,6 +24,7 @@ from coord.workers.worker.running.outage import OutageGuard
 from coord.workers.worker.running.pipeline_stops import PipelineStops
 from coord.workers.worker.running.progress_watch import watch_progress
 from coord.workers.worker.running.run_stops import RunStops
+from coord.workers.worker.running.start_group import StartGroup
 from coord.workers.worker.running.start_reports import StartReports
 from coord.workers.worker.session_context import SessionContext
 
@@ -70,7 +71,8 @@ class Runner:
         self.stops = PipelineStops(client, places, held, self._on_checked, self._abort)
         self.run_stops = RunStops(client, places, held, self._abort)
         self.gatherer = Gatherer(client, places, name, pool, timer, self)
-        self.records = ClaimRecords(client, pool, self._on_recorded)
+        self.start_group = StartGroup()
+        self.records = ClaimRecords(client, pool, self.start_group, self._on_recorded)
         self.outages = OutageGuard(client, context.lease, context.settings, pool)
         self.dispatcher = Dispatcher(
             worker=name,
@@ -79,6 +81,8 @@ class Runner:
             stops=self.stops,
             log_feeds=self._log_feeds,
             records=self.records,
+            start_group=self.start_group,
+            is_instant=context.run_times.is_instant,
             timer=timer,
             is_in_doubt=lambda: self.outages.is_in_doubt,
             is_congested=lambda: context.held.sizes.is_congested,
