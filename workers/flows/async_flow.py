@@ -25,7 +25,7 @@ from coord.workers.flows.deadlines import TimeLimit
 from coord.workers.flows.errors import Cancelled, Suspended
 from coord.workers.flows.flow import await_within_limit
 from coord.workers.flows.loop import AsyncLoop
-from coord.workers.flows.messages import Answer, Enqueue, Request, decode_answer
+from coord.workers.flows.messages import Answer, AwaitJob, Enqueue, Request, decode_answer
 from coord.workers.flows.pending_call import PendingCall
 from coord.workers.flows.repeat import Done, Rounds
 from coord.workers.flows.replay.effects import (
@@ -316,15 +316,21 @@ class AsyncFlow(FlowBase[Awaited[None], Awaited[Winner]]):
                 case Execute():
                     return await self._run(effect.body)
                 case _:
-                    pending_answer = self._pending_answers[self._send(effect)] = asyncio.Future()
-                    answer = await pending_answer
-                    if answer.refusal:
-                        raise Suspended
-                    return answer
+                    return await self._ask(effect)
             return None
         finally:
             scheduler.working -= is_work
             scheduler.reading -= is_read
+
+    async def _ask(self, request: Request) -> Answer:
+        """Send a request to the worker, and return its answer; raise Suspended after a refusal."""
+        if type(request) is AwaitJob and not self.scheduler.is_alone:
+            return Answer(0)  # the wait would delay the timers and signals of the other tasks
+        pending_answer = self._pending_answers[self._send(request)] = asyncio.Future()
+        answer: Answer = await pending_answer
+        if answer.refusal:
+            raise Suspended
+        return answer
 
     async def _invoke(self, invoke: Invoke) -> object:
         """Run one attempt of a step; on failure, wait for the work that it left running."""

@@ -95,6 +95,13 @@ class Collect(msgspec.Struct, frozen=True, array_like=True, tag=5):
     jobs: tuple[tuple[str, str], ...]
 
 
+class AwaitJob(msgspec.Struct, frozen=True, array_like=True, tag=22):
+    """Wait while another job is running, at most until a time."""
+
+    job: str
+    until_unix_ms: int
+
+
 class CheckLevel(msgspec.Struct, frozen=True, array_like=True, tag=21):
     """Ask whether every live worker knows a format level."""
 
@@ -167,8 +174,8 @@ class Leave(msgspec.Struct, frozen=True, array_like=True, tag=8):
 
 
 Request = (
-    Write | Append | Load | Peek | Enqueue | Collect | CheckLevel | CancelChildren | Limit
-    | StepStarted | Leave
+    Write | Append | Load | Peek | Enqueue | Collect | AwaitJob | CheckLevel | CancelChildren
+    | Limit | StepStarted | Leave
 )  # fmt: skip
 
 
@@ -190,7 +197,7 @@ class Answer(msgspec.Struct, frozen=True, array_like=True):
         taken_by: for Enqueue, the job that has the unique key of a child.
         cancel: the reason, once the cancellation of the job was requested.
         refusal: why the request was not carried out; the run must end.
-        is_reached: for CheckLevel, the answer.
+        is_reached: for CheckLevel, the answer; for AwaitJob, whether the job's run has ended.
     """
 
     number: int

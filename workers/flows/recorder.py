@@ -25,6 +25,7 @@ from coord.protocol.requests import Compare, Put, TxnOp, TxnReply
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import Pages, read_keys, read_page
+from coord.recipes.parts.waits import first_of, until_gone, until_set
 from coord.workers.errors import DuplicateJob, UnknownJob
 from coord.workers.flows.messages import (
     APPEND_BYTES_MAX,
@@ -33,6 +34,7 @@ from coord.workers.flows.messages import (
     UNKNOWN,
     Answer,
     Append,
+    AwaitJob,
     CancelChildren,
     Change,
     CheckLevel,
@@ -77,10 +79,10 @@ from coord.workers.jobs.operations.debounce import is_debounced
 from coord.workers.jobs.operations.old_children import is_undoing
 from coord.workers.jobs.operations.ownership import give_up_child, is_recorded_owner
 from coord.workers.jobs.operations.purge import newest_first
-from coord.workers.jobs.queries.lookup import find_all
+from coord.workers.jobs.queries.lookup import find_all, find_at
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.run_info import inherit_run, note_steps, run_of
-from coord.workers.jobs.states import State
+from coord.workers.jobs.states import ENDED, State
 from coord.workers.jobs.store import JobStore
 
 UNDER_WAY_MAX = 2  # transactions; see the committer
@@ -120,6 +122,14 @@ class _PendingWrite:
 
 
 @define(eq=False)
+class JobWait:
+    """The wait of a running function for another job; setting `is_given_up` ends it early."""
+
+    job: JobId
+    is_given_up: asyncio.Event = Factory(asyncio.Event)
+
+
+@define(eq=False)
 class FlowClaim:
     """What a worker knows about one claim of a durable function.
 
@@ -140,6 +150,7 @@ class FlowClaim:
         last_records: the writes that share the transaction of the job's outcome.
         limits: by step, the timer of its hard limit and the write that records its timeout.
         questions: the requests being served, by run and request number.
+        job_wait: the wait for which it keeps its slot at the moment, if any.
     """
 
     keys: FlowKeys
@@ -158,6 +169,7 @@ class FlowClaim:
     limits: dict[str, tuple[asyncio.TimerHandle, Write]] = Factory(dict)
     questions: dict[tuple[int, int], Question] = Factory(dict)
     enqueuing: asyncio.Lock = Factory(asyncio.Lock)
+    job_wait: JobWait | None = None
 
 
 class Held(Clocks, Protocol):
@@ -550,6 +562,8 @@ class Recorder:
                 work = partial(self._peek, keys, request)
             case Collect():
                 work = partial(self._collect, keys, request)
+            case AwaitJob():
+                work = partial(self._await_job, self.flow_claim(held), request)
             case CheckLevel():
                 work = partial(self._check_level, request)
             case _:
@@ -575,6 +589,28 @@ class Recorder:
             cancel_request = decode_user_action(kv.value)
             flow_claim.cancel = cancel_request.what if cancel_request else ""
         return Answer(0, found=_strip_key_prefix(prefix, page.kvs), more=page.more)
+
+    async def _await_job(self, flow_claim: FlowClaim, request: AwaitJob) -> Answer:
+        """Wait for the end of a job's run. One that is not running may need the waiter's slot."""
+        job_space = self._store.job_space
+        job_wait = JobWait(JobId.parse(request.job))
+        status, revision = await find_at(job_space, job_wait.job)
+        if status is None or status.state is not State.RUNNING:
+            return Answer(0, is_reached=status is not None and status.state in ENDED)
+        has_ended = False
+
+        async def follow_claim(claim: KeyValue) -> None:
+            nonlocal has_ended
+            await until_gone(self._client, claim.key, claim.create_revision, revision)
+            has_ended = True
+
+        flow_claim.job_wait = job_wait
+        try:
+            patience = until_set(job_wait.is_given_up, job_space.timer, request.until_unix_ms)
+            await first_of(follow_claim(status.kv), patience)
+        finally:
+            flow_claim.job_wait = None
+        return Answer(0, is_reached=has_ended)
 
     async def _check_level(self, check: CheckLevel) -> Answer:
         return Answer(0, is_reached=await self._store.job_space.levels.is_reached(check.level))

@@ -35,6 +35,7 @@ from coord.recipes.blocking_proxy import BlockingProxy, wrap
 from coord.recipes.parts.timer import Timer
 from coord.testing.local import LocalClient
 from coord.workers.app.app import App
+from coord.workers.flows.recorder import JobWait
 from coord.workers.functions.hooks import enter_process
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.keys import Places
@@ -219,7 +220,7 @@ class Kit(_Common):
 
     def __enter__(self) -> Self:
         refuse_in_a_loop()
-        self._driver = Driver(self._set_nesting_depth)
+        self._driver = Driver(self._set_nesting_depth, self._find_job_wait)
         self._world = self._new_world(self._driver)
         self._portal = KitPortal(self._wait_for)
         with ExitStack() as stack:
@@ -318,6 +319,9 @@ class Kit(_Common):
 
     def _set_nesting_depth(self, depth: int) -> None:
         self._world.nested = depth
+
+    def _find_job_wait(self, job_id: str) -> JobWait | None:
+        return self._world.job_waits().get(job_id)
 
 
 class AsyncKit(_Common):

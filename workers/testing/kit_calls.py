@@ -16,9 +16,11 @@ import attrs
 
 from coord.errors import Misuse
 from coord.workers.child.attempt import Execution, is_coroutine
+from coord.workers.flows.recorder import JobWait
 from coord.workers.testing.kit_reach import CLOSED, refuse_in_a_loop
 
 R = TypeVar("R")
+AWAIT_TURNS_MAX = 1_000  # iterations of the loop in which a function waits for a running coroutine
 
 
 @attrs.frozen
@@ -37,18 +39,22 @@ class Driver:
     `guarded` and `wait` implement `Pipe`, through which a durable function waits for the worker.
     """
 
-    def __init__(self, nest: Callable[[int], None]) -> None:
+    def __init__(
+        self, nest: Callable[[int], None], find_wait: Callable[[str], JobWait | None]
+    ) -> None:
         """Create the loop.
 
         Args:
             nest: called with the number of running functions whenever it changes.
+            find_wait: returns the wait of a running durable function, given its job's ID.
         """
         self._loop = asyncio.new_event_loop()
         self._calls: deque[_Call] = deque()
         # One future for each active `_run_loop_until`. Resolving the last one stops the loop.
         self._stops: list[asyncio.Future[None]] = []
         self._nest = nest
-        self._running_count = 0
+        self._find_wait = find_wait
+        self._running: list[Execution] = []  # the innermost is last
         self._host_lock = threading.Lock()
 
     async def place(self, attempt: Execution) -> object:
@@ -65,10 +71,24 @@ class Driver:
 
     def wait(self, answered: threading.Event) -> None:
         """Run the loop, one iteration at a time, until the worker sets `answered`; see `Pipe`."""
+        turns = 0
         while not answered.is_set():
+            if job_wait := self._find_wait(self._running[-1].context.id):
+                self._serve_wait(job_wait, turns)
             turn: asyncio.Future[None] = self._loop.create_future()
             turn.set_result(None)
             self._run_loop_until(turn)
+            turns += 1
+
+    def _serve_wait(self, job_wait: JobWait, turns: int) -> None:
+        """Call the function that the innermost one waits for, or let that one be suspended.
+
+        No other function is called here, because it might need the result of the waiting one.
+        """
+        if self._calls and self._calls[0].attempt.context.id == job_wait.job:
+            self._run_call(self._calls.popleft())
+        elif self._calls or turns > AWAIT_TURNS_MAX:
+            job_wait.is_given_up.set()
 
     def drive(self, work: Coroutine[Any, Any, R]) -> R:
         """Run a coroutine to its end, and the functions called meanwhile.
@@ -133,13 +153,13 @@ class Driver:
             self._stops.remove(stop)
 
     def _run_call(self, call: _Call) -> None:
-        self._running_count += 1
-        self._nest(self._running_count)
+        self._running.append(call.attempt)
+        self._nest(len(self._running))
         try:
             answer = _call_and_capture(call.attempt)
         finally:
-            self._running_count -= 1
-            self._nest(self._running_count)
+            self._running.pop()
+            self._nest(len(self._running))
         if not call.answer.done():
             call.answer.set_result(answer)
 

@@ -18,6 +18,7 @@ from coord.testing.local import LocalClient, LocalCluster
 from coord.workers.app.app import App
 from coord.workers.codecs.sealing import seal
 from coord.workers.events.subscription import subscribe_ops
+from coord.workers.flows.recorder import JobWait
 from coord.workers.functions.context import current_job
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.states import State
@@ -225,6 +226,11 @@ class KitWorld:
             counts[status.state] += 1
         return counts
 
+    def job_waits(self) -> dict[str, JobWait]:
+        """Return the waits for which durable functions keep their slots, by the function's ID."""
+        running = self._pool.assigned if self._pool is not None else ()
+        return {held.id: held.flow.job_wait for held in running if held.flow and held.flow.job_wait}
+
     def close(self) -> None:
         """Refuse all further requests."""
         self.client.is_closed = True
@@ -320,6 +326,9 @@ class KitWorld:
             if self._worker_task.done():
                 self._worker_task.result()  # raises its exception
             if self._count_running_jobs() > depth:
+                # They may be waiting for the caller, and would then count as running for ever.
+                for job_wait in self.job_waits().values() if depth else ():
+                    job_wait.is_given_up.set()
                 await self._wait_for_request(depth)
             elif self.outboxes.has_news:
                 await self.outboxes.take()

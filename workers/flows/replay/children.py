@@ -57,6 +57,7 @@ from coord.workers.flows.replay import legacy
 from coord.workers.flows.replay.arguments import WITHOUT_NOTES
 from coord.workers.flows.replay.calls import ENQUEUE_LABEL, Call, TaskCalls
 from coord.workers.flows.replay.effects import FLUSH, Effects, Race, Wait
+from coord.workers.flows.replay.patience import Patience
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.source import calling_line
 from coord.workers.flows.values import type_by_fields
@@ -94,6 +95,7 @@ class Children:
 
     def __init__(self, run: Run) -> None:
         self._run = run
+        self._patience = Patience(run)
         self._families: dict[str, str] = {}
         """For each child, the family that keeps its outcome."""
         self._blocked_by_parent: set[JobId] = set()
@@ -317,14 +319,17 @@ class Children:
                         call, record, Status.FAILED, value=encode_value(ended_numbers)
                     )
                 pending = tuple(str(job) for job in jobs.values() if job not in end_times)
+                job_lists = tuple((job,) for job in pending) if is_any else (pending,)
+                wait = Wait(record.due_unix_ms, jobs=job_lists)
+                if (yield from self._patience.wait_in_slot(wait)):
+                    continue
                 note = f"for job {pending[0]}" + (
                     f" and {len(pending) - 1} more" if pending[1:] else ""
                 )
                 if record.note != note:
                     record = replace(record, note=note)
                     self._run.journal.amend(call.name, record)
-                job_lists = tuple((job,) for job in pending) if is_any else (pending,)
-                yield from self._run.wait(Wait(record.due_unix_ms, jobs=job_lists))
+                yield from self._run.wait(wait)
 
         record = yield from self._run.perform(call, work)
         outcomes: dict[int, JobOutcome | CoordError | TimeoutError] = {}
