@@ -114,7 +114,7 @@ def do_file_job(wal: Wal, job: FileJob) -> PutMark | ContinueRead | Completion |
         OSError: the disk failed.
     """
     if isinstance(job, SaveChunk):
-        saved = wal.snapshot_files.save_chunk(job.meta, job.chunk, job.last)
+        saved = wal.snapshot_files.saver.save_chunk(job.meta, job.chunk, job.last)
         if isinstance(saved, SnapshotMark):
             files = wal.snapshot_files
             answer = SnapshotSaved(saved.meta, files.total_bytes(saved), files.parts(saved))
@@ -124,12 +124,12 @@ def do_file_job(wal: Wal, job: FileJob) -> PutMark | ContinueRead | Completion |
         return saved
     if isinstance(job, ChunkReceived):
         wal.kept_segments.trim(0)  # the snapshot needs their space, and leaves a gap after them
-        stored = wal.snapshot_files.store_chunk(job)
+        stored = wal.snapshot_files.receiver.store_chunk(job)
         if isinstance(stored, SnapshotMark):
             return PutMark(stored, job.keep_suffix, SnapshotInstalled(stored.meta))
         return stored
     if isinstance(job, ChunkWanted):
-        return wal.snapshot_files.read_chunk(job)
+        return wal.snapshot_files.server.read_chunk(job)
     if isinstance(job, EntriesWanted):
         job = ContinueRead(wal.old_entries.read(job, wal.kept_bytes_max))
     if isinstance(job, ContinueRead):
@@ -150,10 +150,10 @@ def _maintain(
         wal.regain_reserve()
     elif isinstance(job, CheckFolder):
         wal.check()
-        wal.snapshot_files.expire_pins()
-        wal.snapshot_files.expire_incoming()
+        wal.snapshot_files.server.expire_pins()
+        wal.snapshot_files.receiver.expire_incoming()
         wal.old_entries.expire_readers()
         wal.kept_segments.retention = job.retention
         wal.kept_segments.trim(wal.kept_bytes_max)
     else:
-        wal.snapshot_files.abandon_save()
+        wal.snapshot_files.saver.abandon()

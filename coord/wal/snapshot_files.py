@@ -144,11 +144,16 @@ class _IncomingSnapshot:
 
 
 class SnapshotFiles:
-    """The snapshot files of one directory.
+    """The complete snapshots of one directory, and the part files that they share.
 
-    A "mark" is the log's record of a snapshot. A peer "pins" the snapshot that it is reading, which
-    keeps the file open after it was replaced. Timeouts are counted in "checks", which happen once a
-    second.
+    A "mark" is the log's record of a snapshot. Timeouts are counted in "checks", which happen once
+    a second.
+
+    Attributes:
+        saver: writes this member's own snapshots.
+        receiver: stores a snapshot from the leader.
+        server: reads snapshots for peers.
+        newest_index: the log index of the newest complete snapshot, whose mark may be unwritten.
     """
 
     def __init__(self, disk: Disk, identity: Identity, current: SnapshotMark | None) -> None:
@@ -158,19 +163,17 @@ class SnapshotFiles:
             Corruption: the file is missing or does not match the log.
         """
         self._disk = disk
-        self._identity = identity
         self._current = current
-        self._newest_index = current.meta.index if current is not None else 0
-        self._readable: list[tuple[SnapshotMark, File]] = []
-        self._pins: dict[int, tuple[str, int]] = {}  # by peer: the file it reads, and checks left
-        self._grace_checks = 0
         # By snapshot file, oldest first: the readable ones, and those whose mark is on its way.
         self._parts: dict[str, dict[int, OpenPartFile]] = {}
-        self._saving: _PendingSnapshot | None = None
-        self._spoilt_save: SnapshotMeta | None = None
-        self._receiving: _IncomingSnapshot | None = None
+        self.cluster = identity.cluster
+        self.newest_index = current.meta.index if current is not None else 0
+        self.saver = SnapshotSaver(self)
+        self.receiver = SnapshotReceiver(self, disk)
+        self.server = SnapshotServer(
+            self, (current, self._open_checked(current)) if current else None
+        )
         if current is not None:
-            self._readable.append((current, self._open_checked(current)))
             self._parts[current.name] = parts_of(disk, current)
 
     @property
@@ -183,20 +186,96 @@ class SnapshotFiles:
         return self._parts.get(mark.name, {}) if mark is not None else {}
 
     @property
-    def _newest_parts(self) -> dict[int, OpenPartFile]:
+    def newest_parts(self) -> dict[int, OpenPartFile]:
+        """The part files of the newest snapshot, which a new one can reuse."""
         return next(reversed(self._parts.values()), {})
-
-    @property
-    def incoming_bytes(self) -> int:
-        """The space taken by a snapshot whose chunks are still arriving; for any thread."""
-        receiving = self._receiving
-        if receiving is None or receiving.idle_checks > _ACTIVE_CHECKS:
-            return 0
-        return receiving.written_bytes
 
     def total_bytes(self, mark: SnapshotMark) -> int:
         """Return the size of a snapshot with its part files."""
         return mark.size_bytes + sum([file.size_bytes for file in self.parts(mark).values()])
+
+    def begin(self, meta: SnapshotMeta) -> tuple[str, File, NewPartFiles]:
+        """Create the temporary file of a new snapshot; return its final name and its files."""
+        name = f"{_PREFIX}{meta.index:016x}-{self._disk.token():016x}{SNAPSHOT_SUFFIX}"
+        return name, self._disk.create(f"{name}.tmp"), NewPartFiles(self._disk)
+
+    def discard(self, new: _PendingSnapshot | _IncomingSnapshot) -> None:
+        """Remove the files of an unfinished snapshot."""
+        new.file.close()
+        # The disk may have filled up while the files got their final names.
+        self._disk.remove(new.name if new.name in self._disk.list() else f"{new.name}.tmp")
+        new.new_parts.abandon()
+        self.remove_unused_parts()
+
+    def complete(
+        self,
+        new: _PendingSnapshot | _IncomingSnapshot,
+        size_bytes: int,
+        digest: bytes,
+        parts: dict[int, OpenPartFile],
+    ) -> SnapshotMark:
+        """Give a finished, durable file and its new part files their final names."""
+        new.new_parts.finish()
+        self._disk.rename(f"{new.name}.tmp", new.name)
+        self._disk.sync_directory()
+        new.file.close()
+        self.newest_index = new.meta.index
+        self._parts[new.name] = parts
+        return SnapshotMark(new.meta, size_bytes, digest, new.name)
+
+    def adopt(self, mark: SnapshotMark) -> None:
+        """`mark` is now durable in the log: remove the previous file."""
+        old = self._current
+        self._current = mark
+        self.server.switch_to(mark, self._disk.open(mark.name))
+        if old is not None:
+            self._disk.remove(old.name)
+        self.remove_unused_parts()
+
+    def forget(self, mark: SnapshotMark) -> None:
+        """Release the part files of a replaced snapshot that no peer reads any more."""
+        self._parts.pop(mark.name, None)
+
+    def remove_unused_parts(self) -> None:
+        """Remove the part files that neither the current snapshot nor a later one uses."""
+        older = self.server.replaced_names
+        needed = [parts for name, parts in self._parts.items() if name not in older]
+        needed.append(self.receiver.reused_parts)
+        used = {part_name(part_id) for parts in needed for part_id in parts}
+        for name in self._disk.list():
+            if is_part_name(name) and name not in used:
+                self._disk.remove(name)
+
+    def close(self) -> None:
+        """Discard unfinished files and close all files."""
+        self.saver.abandon()
+        self.receiver.abandon()
+        self.server.close()
+        self._parts.clear()
+
+    def _open_checked(self, mark: SnapshotMark) -> File:
+        if mark.name not in self._disk.list():
+            raise Corruption(f"{mark.name}: the snapshot that the log refers to is missing")
+        file = self._disk.open(mark.name)
+        try:
+            head = read_head(file)
+            actual_fields = (head.cluster, head.meta, file.size_bytes, read_digest(file))
+        except Corruption as error:
+            file.close()
+            raise Corruption(f"{mark.name} at 0: {error}") from error
+        if actual_fields != (self.cluster, mark.meta, mark.size_bytes, mark.digest):
+            file.close()
+            raise Corruption(f"{mark.name}: not the snapshot that the log refers to")
+        return file
+
+
+class SnapshotSaver:
+    """Writes one snapshot of this member at a time."""
+
+    def __init__(self, files: SnapshotFiles) -> None:
+        self._files = files
+        self._saving: _PendingSnapshot | None = None
+        self._failed: SnapshotMeta | None = None  # its remaining chunks are ignored
 
     def save_chunk(
         self, meta: SnapshotMeta, chunk: SnapshotChunk, last: bool
@@ -211,38 +290,32 @@ class SnapshotFiles:
         Raises:
             OSError: the disk failed, other than by being full.
         """
-        if self._spoilt_save == meta:
-            return self._end_spoilt_save(meta) if last else None
+        if self._failed == meta:
+            return self._report_failure(meta) if last else None
         try:
             return self._save_chunk(meta, chunk, last)
         except OSError as error:
             if not is_full(error):
                 raise
-        return self._spoil_save(meta, last)
-
-    def _spoil_save(self, meta: SnapshotMeta, last: bool) -> SnapshotSaved | None:
-        """Discard the snapshot being saved, and ignore its remaining chunks."""
-        self.abandon_save()
-        self._spoilt_save = meta
-        return self._end_spoilt_save(meta) if last else None
+        return self._fail(meta, last)
 
     def _save_chunk(
         self, meta: SnapshotMeta, chunk: SnapshotChunk, last: bool
     ) -> SnapshotMark | SnapshotSaved | None:
         if self._saving is not None and self._saving.meta != meta:
-            self.abandon_save()
+            self.abandon()
         saving = self._saving
         if saving is None:
-            saving = self._saving = _PendingSnapshot(meta, *self._begin(meta))
-        cluster = self._identity.cluster
+            saving = self._saving = _PendingSnapshot(meta, *self._files.begin(meta))
+        cluster = self._files.cluster
         if isinstance(chunk, NewParts):
             saving.new_parts.add(chunk.file, chunk.parts)
             return None
         # A received snapshot may have replaced the one whose parts this one wants to use.
-        usable = {**self._newest_parts, **saving.new_parts.files}
+        usable = {**self._files.newest_parts, **saving.new_parts.files}
         used = chunk.files if isinstance(chunk, UsedFiles) else saving.parts
-        if meta.index < self._newest_index or not all(part_id in usable for part_id in used):
-            return self._spoil_save(meta, last)
+        if meta.index < self._files.newest_index or not all(part_id in usable for part_id in used):
+            return self._fail(meta, last)
         if isinstance(chunk, UsedFiles):
             saving.parts = {part_id: usable[part_id] for part_id in used}
             sizes = _sizes(saving.parts)
@@ -256,20 +329,48 @@ class SnapshotFiles:
         saving.writer.add(chunk)
         if not last:
             return None
-        mark = self._complete(saving, *saving.writer.finish(), saving.parts)
+        mark = self._files.complete(saving, *saving.writer.finish(), saving.parts)
         self._saving = None
         return mark
 
-    def _end_spoilt_save(self, meta: SnapshotMeta) -> SnapshotSaved:
-        self._spoilt_save = None
+    def _fail(self, meta: SnapshotMeta, last: bool) -> SnapshotSaved | None:
+        """Discard the snapshot being saved, and ignore its remaining chunks."""
+        self.abandon()
+        self._failed = meta
+        return self._report_failure(meta) if last else None
+
+    def _report_failure(self, meta: SnapshotMeta) -> SnapshotSaved:
+        self._failed = None
         return SnapshotSaved(meta, 0)
 
-    def abandon_save(self) -> None:
+    def abandon(self) -> None:
         """Discard the snapshot being saved, if any."""
-        self._spoilt_save = None
+        self._failed = None
         if self._saving is not None:
-            self._discard(self._saving)
+            self._files.discard(self._saving)
             self._saving = None
+
+
+class SnapshotReceiver:
+    """Stores one snapshot from the leader at a time, and verifies it."""
+
+    def __init__(self, files: SnapshotFiles, disk: Disk) -> None:
+        self._files = files
+        self._disk = disk
+        self._receiving: _IncomingSnapshot | None = None
+
+    @property
+    def reused_parts(self) -> dict[int, OpenPartFile]:
+        """The existing part files that the arriving snapshot needs."""
+        return self._receiving.reused if self._receiving is not None else {}
+
+    @property
+    def incoming_bytes(self) -> int:
+        """The space taken by a snapshot whose chunks are still arriving; for any thread."""
+        receiving = self._receiving
+        if receiving is None or receiving.idle_checks > _ACTIVE_CHECKS:
+            return 0
+        return receiving.written_bytes
 
     def store_chunk(
         self, received: ChunkReceived
@@ -289,7 +390,7 @@ class SnapshotFiles:
         except OSError as error:
             if not is_full(error):
                 raise
-        self._abandon_receive()
+        self.abandon()
         return SnapshotInstalled(received.meta, accepted=False)
 
     def _store_chunk(
@@ -297,8 +398,8 @@ class SnapshotFiles:
     ) -> ChunkStored | SnapshotInstalled | SnapshotMark:
         meta = received.meta
         if received.offset == 0:
-            self._abandon_receive()
-            self._receiving = _IncomingSnapshot(meta, *self._begin(meta))
+            self.abandon()
+            self._receiving = _IncomingSnapshot(meta, *self._files.begin(meta))
         receiving = self._receiving
         if receiving is None or receiving.meta != meta:
             return ChunkStored(meta, 0)
@@ -306,16 +407,16 @@ class SnapshotFiles:
         if not receiving.size_bytes <= received.offset <= needed_offset:
             return ChunkStored(meta, needed_offset)
         if received.offset + len(received.chunk) > received.total_bytes:
-            self._abandon_receive()
+            self.abandon()
             return SnapshotInstalled(meta, accepted=False)
         had_header = receiving.parts is not None
-        receiving.append(received, self._newest_parts)
+        receiving.append(received, self._files.newest_parts)
         if not had_header and (lacked_bytes := self._lacked_bytes(receiving, received.total_bytes)):
-            self._abandon_receive()
+            self.abandon()
             return SnapshotInstalled(meta, accepted=False, lacked_bytes=lacked_bytes)
         if not received.last:
             return ChunkStored(meta, receiving.needed_offset(received.total_bytes))
-        return self._finish_receive(receiving, received.total_bytes)
+        return self._finish(receiving, received.total_bytes)
 
     def _lacked_bytes(self, receiving: _IncomingSnapshot, total_bytes: int) -> int:
         """Return by how much the rest of a snapshot exceeds the free space, if that is known."""
@@ -325,108 +426,17 @@ class SnapshotFiles:
         rest_bytes = total_bytes - receiving.size_bytes - reused_bytes
         return max(rest_bytes + rest_bytes // _OVERHEAD_PARTS - self._disk.free_bytes(), 0)
 
-    def read_chunk(self, wanted: ChunkWanted) -> ChunkRead:
-        """Read raw bytes of a snapshot for a peer; total_bytes 0: it no longer exists.
-
-        Raises:
-            Corruption: one of its parts is damaged.
-        """
-        for mark, file in self._readable:
-            if mark.meta == wanted.meta and 0 <= wanted.offset <= self.total_bytes(mark):
-                self._pins[wanted.to] = (mark.name, _PIN_CHECKS)
-                size_bytes = min(wanted.size_bytes_max, limits.SNAPSHOT_CHUNK_BYTES)
-                chunk = file.read(wanted.offset, size_bytes)
-                start = mark.size_bytes
-                for part in self.parts(mark).values():
-                    offset = wanted.offset + len(chunk) - start
-                    if 0 <= offset < part.size_bytes and len(chunk) < size_bytes:
-                        chunk += part.read_raw(offset, size_bytes - len(chunk))
-                    start += part.size_bytes
-                return ChunkRead(wanted.to, mark.meta, self.total_bytes(mark), wanted.offset, chunk)
-        return ChunkRead(wanted.to, wanted.meta, 0, wanted.offset, b"")
-
-    def adopt(self, mark: SnapshotMark) -> None:
-        """`mark` is now durable in the log: remove the previous file."""
-        old = self._current
-        self._current = mark
-        self._readable.append((mark, self._disk.open(mark.name)))
-        self._grace_checks = _GRACE_CHECKS
-        self._close_unused()
-        if old is not None:
-            self._disk.remove(old.name)
-        self.remove_unused_parts()
-
-    def remove_unused_parts(self) -> None:
-        """Remove the part files that neither the current snapshot nor a later one uses."""
-        older = [mark.name for mark, _ in self._readable[:-1]]
-        needed = [parts for name, parts in self._parts.items() if name not in older]
-        if self._receiving is not None:
-            needed.append(self._receiving.reused)
-        used = {part_name(part_id) for parts in needed for part_id in parts}
-        for name in self._disk.list():
-            if is_part_name(name) and name not in used:
-                self._disk.remove(name)
-
-    def expire_pins(self) -> None:
-        """Free the space of files that no peer has read for a while; called once a second."""
-        self._pins = {peer: (name, left - 1) for peer, (name, left) in self._pins.items() if left}
-        self._grace_checks = max(self._grace_checks - 1, 0)
-        self._close_unused()
-
-    def expire_incoming(self) -> None:
-        """Remove a partly received snapshot that its sender has given up; called once a second."""
-        if self._receiving is not None:
-            self._receiving.idle_checks += 1
-            if self._receiving.idle_checks > _PIN_CHECKS:
-                self._abandon_receive()
-
-    def _close_unused(self) -> None:
-        for mark, file in self._readable[: -2 if self._grace_checks else -1]:
-            if not self._is_pinned(mark):
-                self._readable.remove((mark, file))
-                self._parts.pop(mark.name, None)
-                file.close()
-
-    def _is_pinned(self, mark: SnapshotMark) -> bool:
-        return any(name == mark.name for name, _ in self._pins.values())
-
-    def close(self) -> None:
-        """Discard unfinished files and close all files."""
-        self.abandon_save()
-        self._abandon_receive()
-        for _, file in self._readable:
-            file.close()
-        self._readable.clear()
-        self._parts.clear()
-
-    def _begin(self, meta: SnapshotMeta) -> tuple[str, File, NewPartFiles]:
-        name = f"{_PREFIX}{meta.index:016x}-{self._disk.token():016x}{SNAPSHOT_SUFFIX}"
-        return name, self._disk.create(f"{name}.tmp"), NewPartFiles(self._disk)
-
-    def _discard(self, new: _PendingSnapshot | _IncomingSnapshot) -> None:
-        new.file.close()
-        # The disk may have filled up while the files got their final names.
-        self._disk.remove(new.name if new.name in self._disk.list() else f"{new.name}.tmp")
-        new.new_parts.abandon()
-        self.remove_unused_parts()
-
-    def _abandon_receive(self) -> None:
-        if self._receiving is not None:
-            self._receiving.reused = {}
-            self._discard(self._receiving)
-            self._receiving = None
-
-    def _finish_receive(
+    def _finish(
         self, receiving: _IncomingSnapshot, total_bytes: int
     ) -> SnapshotInstalled | SnapshotMark:
         meta = receiving.meta
-        wanted = meta.index >= self._newest_index and receiving.size_bytes == total_bytes
+        wanted = meta.index >= self._files.newest_index and receiving.size_bytes == total_bytes
         if not wanted or not self._is_whole(receiving):
-            self._abandon_receive()
+            self.abandon()
             return SnapshotInstalled(meta, accepted=False)
         receiving.file.sync()
         digest = read_digest(receiving.file)
-        mark = self._complete(receiving, receiving.file.size_bytes, digest, receiving.files)
+        mark = self._files.complete(receiving, receiving.file.size_bytes, digest, receiving.files)
         self._receiving = None
         return mark
 
@@ -434,7 +444,7 @@ class SnapshotFiles:
         """Check every received byte of a snapshot, before anything is replaced by it."""
         try:
             head = read_head(receiving.file)
-            wanted = (self._identity.cluster, receiving.meta, _sizes(receiving.files))
+            wanted = (self._files.cluster, receiving.meta, _sizes(receiving.files))
             if (head.cluster, head.meta, head.parts) != wanted:
                 return False
             for _ in read_chunks(receiving.file):
@@ -444,36 +454,87 @@ class SnapshotFiles:
             return False
         return True
 
-    def _complete(
-        self,
-        new: _PendingSnapshot | _IncomingSnapshot,
-        size_bytes: int,
-        digest: bytes,
-        parts: dict[int, OpenPartFile],
-    ) -> SnapshotMark:
-        """Give a finished, durable file and its new part files their final names."""
-        new.new_parts.finish()
-        self._disk.rename(f"{new.name}.tmp", new.name)
-        self._disk.sync_directory()
-        new.file.close()
-        self._newest_index = new.meta.index
-        self._parts[new.name] = parts
-        return SnapshotMark(new.meta, size_bytes, digest, new.name)
+    def expire_incoming(self) -> None:
+        """Remove a partly received snapshot that its sender has given up; called once a second."""
+        if self._receiving is not None:
+            self._receiving.idle_checks += 1
+            if self._receiving.idle_checks > _PIN_CHECKS:
+                self.abandon()
 
-    def _open_checked(self, mark: SnapshotMark) -> File:
-        if mark.name not in self._disk.list():
-            raise Corruption(f"{mark.name}: the snapshot that the log refers to is missing")
-        file = self._disk.open(mark.name)
-        try:
-            head = read_head(file)
-            actual_fields = (head.cluster, head.meta, file.size_bytes, read_digest(file))
-        except Corruption as error:
+    def abandon(self) -> None:
+        """Discard the snapshot being received, if any."""
+        if self._receiving is not None:
+            self._receiving.reused = {}
+            self._files.discard(self._receiving)
+            self._receiving = None
+
+
+class SnapshotServer:
+    """Reads snapshots for peers.
+
+    A peer "pins" the snapshot that it is reading, which keeps the file open after it was replaced.
+    """
+
+    def __init__(self, files: SnapshotFiles, current: tuple[SnapshotMark, File] | None) -> None:
+        self._files = files
+        self._readable = [current] if current else []  # oldest first
+        self._pins: dict[int, tuple[str, int]] = {}  # by peer: the file it reads, and checks left
+        self._grace_checks = 0
+
+    @property
+    def replaced_names(self) -> list[str]:
+        """The snapshots that are still open, but no longer current."""
+        return [mark.name for mark, _ in self._readable[:-1]]
+
+    def switch_to(self, mark: SnapshotMark, file: File) -> None:
+        """Serve a new current snapshot."""
+        self._readable.append((mark, file))
+        self._grace_checks = _GRACE_CHECKS
+        self._close_unused()
+
+    def close(self) -> None:
+        """Close all snapshots."""
+        for _, file in self._readable:
             file.close()
-            raise Corruption(f"{mark.name} at 0: {error}") from error
-        if actual_fields != (self._identity.cluster, mark.meta, mark.size_bytes, mark.digest):
-            file.close()
-            raise Corruption(f"{mark.name}: not the snapshot that the log refers to")
-        return file
+        self._readable.clear()
+
+    def read_chunk(self, wanted: ChunkWanted) -> ChunkRead:
+        """Read raw bytes of a snapshot for a peer; total_bytes 0: it no longer exists.
+
+        Raises:
+            Corruption: one of its parts is damaged.
+        """
+        for mark, file in self._readable:
+            if mark.meta == wanted.meta and 0 <= wanted.offset <= self._files.total_bytes(mark):
+                self._pins[wanted.to] = (mark.name, _PIN_CHECKS)
+                size_bytes = min(wanted.size_bytes_max, limits.SNAPSHOT_CHUNK_BYTES)
+                chunk = file.read(wanted.offset, size_bytes)
+                start = mark.size_bytes
+                for part in self._files.parts(mark).values():
+                    offset = wanted.offset + len(chunk) - start
+                    if 0 <= offset < part.size_bytes and len(chunk) < size_bytes:
+                        chunk += part.read_raw(offset, size_bytes - len(chunk))
+                    start += part.size_bytes
+                return ChunkRead(
+                    wanted.to, mark.meta, self._files.total_bytes(mark), wanted.offset, chunk
+                )
+        return ChunkRead(wanted.to, wanted.meta, 0, wanted.offset, b"")
+
+    def expire_pins(self) -> None:
+        """Free the space of files that no peer has read for a while; called once a second."""
+        self._pins = {peer: (name, left - 1) for peer, (name, left) in self._pins.items() if left}
+        self._grace_checks = max(self._grace_checks - 1, 0)
+        self._close_unused()
+
+    def _close_unused(self) -> None:
+        for mark, file in self._readable[: -2 if self._grace_checks else -1]:
+            if not self._is_pinned(mark):
+                self._readable.remove((mark, file))
+                self._files.forget(mark)
+                file.close()
+
+    def _is_pinned(self, mark: SnapshotMark) -> bool:
+        return any(name == mark.name for name, _ in self._pins.values())
 
 
 def _sizes(parts: dict[int, OpenPartFile]) -> PartSizes:

@@ -289,7 +289,7 @@ class ThreadedStorage:
     @property
     def incoming_bytes(self) -> int:
         """Disk space taken so far by the snapshot that is arriving from the leader."""
-        return self._wal.snapshot_files.incoming_bytes
+        return self._wal.snapshot_files.receiver.incoming_bytes
 
     def free_bytes(self) -> int:
         """Free disk space of the log, without its reserve; see `Wal.free_bytes`."""

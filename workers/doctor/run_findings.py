@@ -47,30 +47,36 @@ def run_findings(health: RunHealth, now_unix_ms: int) -> Iterator[Finding]:
         finding = warning(Subject(change.kind, change.name), conflict_text(change), remedy=remedy)
         yield evolve(finding, reason=finding.summary).named("conflict")
     for pipeline, run in health.failed:
-        where = f" in stage {', '.join(run.causes)}" if run.causes else ""
-        summary = f"{run.title} has failed{where}"
-        finding = warning(
-            Subject("pipeline", pipeline), summary, remedy=fix(f"pipeline retry {pipeline}")
-        )
-        finding = evolve(finding, reason=run.name + where)
-        if replaced := health.replaced.get(pipeline):  # a retry would be refused
-            summary += f", and {describe_replacement(replaced.replacement.run_id)}"
-            finding = evolve(finding, summary=summary, remedy=see(f"schedule runs {run.schedule}"))
-        elif missing := health.missing.get(pipeline):
-            finding = evolve(finding, summary=f"{summary}; {missing}", safe_summary=summary)
-        elif cause := _find_impossible_gate(run):  # a retry alone would fail again
-            finding = evolve(
-                finding,
-                summary=f"{summary}: {cause}. After that, use coord pipeline retry {pipeline}",
-                remedy=(),
-                safe_summary=summary,
-                safe_remedy=see(f"pipeline show {pipeline}"),
-            )
-        failure_times = (
-            run.stages[name].since_unix_ms for name in run.causes if name in run.stages
-        )
-        extent = run.retries, max(failure_times, default=0)
-        yield finding.named("failed", *extent)
+        yield _describe_failed_pipeline(health, pipeline, run)
+
+
+def _describe_failed_pipeline(health: RunHealth, pipeline: str, run: Run) -> Finding:
+    """Return the finding for a failed pipeline, with what must happen before or instead of a retry.
+
+    Missing input and a gate's cause may quote user data, so alerts get only the plain summary.
+    """
+    where = f" in stage {', '.join(run.causes)}" if run.causes else ""
+    summary = f"{run.title} has failed{where}"
+    remedy = fix(f"pipeline retry {pipeline}")
+    private_suffix = ""
+    safe_remedy: Remedy = ()
+    if replaced := health.replaced.get(pipeline):  # a retry would be refused
+        summary += f", and {describe_replacement(replaced.replacement.run_id)}"
+        remedy = see(f"schedule runs {run.schedule}")
+    elif missing := health.missing.get(pipeline):
+        private_suffix = f"; {missing}"
+    elif cause := _find_impossible_gate(run):  # a retry alone would fail again
+        private_suffix = f": {cause}. After that, use coord pipeline retry {pipeline}"
+        remedy = ()
+        safe_remedy = see(f"pipeline show {pipeline}")
+    finding = evolve(
+        warning(Subject("pipeline", pipeline), summary + private_suffix, remedy=remedy),
+        reason=run.name + where,
+        safe_summary=summary if private_suffix else "",
+        safe_remedy=safe_remedy,
+    )
+    failure_times = (run.stages[name].since_unix_ms for name in run.causes if name in run.stages)
+    return finding.named("failed", run.retries, max(failure_times, default=0))
 
 
 def _find_impossible_gate(run: Run) -> str:

@@ -17,14 +17,19 @@ WITH_CONFLICTS = b'{"conflicts"'
 
 
 class Kind(ABC, Generic[T]):
-    """Describes how one kind of definition is encoded, split into fields, and written."""
+    """Describes how one kind of definition is encoded, split into fields, and written.
+
+    A *source* is an application or a file that declares definitions. People can also edit them
+    manually, and the resulting difference is *drift*. A *switch* is a field, such as a pause, that
+    both a source and a person can turn on.
+    """
 
     name: ClassVar[str]
     stored_as: ClassVar[type[msgspec.Struct]]
-    untold: ClassVar[frozenset[str]] = frozenset()
-    """Switches whose differences are not reported as drift."""
     switches: ClassVar[frozenset[str]] = frozenset()
-    """Fields, such as a pause, whose manual edit does not prevent removal by the source."""
+    """The names of the switches. Their manual edits do not prevent removal by the source."""
+    unreported_switches: ClassVar[frozenset[str]] = frozenset()
+    """The switches whose differences are not reported as drift."""
 
     @abstractmethod
     def key(self, name: str) -> bytes:
@@ -54,8 +59,8 @@ class Kind(ABC, Generic[T]):
             NotDone: the new one cannot be stored now.
         """
 
-    async def fitted(self, value: T) -> T:
-        """Normalize a definition to the form in which it would be stored."""
+    async def normalize(self, value: T) -> T:
+        """Return a definition in the form in which it would be stored."""
         return value
 
     def with_older_defaults(self, value: T) -> T:
@@ -73,8 +78,8 @@ class Kind(ABC, Generic[T]):
     def check_comparable(self, stored: T, declared: T) -> None:
         """Raise Misuse if this process cannot tell how two versions differ."""
 
-    async def held_by_others(self, name: str, stored: T) -> Callable[[T], T] | None:
-        """Return a function that restores the switches which people have set, if there are any.
+    async def read_manual_switches(self, name: str, stored: T) -> Callable[[T], T] | None:
+        """Return a function that applies the switches which people have set; None without any.
 
         Values alone cannot show them: a person's pause equals the one that the source declared.
         """
@@ -83,7 +88,7 @@ class Kind(ABC, Generic[T]):
     def recording_switches(self, declared: T) -> "Kind[T]":
         """Return a kind whose `write` also records the switches that the source now asks for.
 
-        While people hold a switch, the stored value does not show what applies afterwards.
+        While a manual switch is on, the stored value does not show what applies after it.
         """
         return self
 

@@ -84,15 +84,15 @@ def plan(
     stored: T | None,
     record: LastDeclared | None,
     removed: T | None = None,
-    held_by_others: Callable[[T], T] | None = None,
+    restore_switches: Callable[[T], T] | None = None,
 ) -> Plan[T]:
     """Return what a declaration changes, given the stored definition and the last declaration.
 
     A "switch" is a setting that several parties may turn on, such as a pause. The `record` holds
     the last declaration, which is the base of the three-way merge.
 
-    If the declaration restores the version `removed`, that version's pause and skips are kept. For
-    `held_by_others`, see `Kind`.
+    If the declaration restores the version `removed`, that version's pause and skips are kept.
+    `restore_switches` is the result of `Kind.read_manual_switches`.
     """
     kind = definition.kind
     declared = definition.value
@@ -103,8 +103,8 @@ def plan(
     if removed is not None and value is not None:
         value = _overwrite_stored(definition, removed)
     changes_held_switch = False
-    if held_by_others and value is not None and not definition.overwrite:
-        value = held_by_others(value)
+    if restore_switches and value is not None and not definition.overwrite:
+        value = restore_switches(value)
         redeclared = {difference.field for difference in _diff_versions(kind, base, declared)}
         changes_held_switch = bool(redeclared & kind.switches)
     known_conflicts = record.conflicts if record else ()
@@ -149,7 +149,7 @@ def drift_of(
     edits = tuple(
         difference
         for difference in _diff_versions(kind, stored, declared)
-        if difference.field not in kind.untold
+        if difference.field not in kind.unreported_switches
     )
     return Drift(source, edits, tuple(edit.field for edit in edits if edit.field in conflicts))
 

@@ -203,7 +203,7 @@ class Reconciler:
         kind = definition.kind
         name = definition.name
         if definition.value is not None:
-            definition = evolve(definition, value=await kind.fitted(definition.value))
+            definition = evolve(definition, value=await kind.normalize(definition.value))
         declaration_key = record_key(self.places, kind.name, name)
         keys = (kind.key(name), declaration_key) if has_record else (kind.key(name),)
         reply = await self.client.txn(success=[ops.get(key) for key in keys])
@@ -221,14 +221,14 @@ class Reconciler:
         if has_record:
             base = record or await _infer_record(definition, stored)
         earlier_versions = await kind.versions(name) if source and stored is None else []
-        restore_switches = None if stored is None else await kind.held_by_others(name, stored)
+        restore_switches = None if stored is None else await kind.read_manual_switches(name, stored)
         planned = plan(
             definition=definition,
             source=source,
             stored=stored,
             record=base,
             removed=earlier_versions[-1] if earlier_versions else None,
-            held_by_others=restore_switches,
+            restore_switches=restore_switches,
         )
         # These conditions prevent overwriting a manual edit that is made after the read.
         compare = [ops.modified(key, "==", kv.mod_revision if kv else 0) for key, kv in kvs.items()]

@@ -1,7 +1,8 @@
 """Where a program connects and as whom, in a form that it can pass to another process."""
 
+import os
 from collections.abc import Iterable, Mapping
-from typing import Any, Self, TypeVar, cast
+from typing import Any, NamedTuple, Self, TypeVar, cast
 
 import msgspec
 
@@ -39,17 +40,38 @@ def unpack_connection(
     return ",".join(url.addresses), complete_access(access, url.access)
 
 
+class _Login(NamedTuple):
+    """The credentials from one source, such as arguments or a URL; None for what is not given."""
+
+    user: str | None = None
+    token: str | None = None
+    password: str | None = None
+    password_file: str | os.PathLike[str] | None = None
+
+    @classmethod
+    def of(cls, access: Mapping[str, Any]) -> "_Login":
+        return cls(*map(access.get, cls._fields))
+
+    def or_else(self, fallback: "_Login", *, fits_any_user: bool = False) -> "_Login":
+        """Fill in the identity and the password from a source of lower precedence.
+
+        Its password is used only for its own user, unless it `fits_any_user`.
+        """
+        identity = fallback if self.user is None and self.token is None else self
+        is_same_user = identity.user == fallback.user and identity.token in (None, fallback.token)
+        has_password = self.password is not None or self.password_file is not None
+        secret = fallback if not has_password and (is_same_user or fits_any_user) else self
+        return _Login(identity.user, identity.token, secret.password, secret.password_file)
+
+
 def complete_access(access: Access, of_url: Mapping[str, Any]) -> Access:
-    """Return `access` with what it leaves open from a URL; no user gets another's password."""
-    given: dict[str, Any] = {name: value for name, value in access.items() if value is not None}
-    taken = dict(of_url)
-    is_other = "token" in given or given.get("user") not in (None, taken.get("user"))
-    if is_other or given.keys() & {"password", "password_file"}:
-        taken.pop("password", None)
-        taken.pop("password_file", None)
-    if is_other:
-        taken.pop("user", None)
-    return cast(Access, {**access, **taken, **given})
+    """Return `access`, with the values of a URL for what is not given."""
+    login = _Login.of(access).or_else(_Login.of(of_url))
+    tls_of_url = {name: value for name, value in of_url.items() if name not in _Login._fields}
+    given = {
+        name: value for name, value in {**access, **login._asdict()}.items() if value is not None
+    }
+    return cast(Access, {**access, **tls_of_url, **given})
 
 
 class Connection(msgspec.Struct, frozen=True, array_like=True):
@@ -80,24 +102,17 @@ class Connection(msgspec.Struct, frozen=True, array_like=True):
         endpoints, access = unpack_connection(endpoints, access, environment)
         if endpoints is None:
             endpoints = environment.get(ENDPOINTS_VARIABLE, "").strip() or None
-        user = access.get("user")
-        token = access.get("token")
-        if user is None and token is None:
-            user = environment.get(USER)
-            token = environment.get(TOKEN)
-        password = access.get("password")
-        file = access.get("password_file")
-        if password is None and not file:
-            password = environment.get(PASSWORD)
-            file = environment.get(PASSWORD_FILE)
+        given = _Login.of(access)._replace(password_file=access.get("password_file") or None)
+        of_environment = _Login(*map(environment.get, (USER, TOKEN, PASSWORD, PASSWORD_FILE)))
+        login = given.or_else(of_environment, fits_any_user=True)
         tls = tls_from(access, environment)
         return cls(
             endpoints,
             environment.get("COORD_HOME", ""),
-            user=user or "",
-            token=token or "",
-            password=password or "",
-            password_file="" if password else str(file or ""),
+            user=login.user or "",
+            token=login.token or "",
+            password=login.password or "",
+            password_file="" if login.password else str(login.password_file or ""),
             cacert=tls.ca_file,
             cert=tls.cert_file,
             key=tls.key_file,
@@ -105,17 +120,15 @@ class Connection(msgspec.Struct, frozen=True, array_like=True):
         )
 
     def or_else(self, other: "Connection") -> "Connection":
-        """Return it with what it leaves open from another; no user gets another's password."""
-        who = self if self.user or self.token else other
-        is_others = other.user in ("", who.user)
-        secret = self if self.password or self.password_file or not is_others else other
+        """Return this connection, with the values of another for what is not set."""
+        login = self._login.or_else(other._login, fits_any_user=not other.user)
         return Connection(
             self.endpoints if names_cluster(self.endpoints) else other.endpoints or self.endpoints,
             other.home or self.home,  # no option names it
-            user=who.user,
-            token=who.token,
-            password=secret.password,
-            password_file=secret.password_file,
+            user=login.user or "",
+            token=login.token or "",
+            password=login.password or "",
+            password_file=str(login.password_file or ""),
             cacert=self.cacert or other.cacert,
             cert=self.cert or other.cert,
             key=self.key or other.key,
@@ -123,8 +136,13 @@ class Connection(msgspec.Struct, frozen=True, array_like=True):
         )
 
     @property
+    def _login(self) -> _Login:
+        values = self.user, self.token, self.password, self.password_file
+        return _Login(*(value or None for value in values))
+
+    @property
     def access(self) -> Access:
-        """Its log-in and certificates, such that a client takes none from the environment."""
+        """Its credentials and certificates, such that a client takes none from the environment."""
         return Access(
             user=self.user,
             token=self.token or None,

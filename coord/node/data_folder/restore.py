@@ -151,8 +151,8 @@ def _write_first_snapshot(
         meta = SnapshotMeta(index, _TERM, Membership(voters, directory=origin.members))
         wal.log.append([Write(ticket=1, hard_state=HardState(_TERM, 0, 0), entries=())])
         for chunk in as_incremental(chunks, disk.token()) if is_large else chunks:
-            wal.snapshot_files.save_chunk(meta, chunk, last=False)
-        mark = wal.snapshot_files.save_chunk(meta, b"", last=True)
+            wal.snapshot_files.saver.save_chunk(meta, chunk, last=False)
+        mark = wal.snapshot_files.saver.save_chunk(meta, b"", last=True)
         if not isinstance(mark, SnapshotMark):
             raise OSError("no space left for the snapshot")
         job = PutMark(mark, keep_suffix=False, answer=SnapshotSaved(meta, mark.size_bytes))

@@ -165,7 +165,7 @@ class SimulatedStorage:
     @property
     def incoming_bytes(self) -> int:
         """Disk space taken so far by the snapshot that is arriving from the leader."""
-        return self._wal.snapshot_files.incoming_bytes
+        return self._wal.snapshot_files.receiver.incoming_bytes
 
     def free_bytes(self) -> int:
         """Free space on the disk of the log."""

@@ -20,8 +20,8 @@ def save(files, index):
     """Save a snapshot with one new part file, and all earlier ones."""
     meta = SnapshotMeta(index, 1, Membership(()))
     for chunk in (NewParts(index, [b"part"]), UsedFiles(tuple(range(1, index + 1)))):
-        files.save_chunk(meta, chunk, last=False)
-    return files.save_chunk(meta, b"list", last=True)
+        files.saver.save_chunk(meta, chunk, last=False)
+    return files.saver.save_chunk(meta, b"list", last=True)
 
 
 @pytest.mark.parametrize("call", ["rename", "sync_directory"])

@@ -73,7 +73,7 @@ def a_snapshot() -> bytes:
 
 def a_packed_snapshot() -> bytes:
     disk = SimulatedDisk(seed=7)
-    mark = SnapshotFiles(disk, OWNER, None).save_chunk(AT, PACKED_CONTENT, last=True)
+    mark = SnapshotFiles(disk, OWNER, None).saver.save_chunk(AT, PACKED_CONTENT, last=True)
     assert isinstance(mark, SnapshotMark)
     return disk.peek(mark.name)
 
@@ -162,7 +162,7 @@ def test_the_golden_snapshot_with_packed_keys_is_read_and_has_its_own_version() 
 
 def test_a_start_notices_every_changed_byte_of_a_packed_snapshot_without_hashing_it() -> None:
     disk = SimulatedDisk(seed=7)
-    mark = SnapshotFiles(disk, OWNER, None).save_chunk(AT, PACKED_CONTENT, last=True)
+    mark = SnapshotFiles(disk, OWNER, None).saver.save_chunk(AT, PACKED_CONTENT, last=True)
     assert isinstance(mark, SnapshotMark)
     whole = disk.peek(mark.name)
     assert list(open_chunks(disk, mark)) == [PACKED_CONTENT]

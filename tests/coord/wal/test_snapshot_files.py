@@ -46,13 +46,13 @@ def test_a_peer_reads_the_file_byte_for_byte_and_can_install_it(
     sender = Wal.open(disk, OWNER, TINY_FILES)
     sender.log.append([write(1, entry(1), term=1)])
     save_snapshot(sender, meta(1), b"one", b"two" * 40)
-    receiver = empty_shelf(other)
+    follower = empty_shelf(other)
     offset = 0
     while True:
-        read = sender.snapshot_files.read_chunk(ChunkWanted(NodeId(3), meta(1), offset))
+        read = sender.snapshot_files.server.read_chunk(ChunkWanted(NodeId(3), meta(1), offset))
         assert read.to == 3
         last = offset + len(read.chunk) == read.total_bytes
-        result = receiver.store_chunk(
+        result = follower.receiver.store_chunk(
             ChunkReceived(read.meta, read.total_bytes, offset, read.chunk, last, True)
         )
         offset += len(read.chunk)
@@ -60,12 +60,12 @@ def test_a_peer_reads_the_file_byte_for_byte_and_can_install_it(
             break
         assert result == ChunkStored(meta(1), offset)
     assert isinstance(result, SnapshotMark)
-    receiver.adopt(result)
+    follower.adopt(result)
     assert list(open_chunks(other, result)) == [b"one", b"two" * 40]
 
 
 def test_a_snapshot_that_is_not_there_is_reported_as_gone() -> None:
-    read = empty_shelf(SimulatedDisk()).read_chunk(ChunkWanted(NodeId(3), meta(1), 0))
+    read = empty_shelf(SimulatedDisk()).server.read_chunk(ChunkWanted(NodeId(3), meta(1), 0))
     assert read == ChunkRead(NodeId(3), meta(1), 0, 0, b"")
 
 
@@ -75,21 +75,33 @@ def test_a_replaced_snapshot_can_still_be_read_by_a_peer_half_way_through() -> N
     wal.log.append([write(1, entry(1), entry(2), entry(3), term=1)])
     for index in (1, 2, 3):
         save_snapshot(wal, meta(index), b"state %d" % index)
-    old = wal.snapshot_files.read_chunk(ChunkWanted(NodeId(3), meta(2), 10))
+    old = wal.snapshot_files.server.read_chunk(ChunkWanted(NodeId(3), meta(2), 10))
     assert old.total_bytes > 0
-    assert wal.snapshot_files.read_chunk(ChunkWanted(NodeId(3), meta(1), 0)).total_bytes == 0
+    assert wal.snapshot_files.server.read_chunk(ChunkWanted(NodeId(3), meta(1), 0)).total_bytes == 0
     assert len([name for name in disk.list() if name.endswith(".snap")]) == 1
 
 
 def test_a_chunk_out_of_order_is_answered_with_what_is_there() -> None:
     raw = raw_snapshot(meta(4), b"x" * 200)
     snapshot_files = empty_shelf(SimulatedDisk())
-    assert snapshot_files.store_chunk(received(meta(4), raw, 50, 100)) == ChunkStored(meta(4), 0)
-    assert snapshot_files.store_chunk(received(meta(4), raw, 0, 50)) == ChunkStored(meta(4), 50)
-    assert snapshot_files.store_chunk(received(meta(4), raw, 100, 150)) == ChunkStored(meta(4), 50)
-    assert snapshot_files.store_chunk(received(meta(4), raw, 50, 100)) == ChunkStored(meta(4), 100)
-    assert snapshot_files.store_chunk(received(meta(4), raw, 50, 100)) == ChunkStored(meta(4), 100)
-    assert isinstance(snapshot_files.store_chunk(received(meta(4), raw, 100, 999)), SnapshotMark)
+    assert snapshot_files.receiver.store_chunk(received(meta(4), raw, 50, 100)) == ChunkStored(
+        meta(4), 0
+    )
+    assert snapshot_files.receiver.store_chunk(received(meta(4), raw, 0, 50)) == ChunkStored(
+        meta(4), 50
+    )
+    assert snapshot_files.receiver.store_chunk(received(meta(4), raw, 100, 150)) == ChunkStored(
+        meta(4), 50
+    )
+    assert snapshot_files.receiver.store_chunk(received(meta(4), raw, 50, 100)) == ChunkStored(
+        meta(4), 100
+    )
+    assert snapshot_files.receiver.store_chunk(received(meta(4), raw, 50, 100)) == ChunkStored(
+        meta(4), 100
+    )
+    assert isinstance(
+        snapshot_files.receiver.store_chunk(received(meta(4), raw, 100, 999)), SnapshotMark
+    )
 
 
 def test_a_new_transfer_replaces_one_under_way() -> None:
@@ -97,9 +109,13 @@ def test_a_new_transfer_replaces_one_under_way() -> None:
     snapshot_files = empty_shelf(disk)
     raw = raw_snapshot(meta(4), b"x" * 200)
     newer = raw_snapshot(meta(6), b"y" * 200)
-    snapshot_files.store_chunk(received(meta(4), raw, 0, 50))
-    assert isinstance(snapshot_files.store_chunk(received(meta(6), newer, 0, 999)), SnapshotMark)
-    assert snapshot_files.store_chunk(received(meta(4), raw, 50, 999)) == ChunkStored(meta(4), 0)
+    snapshot_files.receiver.store_chunk(received(meta(4), raw, 0, 50))
+    assert isinstance(
+        snapshot_files.receiver.store_chunk(received(meta(6), newer, 0, 999)), SnapshotMark
+    )
+    assert snapshot_files.receiver.store_chunk(received(meta(4), raw, 50, 999)) == ChunkStored(
+        meta(4), 0
+    )
     assert [name for name in disk.list() if name.endswith(".tmp")] == []
 
 
@@ -123,7 +139,9 @@ def test_a_bad_transfer_is_refused_and_leaves_nothing(fault: str) -> None:
         total -= 1
     else:
         raw[16] ^= 1
-    result = wal.snapshot_files.store_chunk(ChunkReceived(at, total, 0, bytes(raw), True, True))
+    result = wal.snapshot_files.receiver.store_chunk(
+        ChunkReceived(at, total, 0, bytes(raw), True, True)
+    )
     assert result == SnapshotInstalled(at, accepted=False)
     assert disk.list() == before
     current = wal.snapshot_files.current
@@ -136,28 +154,30 @@ def test_an_older_snapshot_than_the_one_here_is_refused() -> None:
     wal.log.append([write(1, *(entry(index) for index in range(1, 6)), term=1)])
     save_snapshot(wal, meta(5), b"state")
     raw = raw_snapshot(meta(4), b"older")
-    result = wal.snapshot_files.store_chunk(received(meta(4), raw, 0, 999))
+    result = wal.snapshot_files.receiver.store_chunk(received(meta(4), raw, 0, 999))
     assert result == SnapshotInstalled(meta(4), accepted=False)
 
 
 def test_a_save_overtaken_by_an_installed_snapshot_is_dropped_and_says_so() -> None:
     disk = SimulatedDisk()
     snapshot_files = empty_shelf(disk)
-    assert snapshot_files.save_chunk(meta(3), b"one", last=False) is None
-    mark = snapshot_files.store_chunk(received(meta(9), raw_snapshot(meta(9), b"new"), 0, 999))
+    assert snapshot_files.saver.save_chunk(meta(3), b"one", last=False) is None
+    mark = snapshot_files.receiver.store_chunk(
+        received(meta(9), raw_snapshot(meta(9), b"new"), 0, 999)
+    )
     assert isinstance(mark, SnapshotMark)
     snapshot_files.adopt(mark)
-    assert snapshot_files.save_chunk(meta(3), b"two", last=True) == SnapshotSaved(meta(3), 0)
+    assert snapshot_files.saver.save_chunk(meta(3), b"two", last=True) == SnapshotSaved(meta(3), 0)
     assert disk.list() == [mark.name]
 
 
 def test_an_abandoned_save_leaves_nothing_and_the_next_starts_afresh() -> None:
     disk = SimulatedDisk()
     snapshot_files = empty_shelf(disk)
-    snapshot_files.save_chunk(meta(3), b"one", last=False)
-    snapshot_files.abandon_save()
+    snapshot_files.saver.save_chunk(meta(3), b"one", last=False)
+    snapshot_files.saver.abandon()
     assert disk.list() == []
-    mark = snapshot_files.save_chunk(meta(3), b"two", last=True)
+    mark = snapshot_files.saver.save_chunk(meta(3), b"two", last=True)
     assert isinstance(mark, SnapshotMark)
     assert list(open_chunks(disk, mark)) == [b"two"]
 
@@ -168,10 +188,12 @@ def test_a_save_without_space_is_given_up_and_says_so(call: int, error: int) -> 
     disk = SimulatedDisk()
     snapshot_files = empty_shelf(disk)
     disk.fail(call, error)
-    results = [snapshot_files.save_chunk(meta(3), bytes([n]) * 9, last=n == 3) for n in range(4)]
+    results = [
+        snapshot_files.saver.save_chunk(meta(3), bytes([n]) * 9, last=n == 3) for n in range(4)
+    ]
     assert results == [None, None, None, SnapshotSaved(meta(3), 0)]
     assert [name for name in disk.list() if name.endswith(".tmp")] == []
-    retried = snapshot_files.save_chunk(meta(4), b"again", last=True)
+    retried = snapshot_files.saver.save_chunk(meta(4), b"again", last=True)
     assert isinstance(retried, SnapshotMark)
 
 
@@ -181,7 +203,7 @@ def test_a_transfer_without_space_is_refused(error: int) -> None:
     snapshot_files = empty_shelf(disk)
     disk.fail(2, error)
     raw = raw_snapshot(meta(4), b"x" * 200)
-    result = snapshot_files.store_chunk(received(meta(4), raw, 0, 50))
+    result = snapshot_files.receiver.store_chunk(received(meta(4), raw, 0, 50))
     assert result == SnapshotInstalled(meta(4), accepted=False)
     assert disk.list() == []
 
@@ -192,9 +214,9 @@ def test_a_snapshot_stays_readable_for_as_long_as_a_peer_reads_it() -> None:
     files, wanted = wal.snapshot_files, ChunkWanted(NodeId(3), meta(1), 10, 4)
     for index in range(1, 6):
         save_snapshot(wal, meta(index), b"state %d" % index)
-        assert len(files.read_chunk(wanted).chunk) == 4
+        assert len(files.server.read_chunk(wanted).chunk) == 4
         for _ in range(40):
-            files.expire_pins()
+            files.server.expire_pins()
     for _ in range(40):
-        files.expire_pins()
-    assert files.read_chunk(wanted).total_bytes == 0
+        files.server.expire_pins()
+    assert files.server.read_chunk(wanted).total_bytes == 0

@@ -64,7 +64,7 @@ PLANTED = {
         "restore", "revision went back", "store.snapshots.restart.start_revision", lambda *_: 0,
     ),
     "a snapshot is removed while it is sent": (
-        "transfer", "caught up", "wal.snapshot_files.SnapshotFiles._is_pinned", lambda *_: False,
+        "transfer", "caught up", "wal.snapshot_files.SnapshotServer._is_pinned", lambda *_: False,
     ),
     "part files are not synced": (
         "disks", "has all its data|DamagedPart", "wal.part_files.NewPartFiles._sync",

@@ -59,7 +59,7 @@ class ScheduleKind(Kind[Schedule]):
     name: ClassVar[str] = "schedule"
     stored_as: ClassVar[type[Schedule]] = Schedule
     switches: ClassVar[frozenset[str]] = frozenset({"paused", "gaps"})
-    untold: ClassVar[frozenset[str]] = frozenset({"gaps"})
+    unreported_switches: ClassVar[frozenset[str]] = frozenset({"gaps"})
     context: EditContext
     catalog: Catalog = Factory(Catalog)
     stored_together: tuple[Schedule, ...] = field(default=(), eq=False)
@@ -139,7 +139,7 @@ class ScheduleKind(Kind[Schedule]):
         check_schedule(schedule)
         return schedule
 
-    async def fitted(self, value: Schedule) -> Schedule:
+    async def normalize(self, value: Schedule) -> Schedule:
         """Return the schedule for this space, without a `retry_for` that its function declares."""
         declared = self.catalog.options(value.job.name) if value.job.retry_for_ms else None
         return await self.context.for_format_level(without_declared_retry(value, declared))
@@ -180,7 +180,7 @@ class ScheduleKind(Kind[Schedule]):
             detail = f"schedule {stored.name} has encoded arguments, which would become plain text"
             raise Misuse(f"{detail}; name its application with -A")
 
-    async def held_by_others(
+    async def read_manual_switches(
         self, name: str, stored: Schedule
     ) -> Callable[[Schedule], Schedule] | None:
         """Return a function that reapplies pauses not made by a declaration; None if none."""

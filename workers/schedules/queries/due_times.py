@@ -5,6 +5,7 @@ other scheduled time follows from the version that applied at that time.
 """
 
 from collections.abc import Iterator, Sequence
+from functools import partial
 from itertools import pairwise
 from typing import Literal, NamedTuple, TypeAlias
 
@@ -180,7 +181,8 @@ class Entry(msgspec.Struct, gc=False):
     """A line of the list. With a run, `outcome` is "unknown" until that is looked up.
 
     With `is_followed`, its scheduled time was run again afterwards, or marked as done. With
-    `moved_to_unix_ms`, its occurrence is now scheduled at that time instead.
+    `moved_to_unix_ms`, its occurrence is now scheduled at that time instead. With `is_dropped`, an
+    edit has removed its time. The `note` is only for people.
     """
 
     at_unix_ms: int
@@ -193,6 +195,7 @@ class Entry(msgspec.Struct, gc=False):
     ended_unix_ms: int = 0
     is_followed: bool = False
     moved_to_unix_ms: int = 0
+    is_dropped: bool = False
 
     @property
     def counted_outcome(self) -> Outcome:
@@ -200,7 +203,7 @@ class Entry(msgspec.Struct, gc=False):
 
         Programs resend all missed occurrences of a day, and must not send a removed one.
         """
-        return "skipped" if self.note == _DROPPED else self.outcome
+        return "skipped" if self.is_dropped else self.outcome
 
     @property
     def due_unix_ms(self) -> int:
@@ -314,44 +317,7 @@ def _with_records(past: ScheduleHistory, period: Period, lines: list[Entry]) -> 
         if record.status == "scheduled" or not period.has(due) or due in listed_times:
             continue
         listed_times.add(due)
-        if due <= past.forgotten_unix_ms:
-            lines.append(
-                Entry(
-                    at_unix_ms=due,
-                    name=past.name,
-                    number=0,
-                    settings=version,
-                    outcome="unknown",
-                    note=_FORGOTTEN,
-                )
-            )
-        elif record.status == "dropped":
-            outcome = _dropped_outcome(version, record)
-            lines.append(
-                Entry(
-                    at_unix_ms=due,
-                    name=past.name,
-                    number=0,
-                    settings=version,
-                    outcome=outcome,
-                    note=_DROPPED,
-                )
-            )
-        elif version.timing and is_skipped(version.timing.rule, due):
-            lines.append(Entry(due, past.name, 0, version, "skipped"))
-        elif version.timing and version.timing.paused:
-            lines.append(Entry(due, past.name, 0, version, "paused"))
-        else:
-            lines.append(
-                Entry(
-                    at_unix_ms=due,
-                    name=past.name,
-                    number=0,
-                    settings=version,
-                    outcome="missed",
-                    note=_PASSED,
-                )
-            )
+        lines.append(_entry_for_record(past, version, record))
     # Show each moved occurrence at its former time too.
     current_times = {record.due_unix_ms for _, record in latest_by_identity.values()}
     for version, record in records:
@@ -372,8 +338,24 @@ def _with_records(past: ScheduleHistory, period: Period, lines: list[Entry]) -> 
                 entry.moved_to_unix_ms = current_due
                 entry.outcome = "moved"
                 entry.note = ""
+                entry.is_dropped = False
     # After a move within the period, the new line is enough.
     return [entry for entry in lines if entry.run or not period.has(entry.moved_to_unix_ms)]
+
+
+def _entry_for_record(past: ScheduleHistory, version: Settings, record: Occurrence) -> Entry:
+    """Return the line for an occurrence that an edit has dropped or moved into the past."""
+    due = record.due_unix_ms
+    entry = partial(Entry, due, past.name, 0, version)
+    if due <= past.forgotten_unix_ms:
+        return entry("unknown", _FORGOTTEN)
+    if record.status == "dropped":
+        return entry(_dropped_outcome(version, record), _DROPPED, is_dropped=True)
+    if version.timing and is_skipped(version.timing.rule, due):
+        return entry("skipped")
+    if version.timing and version.timing.paused:
+        return entry("paused")
+    return entry("missed", _PASSED)
 
 
 def _dropped_outcome(version: Settings, record: Occurrence) -> Outcome:

@@ -106,7 +106,7 @@ class EditGuard:
             return self._protect_removal(history[-1], merged)
         present_fields = self.kind.fields(present)
         new_fields = self.kind.fields(by_default)
-        changed_names = changed_fields(present_fields, new_fields) - self.kind.untold
+        changed_names = changed_fields(present_fields, new_fields) - self.kind.unreported_switches
         if not changed_names:
             return merged
         settings = self._read_settings(history, changed_names)

@@ -285,7 +285,10 @@ class RowImporter:
         """Tell whether two schedules differ in more than their gaps; True if `old` is None."""
         if old is None or old.says_the_same(new):
             return old is None
-        return bool(changed_fields(self.kind.fields(old), self.kind.fields(new)) - self.kind.untold)
+        return bool(
+            changed_fields(self.kind.fields(old), self.kind.fields(new))
+            - self.kind.unreported_switches
+        )
 
 
 def _describe_disagreement(source: str, settings: set[str]) -> str:
