@@ -90,7 +90,7 @@ def test_recyclings_that_do_not_help_are_reported(monkeypatch):
     assert (measures.starts, measures.warnings) == (3, {"recycling"})
 
 
-async def can_import(_):
+async def can_import(*_):
     return True
 
 

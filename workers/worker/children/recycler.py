@@ -6,6 +6,7 @@ until it is idle. After `--leftover-wait`, its jobs are interrupted as for a dep
 """
 
 import asyncio
+import math
 from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import suppress
@@ -23,6 +24,7 @@ from coord.workers.worker.settings import PoolSettings
 
 CHECK_S = 1.0
 RECHECK_S = 60.0  # after the code on disk did not import
+IMPORT_VALID_S = 10.0  # how long a successful check of the import is relied on
 RECYCLINGS_REPORTED = 3
 
 log = structlog.get_logger("workers")
@@ -37,12 +39,16 @@ class Recycler:
         self._settings = settings
         self._streaks: defaultdict[int, dict[str, Streak]] = defaultdict(dict)
         """By process index and function."""
-        self._obstacle = ""
+        self._obstacles: dict[int, str] = {}
+        """Why a child that is due stays, by process index."""
+        self._imported_s = -math.inf
         self._answered = asyncio.Event()
-        self._task: asyncio.Task[None] | None = None
+        self._tasks: dict[bool, asyncio.Task[None]] = {}
+        """By `concurrent`, so that no plain child waits for the jobs of the shared child."""
 
     def on_loaded(self, child: ChildProcess) -> None:
         """Begin to count the failures of a new child."""
+        self._obstacles.pop(child.index, None)
         for streak in self._streaks[child.index].values():
             streak.failures = 0
 
@@ -57,28 +63,31 @@ class Recycler:
             elif verdict is not None:
                 streak = streaks.setdefault(held.job.name, Streak())
                 streak.add_failure(asyncio.get_running_loop().time())
-                if streak.is_due and (self._task is None or self._task.done()):
-                    self._task = asyncio.create_task(self._recycle(child), name="recycle a child")
+                task = self._tasks.get(child.concurrent)
+                if streak.is_due and (task is None or task.done()):
+                    task = asyncio.create_task(self._recycle(child), name="recycle a child")
+                    self._tasks[child.concurrent] = task
         self._answered.set()
 
     def describe(self, now_s: float) -> str:
         """Return why children are recycled repeatedly, or cannot be, or ""; any thread may ask."""
-        for streaks in self._streaks.copy().values():
+        for index, streaks in self._streaks.copy().items():
             for function, streak in streaks.copy().items():
                 if now_s - streak.last_s > FORGET_S:
                     continue
                 problem = f"jobs of {function} keep failing in a child process"
-                if streak.is_due and self._obstacle:
-                    return f"{problem}, which is not recycled {self._obstacle}"
+                if streak.is_due and (obstacle := self._obstacles.get(index)):
+                    return f"{problem}, which is not recycled {obstacle}"
                 if streak.failures and streak.recyclings >= RECYCLINGS_REPORTED:
                     return f"{problem}, although it was recycled {streak.recyclings} times"
         return ""
 
     async def cancel(self) -> None:
-        """Abandon a recycling that has not retired its child yet."""
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.wait([self._task])
+        """Abandon the recyclings that have not retired their children yet."""
+        if tasks := list(self._tasks.values()):
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
 
     def _find_due(self, child: ChildProcess) -> dict[str, Streak]:
         streaks = self._streaks[child.index] if child.is_ready else {}
@@ -86,50 +95,57 @@ class Recycler:
 
     async def _recycle(self, child: ChildProcess) -> None:
         """Replace a child, unless its functions recover or no successor could start."""
-        if child.concurrent:
-            await self._wait_for_jobs(child)
-        if not (self._find_due(child) and self._pool.is_settled):
-            return  # its next failure tries again
-        if not await self._can_import():
-            await asyncio.sleep(RECHECK_S)
-        elif (due := self._find_due(child)) and _may_retire(child):
-            log.warning("recycling a child in which a function keeps failing", names=list(due))
-            for streak in due.values():
-                streak.note_recycling()
-            self._pool.recycle(child)
-
-    async def _wait_for_jobs(self, child: ChildProcess) -> None:
-        """Wait until the shared child is idle, or until its jobs must and can be interrupted."""
         loop = asyncio.get_running_loop()
         # The doubling lets a long job finish, although another function keeps failing.
         recyclings = max((each.recyclings for each in self._find_due(child).values()), default=0)
         deadline_s = loop.time() + self._settings.leftover_wait_ms / 1000 * (1 << recyclings)
-        while child.assigned and self._find_due(child):
-            if loop.time() >= deadline_s:
-                if _may_retire(child):
-                    return
-                self._obstacle = "while it runs jobs that cannot be interrupted"
-            self._answered.clear()
-            with suppress(TimeoutError):
-                await asyncio.wait_for(self._answered.wait(), CHECK_S)
+        # Every condition is checked again after each wait, because jobs start meanwhile.
+        while due := self._find_due(child):
+            if self._must_wait_for_jobs(child, is_overdue=loop.time() >= deadline_s):
+                self._answered.clear()
+                with suppress(TimeoutError):
+                    await asyncio.wait_for(self._answered.wait(), CHECK_S)
+            elif not self._pool.is_settled:
+                return  # its next failure tries again
+            elif loop.time() - self._imported_s < IMPORT_VALID_S:
+                log.warning("recycling a child in which a function keeps failing", names=list(due))
+                for streak in due.values():
+                    streak.note_recycling()
+                self._pool.recycle(child)
+                return
+            elif await self._can_import(child):
+                self._imported_s = loop.time()
+            else:
+                await asyncio.sleep(RECHECK_S)
+                return
 
-    async def _can_import(self) -> bool:
-        """Return whether a successor could import the application."""
-        self._obstacle = ""
+    def _must_wait_for_jobs(self, child: ChildProcess, *, is_overdue: bool) -> bool:
+        """Return whether a shared child has jobs that need not or cannot be interrupted."""
+        if not (child.concurrent and child.assigned):
+            return False
+        if is_overdue and not _can_interrupt_jobs(child):
+            self._obstacles[child.index] = "while it runs jobs that cannot be interrupted"
+            return True
+        return not is_overdue
+
+    async def _can_import(self, child: ChildProcess) -> bool:
+        """Return whether a child's successor could import the application."""
+        self._obstacles.pop(child.index, None)
         if not self._settings.preload:  # a fork does not read the disk
             try:
                 await asyncio.wait_for(self._launcher.check_import(), START_S_MAX)
             except (AppNotLoaded, OSError) as error:  # including the timeout
                 cause = str(error) or "it takes too long"
                 log.warning("a child stays, because the code does not import", cause=cause)
-                self._obstacle = f"because the code on disk does not import: {cause}"
-        return not self._obstacle
+                self._obstacles[child.index] = f"because the code on disk does not import: {cause}"
+                return False
+        return True
 
 
-def _may_retire(child: ChildProcess) -> bool:
+def _can_interrupt_jobs(child: ChildProcess) -> bool:
     """Return whether all jobs of the shared child can be interrupted, and then run again."""
     jobs = (held for assignment in child.assigned.values() for held in jobs_of(assignment))
-    return not child.concurrent or all(
+    return all(
         held.may_restart and child.application.functions.get(held.job.name) != "thread"
         for held in jobs
     )
