@@ -118,6 +118,10 @@ class Probe(msgspec.Struct, frozen=True, array_like=True, tag=8):
     """Ask whether the event loop is blocked; the answer is `Probed`."""
 
 
+class AskIdle(msgspec.Struct, frozen=True, array_like=True, tag=56):
+    """Ask a child without jobs whether it could exit. It answers `Idle` if so, and else nothing."""
+
+
 class RequestStack(msgspec.Struct, frozen=True, array_like=True, tag=50):
     """Request the stack of a job that is about to be killed; the answer is `Stack`."""
 
@@ -440,6 +444,10 @@ class FromFlow(msgspec.Struct, frozen=True, array_like=True, tag=22):
     body: bytes
 
 
+class Idle(msgspec.Struct, frozen=True, array_like=True, tag=57):
+    """No thread or program of the child is working."""
+
+
 class Probed(msgspec.Struct, frozen=True, array_like=True, tag=21):
     """The line of code that blocks the event loop, or ""; and its run, or 0 if that is unknown."""
 
@@ -533,6 +541,7 @@ ToChild = (
     | Stopping
     | Interrupt
     | Probe
+    | AskIdle
     | RequestStack
     | ReleaseWork
     | ToFlow
@@ -554,7 +563,7 @@ JobEvent = (
 )
 FromChild = (
     Loaded | NotLoaded | JobEvent | Outcome | Lingering | Recalled | Probed | Forked | Exited
-    | ProgramMark | Spoiled | DeclarationReport
+    | ProgramMark | Spoiled | DeclarationReport | Idle
 )  # fmt: skip
 
 _encoder = msgspec.msgpack.Encoder()

@@ -74,6 +74,12 @@ def is_cleaning_up(leader: int) -> bool:
     return any(not process.ignores_term for process in filter(None, map(read_process, members)))
 
 
+def has_programs(leader: int) -> bool:
+    """Return whether the leader of a group has a running child, or another process in its group."""
+    others = filter(None, (read_process(pid) for pid in _all_pids() if pid != leader))
+    return any(leader in (process.parent, process.group) for process in others)
+
+
 def find_marked(marks: Collection[str], known: Iterable[Process] = ()) -> list[Process]:
     """Return the running processes that have one of the marks or are known, with descendants."""
     if not marks:

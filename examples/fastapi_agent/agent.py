@@ -2,7 +2,7 @@
 
 chat.py is its web application. Start a worker in this folder:
 
-coord worker start -A agent -c 100 --processes auto
+coord worker start -A agent -c 100
 """
 
 from dataclasses import dataclass

@@ -60,7 +60,7 @@ class Site:
         until(lambda: log.read_text().count("Uvicorn running") > starts, log.read_text)
 
     def start_worker(self):
-        command = "-m coord.cli worker start -A unreliable_agent -c 100 --processes auto --ttl 3"
+        command = "-m coord.cli worker start -A unreliable_agent -c 100 --ttl 3"
         return self._start(*command.split(), cwd=self.folder)
 
     def start_chat(self) -> str:

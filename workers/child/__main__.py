@@ -21,6 +21,7 @@ import signal
 import sys
 from collections.abc import Iterable
 from contextlib import ExitStack, closing, nullcontext
+from functools import partial
 from types import FrameType
 from typing import NoReturn
 
@@ -34,6 +35,7 @@ import coord.workers.pipelines.results  # noqa: F401
 from coord.process.parent_death import die_with_parent
 from coord.workers.app.app import App
 from coord.workers.app.load import load_app
+from coord.workers.child.background_work import has_background_work
 from coord.workers.child.breakpoints import explain_breakpoints
 from coord.workers.child.capture import JobLogs, StandardStreams
 from coord.workers.child.channel import Channel
@@ -126,13 +128,15 @@ def main(arguments: list[str]) -> None:
             capture_programs(logs)
             note_terminated_programs(logs)
             host = Host(channel.send, config.grace_ms, lambda: len(logs.running()) == 1)
-            tracker = WorkTracker(app.partition(":")[0], host)
+            app_module = app.partition(":")[0]
+            tracker = WorkTracker(app_module, host)
             tracker.install()
             loop.prepare = tracker.track_tasks
             if config.concurrent:
                 serve_concurrently(functions, channel, config, state, loop.get())
             else:
-                SequentialRunner(functions, channel, config, state, loop).serve()
+                has_work = partial(has_background_work, app_module)
+                SequentialRunner(functions, channel, config, state, loop, has_work).serve()
     sys.stdout.flush()
 
 

@@ -30,8 +30,10 @@ from coord.workers.child.job_functions import Functions
 from coord.workers.child.losses import await_loss_hooks, report_loss, report_outcome
 from coord.workers.child.process import INTERRUPT, ProcessState
 from coord.workers.child_protocol import (
+    AskIdle,
     Cancel,
     Configure,
+    Idle,
     Interrupt,
     Lost,
     Outcome,
@@ -64,7 +66,9 @@ class SequentialRunner:
         wanted: Configure,
         state: ProcessState,
         loop: "ReusedLoop | None" = None,
+        has_background_work: Callable[[], bool] = lambda: True,
     ) -> None:
+        self._has_background_work = has_background_work
         self._functions = functions
         self._channel = channel
         self._state = state
@@ -154,9 +158,14 @@ class SequentialRunner:
                     answers.append(self._build_reply(message))
         for answer in answers:
             self._channel.send(answer)
-        # These hooks run immediately, because the running job may take hours.
-        for stored in (message for message in messages or () if isinstance(message, OutcomeStored)):
-            contextvars.Context().run(report_outcome, self._functions, stored)
+        for message in messages or ():
+            self._handle_without_lock(message)
+
+    def _handle_without_lock(self, message: ToChild) -> None:
+        if isinstance(message, OutcomeStored):  # now, because the running job may take hours
+            contextvars.Context().run(report_outcome, self._functions, message)
+        elif isinstance(message, AskIdle) and not self._has_background_work():
+            self._channel.send(Idle())
 
     def _build_reply(self, request: Recall | RequestStack) -> Recalled | Stack:
         return (

@@ -117,8 +117,9 @@ class PoolSettings(_PoolSettingsAliases):
         preload: whether children are forked from a process that has imported the application. If
             that is not safe, or this is not Linux, a warning says so and each child imports it.
         processes: how many of the slots have a process for functions that run in a child, up to
-            1,024. With 0, there is one per slot, or one per CPU above 1,024 slots. With "auto",
-            there is one at first, and more start while jobs wait for them, up to that number.
+            1,024. With "auto", there is one at first. More start while jobs wait for them, up to
+            one per slot, or one per CPU above 1,024 slots, and end after five idle minutes. 0 means
+            "auto" if the application has async or thread jobs, and otherwise that maximum.
         child_memory_bytes_kill: a child whose resident memory exceeds this while a job runs is
             killed, and the attempt fails; 0 for never.
         job_log_bytes: how much of the end of an attempt's output is kept, 1 KiB to 256 KiB.

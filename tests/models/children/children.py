@@ -4,8 +4,10 @@ import asyncio
 
 from coord.process.echo import Echo
 from coord.workers.child_protocol import (
+    AskIdle,
     Failed,
     Finished,
+    Idle,
     Interrupt,
     Loaded,
     Recall,
@@ -19,11 +21,14 @@ from coord.workers.jobs.fleet.functions import Batching, Parameters
 from coord.workers.worker.children.child_process import ChildProcess
 from coord.workers.worker.held_call import jobs_of
 from simulation.cluster.virtual_loop import pause
+from tests.models.children.scenarios import NEW_CODE
 
 IMPOSSIBLE_PID = 1 << 30  # above that of any real process, because the pool signals its children
 IMPORT_S = 0.4
 MODEL_S = 12.0
 JOB_S = 0.05
+SLOW_JOB_S = 30.0
+BACKGROUND_S = 900.0  # how long the work lasts that a slow job may leave running
 DATABASE_DOWN = "psycopg.OperationalError: connection failed: Connection refused"
 MISSING_MODULE = "ModuleNotFoundError: No module named 'missing'"
 ERRORS = {
@@ -78,6 +83,7 @@ class ModelChild(ChildProcess):
         self.is_poisoned = False
         self.is_in_hook = False
         self.runs = []
+        self.works_until_s = 0.0
         self.loop.call_later(IMPORT_S, self._enter_hook)
 
     @property
@@ -113,11 +119,13 @@ class ModelChild(ChildProcess):
     def _report(self):
         if self.pid is not None:
             self.world.on_ready()
-            names = ("work", "other")
+            locations = self.scenario.locations
+            if self.scenario.fault == NEW_CODE and self.world.follows_fault(self.born_s):
+                locations["renamed"] = locations.pop("work")
             self._take(
                 Loaded(
-                    dict.fromkeys(names, "loop" if self.scenario.is_async else "child"),
-                    dict.fromkeys(names, Parameters(extra=True)),
+                    locations,
+                    dict.fromkeys(locations, Parameters(extra=True)),
                     batches={"work": Batching(4, 300)} if self.scenario.kind == "batch" else {},
                     has_process_hook=self.scenario.hook not in ("none", "lazy-lock"),
                     uses_index=self.scenario.hook == "gpu",
@@ -135,6 +143,8 @@ class ModelChild(ChildProcess):
                 del self.runs[1:]
             elif isinstance(message, Interrupt):
                 self.loop.call_soon(self._stop, message.run)
+            elif isinstance(message, AskIdle) and self.loop.time() >= self.works_until_s:
+                self.loop.call_later(JOB_S, self._take, Idle())
 
     def _stop(self, run):
         self.runs.remove(run)
@@ -146,12 +156,16 @@ class ModelChild(ChildProcess):
         if run not in self.assigned:
             return
         held = self.assigned[run]
+        if held.job.name not in self.functions:
+            self._finish(run, [Failed(run, 0, "no such function", again=False, is_misfit=True)])
+            return
         for member in jobs_of(held):
             self.world.on_call(member, self.index)
             if member.job.metered:
                 self._take(Started(member.run))
         if not held.job.args.get("is_endless"):
-            self.loop.call_later(JOB_S, self._answer, run)
+            is_slow = held.job.args.get("is_slow") and held.attempt == 1
+            self.loop.call_later(SLOW_JOB_S if is_slow else JOB_S, self._answer, run)
 
     def _answer(self, run):
         if run not in self.assigned:
@@ -161,15 +175,20 @@ class ModelChild(ChildProcess):
         why = self._find_failure(held.job.name, members)
         for member in members:
             self.world.on_answer(member, why)
+        took_us = int(JOB_S * 1e6)
+        if why:
+            self._finish(run, [Failed(run, took_us, self.world.disguise(ERRORS[why]))])
+        else:
+            runs = dict.fromkeys([*(member.run for member in members), run])
+            if held.job.args.get("leaves_work"):
+                self.works_until_s = self.loop.time() + BACKGROUND_S
+            self._finish(run, [Finished(number, took_us) for number in runs])
+
+    def _finish(self, run, outcomes):
         self.runs.remove(run)
         if self.runs and not self.concurrent:
             self.loop.call_soon(self._start, self.runs[0])
-        took_us = int(JOB_S * 1e6)
-        if why:
-            self._on_outcomes([Failed(run, took_us, self.world.disguise(ERRORS[why]))])
-        else:
-            runs = dict.fromkeys([*(member.run for member in members), run])
-            self._on_outcomes([Finished(number, took_us) for number in runs])
+        self._on_outcomes(outcomes)
         if self.retiring:
             self.retire()
 

@@ -10,6 +10,7 @@ KINDS = {
     "batch": "one slot, and the failing function takes batches",
     "async": "ten slots in the shared child",
     "busy-async": "the same, with one job that runs throughout",
+    "mixed": "three slots and children on demand, because the other function is async",
 }
 HOOKS = {
     "none": "no hook",
@@ -39,8 +40,12 @@ HOOKS_OF_KINDS = {
     "batch": ("none", "model"),
     "async": ("none", "model", "lock", "scratch"),
     "busy-async": ("none", "lock", "licence", "lazy-lock"),
+    "mixed": ("none", "model", "database", "gpu"),
 }
 CELLS = [(kind, hook, fault) for kind in KINDS for hook in HOOKS_OF_KINDS[kind] for fault in FAULTS]
+NEW_CODE = "new-code"
+"""A fault of mixed applications: children that start after it lack the function `work`."""
+CELLS += [("mixed", hook, NEW_CODE) for hook in HOOKS_OF_KINDS["mixed"]]
 
 
 @frozen
@@ -85,7 +90,18 @@ class Scenario:
 
     @property
     def slots(self):
-        return 10 if self.is_async else 3 if self.kind == "siblings" else 1
+        return 10 if self.is_async else 3 if self.kind in ("siblings", "mixed") else 1
+
+    @property
+    def locations(self):
+        """Where each function runs."""
+        location = "loop" if self.is_async else "child"
+        return {"work": location, "other": "loop" if self.kind == "mixed" else location}
+
+    @property
+    def places(self):
+        """The most children that a worker may have."""
+        return 1 if self.is_async else self.slots + (self.kind == "mixed")
 
     @property
     def has_bad_job(self):

@@ -5,10 +5,12 @@ import logging
 import pytest
 import structlog
 
-from coord.workers.worker.children import failure_streaks, recycler
+from coord.workers.child_protocol import AskIdle
+from coord.workers.worker.children import demand, failure_streaks, recycler
 from coord.workers.worker.children.child_group import ChildGroup
 from coord.workers.worker.children.child_pool import ChildPool
-from tests.models.children.scenarios import CELLS, Scenario
+from tests.models.children.children import ModelChild
+from tests.models.children.scenarios import CELLS, NEW_CODE, Scenario
 from tests.models.children.world import World
 from tests.tiers import sampled
 
@@ -30,17 +32,18 @@ def lone_job(kind, hook, fault, lasts_s=25):
 
 
 def find_broken_rules(scenario, measures):
-    places = 1 if scenario.is_async else scenario.slots
     rules = {
         "a job is held back": measures.held_back,
         "failures choose a process": measures.misplaced,
-        "more children than places": measures.processes > places,
+        "more children than places": measures.processes > scenario.places,
         "several children are recycled at once": measures.recycling > 1,
         "a hook is not left": measures.skipped_cleanups,
         "a single attempt is interrupted": measures.interrupted,
         "a broken release ends the last child": measures.childless_s,
         "a job with default retries dies": scenario.attempts is None and measures.dead,
         "a job does not end": measures.waiting,
+        "an idle child stays": measures.idle_children,
+        "background work is cut short": measures.cut_work,
     }
     return [rule for rule, is_broken in rules.items() if is_broken]
 
@@ -84,6 +87,15 @@ def test_a_child_that_cannot_be_replaced_is_reported(hook, fault, kind):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize(("fault", "processes"), [("bad-job", 4), (NEW_CODE, 3)])
+def test_children_start_for_a_burst_and_end_after_it(fault, processes):
+    scenario = lone_job("mixed", "none", fault)
+    measures = World(scenario).run()
+    assert find_broken_rules(scenario, measures) == []
+    assert measures.processes == processes
+
+
+@pytest.mark.long
 def test_recyclings_that_do_not_help_are_reported(monkeypatch):
     monkeypatch.setattr("tests.models.children.world.LAST_JOB_S", 2500.0)
     measures = World(Scenario("plain", "none", "outage", 0, "quiet", 5, False, 1, 3600)).run()
@@ -103,6 +115,16 @@ def start_alongside(pool, child):
     child.retire()
 
 
+def end_without_asking(child, messages, send=ModelChild.send):
+    if any(isinstance(message, AskIdle) for message in messages):
+        child.machine.pool.on_idle(child)
+    send(child, messages)
+
+
+def announce_every_release(_, child):
+    child.machine.pool._announce(child.application)
+
+
 NEWEST_FIRST = property(lambda group: [each for each in group.children if each.is_ready][::-1])
 PLANTED_BUGS = {
     "a job with default retries dies": (failure_streaks, "FAILURES_MIN", 1000),
@@ -119,4 +141,21 @@ def test_the_model_finds_a_planted_bug(rule, monkeypatch):
     monkeypatch.setattr(*PLANTED_BUGS[rule])
     kind = "siblings" if rule == "failures choose a process" else "plain"
     scenario = lone_job(kind, "none", "release+expired", lasts_s=900)
+    assert rule in find_broken_rules(scenario, World(scenario).run())
+
+
+PLANTED_BUGS_OF_DEMAND = {
+    "an idle child stays": ("flaky", demand, "IDLE_S", 1e9),
+    "background work is cut short": ("flaky", ModelChild, "send", end_without_asking),
+    "a job does not end": (NEW_CODE, demand.Demand, "add_extra", announce_every_release),
+}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("rule", PLANTED_BUGS_OF_DEMAND)
+def test_the_model_finds_a_planted_bug_in_children_on_demand(rule, monkeypatch):
+    fault, *planted = PLANTED_BUGS_OF_DEMAND[rule]
+    monkeypatch.setattr(*planted)
+    monkeypatch.setattr("tests.models.children.world.END_S", 1000.0)
+    scenario = lone_job("mixed", "none", fault)
     assert rule in find_broken_rules(scenario, World(scenario).run())

@@ -15,13 +15,14 @@ from coord.testing.local import LocalCluster
 from coord.workers import Backoff, Job, JobStore, Limit, PoolSettings, State, Worker, WorkerSettings
 from coord.workers.jobs.calls.checks import DEFAULT_BACKOFF
 from coord.workers.limits.store import LimitStore
+from coord.workers.worker.children import demand
 from coord.workers.worker.children.child_pool import ChildPool
 from coord.workers.worker.children.run_times import RunTimes
 from coord.workers.worker.running import dispatcher
 from coord.workers.worker.shutdown import Urgency
 from simulation.cluster.virtual_loop import VirtualLoop, pause
 from simulation.jobs.schedule_programs import LoopTimer
-from tests.models.children.children import Machine
+from tests.models.children.children import BACKGROUND_S, Machine
 from tests.models.children.scenarios import JOB_GAPS_S
 
 FIRST_JOB_S = 30.0
@@ -32,6 +33,7 @@ END_S = 7 * 3600.0
 OTHER_GAP_S = 60.0
 BURST = 4  # jobs that arrive together soon after the fault, under a busy load
 LEFTOVER_WAIT_S = 60
+QUIET_S = 600.0  # after which no extra child may be left
 STEP_S = 10.0
 SWEEP_S = 2.0  # instead of ten times a second, which would make hours of a running job slow
 QUOTA = Limit(rate=1, period_ms=86_400_000, burst=100_000)
@@ -51,6 +53,8 @@ class Measures:
         skipped_cleanups: children that have ended without leaving their hook.
         interrupted: jobs with one attempt that were interrupted.
         childless_s: for how long a worker has had no ready child while the release was broken.
+        idle_children: how many extra children are left long after the last job.
+        cut_work: children that were ended for being idle, although they had background work.
         warnings: the kinds of the workers' warnings.
         calls: the time, job, attempt and process index of each call.
     """
@@ -65,6 +69,8 @@ class Measures:
     skipped_cleanups: int = 0
     interrupted: int = 0
     childless_s: float = 0
+    idle_children: int = 0
+    cut_work: int = 0
     warnings: set[str] = Factory(set)
     calls: list[tuple[float, int, int, int]] = Factory(list)
 
@@ -78,7 +84,11 @@ class ObservedPool(ChildPool):
         with_room = [
             child
             for child in sorted(self._children, key=lambda child: child.index)
-            if child.is_ready and (child.concurrent or not child.assigned)
+            if child.is_ready
+            and (child.concurrent or not child.assigned)
+            and child.concurrent is not self.needs_process(held.job)
+            # A child of another release may be passed over, once it has rejected a job.
+            and (held.job.name in child.functions or not child.refused_functions)
         ]
         room = super()._room_for(held, depths)
         if with_room and self.running < self.slots:
@@ -87,6 +97,10 @@ class ObservedPool(ChildPool):
             self.measures.misplaced += chosen not in (None, with_room[0])
             return itertools.chain([chosen] if chosen else [], room)
         return room
+
+    def on_idle(self, child):
+        super().on_idle(child)
+        self.measures.cut_work += child.retiring and child.loop.time() < child.works_until_s
 
     def recycle(self, child):
         super().recycle(child)
@@ -137,6 +151,9 @@ class World:
     def predates_fault(self, born_s):
         return born_s < FAULT_S <= self._now_s
 
+    def follows_fault(self, born_s):
+        return born_s >= FAULT_S
+
     def is_unlucky(self, held):
         draw = random.Random(f"{self.scenario.name} {held.job.args['number']} {held.attempt}")
         return self._now_s >= FAULT_S and draw.random() < 0.2
@@ -175,6 +192,8 @@ class World:
         ):
             await self._pass_time(STEP_S, workers)
         await self._pass_time(1, workers)
+        if self.scenario.kind == "mixed":
+            await self._count_idle_children(workers)
         self._is_over = True
         states = Counter([(await store.find(job_id)).state for job_id in self._job_ids.values()])
         self.measures.dead = states[State.DEAD]
@@ -183,6 +202,12 @@ class World:
             worker._pool.abandon("the run is over")  # a shutdown would signal busy children
             worker.shutdown.request(Urgency.NOW)
         await asyncio.gather(*tasks)
+
+    async def _count_idle_children(self, workers):
+        end_s = max(self._now_s + BACKGROUND_S, FAULT_S + self.scenario.lasts_s) + QUIET_S
+        while self._now_s < end_s:
+            await self._pass_time(demand.IDLE_CHECK_S, workers)
+        self.measures.idle_children = sum(len(worker.pids) - 2 for worker in workers)
 
     def _build_worker(self, number):
         settings = PoolSettings("model:app", self.scenario.slots, leftover_wait=LEFTOVER_WAIT_S)
@@ -215,7 +240,7 @@ class World:
                 limits=("quota",) if is_work and scenario.has_rate else (),
             )
             job_id = await store.enqueue("default", job)
-            if not any(arrival.args.values()):  # neither bad nor endless
+            if not (arrival.args.get("is_bad") or arrival.args.get("is_endless")):
                 self._job_ids[number] = job_id
                 self._open_jobs.add(number)
 
@@ -233,6 +258,8 @@ class World:
         yield arrival(FAULT_S + 0.1, "work", is_bad=scenario.has_bad_job)
         for _ in range(BURST if scenario.load == "busy" else 0):
             yield arrival(FAULT_S + 5, "work")
+        for number in range(2 * scenario.slots if scenario.kind == "mixed" else 0):
+            yield arrival(FAULT_S + 10, "work", is_slow=True, leaves_work=number % 3 == 1)
         for function, gap_s in (("work", JOB_GAPS_S[scenario.load]), ("other", OTHER_GAP_S)):
             gaps_s = (draw.expovariate(1 / gap_s) for _ in itertools.count()) if gap_s else ()
             times_s = itertools.accumulate(gaps_s, initial=FIRST_JOB_S + 1)

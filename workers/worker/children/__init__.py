@@ -1,7 +1,7 @@
 """The child processes as the worker sees them. Their own code is in `coord.workers.child`.
 
 child_pool, child_group          all children, and those of one kind
-demand                           how many plain children there are
+demand                           starts plain children for waiting jobs, and ends idle ones
 child_process                    one child
 placement, run_times             choose a child for each job, by how long jobs take
 stopper, stop_outcomes           stop attempts, and decide the outcomes of those attempts

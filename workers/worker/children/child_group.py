@@ -89,6 +89,6 @@ class ChildGroup:
         return "jobs wait for a new child process, which is starting"
 
     def retire_surplus(self) -> None:
-        """Retire the ready children beyond its size, highest indexes first."""
-        for child in self.ready[self.size :]:
+        """Retire the ready children beyond its size, extra ones and high indexes first."""
+        for child in sorted(self.ready, key=attrgetter("is_extra"))[self.size :]:
             child.retire()

@@ -5,6 +5,10 @@ up to one process per slot, for one job at a time. Coroutines and functions in t
 process. The pool outlives sessions, and so do its running jobs; see `reclaim`.
 A call of a batch function is given like one job; the owner hears only of its members.
 
+The worker announces the release of the child that has started last, unless that is an extra child;
+see `demand`. An extra child may have imported newer code, and leaves its siblings the jobs that
+this code cannot run.
+
 A replacement gets the `process_index()` of the child that it replaces. With an `around_process`
 hook, it starts only after that child has exited. Two kinds of children start earlier, with an
 unused number: the replacement of a shared child that is still running jobs, and the first child of
@@ -27,6 +31,7 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.child_protocol import (
     Configure,
     Failed,
+    Finished,
     Lingering,
     Loaded,
     LogChunk,
@@ -35,6 +40,7 @@ from coord.workers.child_protocol import (
     Recall,
     RequestLog,
     RunJob,
+    Stopped,
     ToFlow,
 )
 from coord.workers.errors import AppNotLoaded
@@ -182,7 +188,6 @@ class ChildPool:
         async with self.launcher.first_children():
             await self._start_child(concurrent=False)
             await self._is_loaded.wait()
-            self._demand.report_idle_processes(self.functions.values())
             self._spawn_missing()
             await asyncio.gather(*self._starts)
         await asyncio.gather(*(child.imported() for child in self._children))
@@ -210,6 +215,7 @@ class ChildPool:
     async def stop(self) -> None:
         """Kill all children and wait until they have ended."""
         self._stopping = True
+        self._demand.close()
         await self._cancel_replacements()
         for task in self._starts:
             task.cancel()
@@ -317,6 +323,7 @@ class ChildPool:
         locations = set(self.functions.values()) or {IN_CHILD}
         self._plain.is_needed = IN_CHILD in locations
         self._shared.is_needed = locations != {IN_CHILD}
+        self._demand.follow_application(has_shared_child=self._shared.is_needed)
 
     def _drop_spare_children(self) -> None:
         for group in self._groups:
@@ -351,7 +358,9 @@ class ChildPool:
     @property
     def has_few_processes(self) -> bool:
         """Whether a job may find a free slot, but no process."""
-        return self._plain.is_needed and self._plain.size < self.slots
+        # An extra child may be unable to start, or to run the job.
+        certain_count = 1 if self._demand.is_automatic else self._plain.size
+        return self._plain.is_needed and certain_count < self.slots
 
     def claimable(self, wanted: int, waiting: int) -> int:
         """Return how many of `wanted` jobs to claim if processes are fewer than slots.
@@ -379,7 +388,8 @@ class ChildPool:
             return False
         stuck_before_s = asyncio.get_running_loop().time() - STUCK_S
         return all(
-            child.assigned and child.busy_since_s < stuck_before_s for child in self._plain.ready
+            child.busy_since_s < stuck_before_s if child.assigned else child.refused_functions
+            for child in self._plain.ready
         )
 
     @property
@@ -424,7 +434,7 @@ class ChildPool:
         self.stopper.kill_due()
 
     def watch_demand(self, waiting: Iterable[HeldJob]) -> None:
-        """Start more plain children if "auto" allows that and jobs wait; call this often."""
+        """Start more plain children if they start on demand and jobs wait; call this often."""
         if not (self._plain.is_needed and self._demand.can_grow):
             return
         size = self._plain.size
@@ -553,6 +563,8 @@ class ChildPool:
         ready_children = group.ready
         if group.concurrent:
             return repeat(ready_children[0], free_slots) if ready_children else iter(())
+        name = held.job.name
+        ready_children = [child for child in ready_children if name not in child.refused_functions]
         placement = Placement(self.pace, self.application, self._settings, depths)
         return placement.fill(ready_children, held.job, free_slots, self._timer.now_unix_ms())
 
@@ -585,16 +597,18 @@ class ChildPool:
             self.edits.on_lost()
             return
         is_first_child = not self._is_loaded.is_set()
-        self._group_of(child).on_ready()
+        group = self._group_of(child)
+        group.on_ready()
         self.edits.on_loaded()
-        self.functions = child.functions
-        self.application = child.application
         self._recycler.on_loaded(child)
+        siblings = (other for other in group.ready if other is not child)
+        is_on_demand = self._demand.is_automatic and not child.concurrent
+        if is_on_demand and not all(sibling.is_extra for sibling in siblings):
+            self._demand.add_extra(child)
+        else:
+            self._announce(child.application)
         if child.application.progress_timeouts_ms:
             self.has_progress_timeouts.set()
-        if self.application.parameters != self.known.functions:
-            self.known = KnownFunctions(functions=self.application.parameters)
-        self._update_needed_kinds()
         if is_first_child:
             child.concurrent = not self._plain.is_needed
         child.begin(self._build_child_config(child.concurrent))
@@ -606,6 +620,22 @@ class ChildPool:
         self._drop_spare_children()  # it may have been starting when the pool shrank
         self._reloads.make_room(child)
         self._notify_capacity()
+
+    def _announce(self, application: Loaded) -> None:
+        """Make an application the worker's release, and replace extra children of another one."""
+        self.functions = application.functions
+        self.application = application
+        if application.parameters != self.known.functions:
+            self.known = KnownFunctions(functions=application.parameters)
+        self._update_needed_kinds()
+        for child in self._plain.ready:
+            child.refused_functions.clear()
+            if child.is_extra and any(self._differs(child, name) for name in self.functions):
+                self.replace(child)
+
+    def on_idle(self, child: ChildProcess) -> None:
+        """End an extra child that is no longer needed."""
+        self._demand.on_idle(child)
 
     def on_answered(self, child: ChildProcess, answers: Sequence[Answer]) -> None:
         """Pass a child's outcomes to the owner, and replace the child if necessary."""
@@ -627,19 +657,20 @@ class ChildPool:
                 child.is_spoiled |= held.spoils_child
             if type(outcome) is Failed:
                 child.is_spoiled |= outcome.replace
-                if outcome.is_misfit and self._is_outdated(child, held.job):
-                    unfit_jobs.append(held)
+            if type(outcome) is not Finished and self._is_unfit(child, held, outcome):
+                unfit_jobs.append(held)
+                self._avoid(child, held.job.name)
         self._recycler.record(child, answers)
         self.pace.record_all(answers)
         self._reloads.make_room(child)
         is_finished = is_used_up(child, self._settings) and not child.assigned
-        if child.is_spoiled or is_unclean or is_finished or unfit_jobs:
+        if child.is_spoiled or is_unclean or is_finished:
             self.replace(child)
         elif self._settings.child_memory_bytes_max and not child.retiring:
             held, outcome = max(answers, key=lambda answer: answer[1].rss_bytes)
             self._retire_if_grown(child, held, outcome.rss_bytes)
         if unfit_jobs:
-            # An outdated child has rejected these jobs. Recording that would blame them.
+            # A child of another release has rejected these jobs. Recording that would blame them.
             self._notify_ended([answer for answer in answers if answer[0] not in unfit_jobs])
             self._return_to_owner(unfit_jobs)
         else:
@@ -651,9 +682,32 @@ class ChildPool:
             child.send([Recall()])
         self.replace(child)
 
-    def _is_outdated(self, child: ChildProcess, job: Job) -> bool:
-        """Whether a later child has imported another declaration of the job's function."""
-        return child.application.parameters.get(job.name) != self.known.functions.get(job.name)
+    def _is_unfit(self, child: ChildProcess, held: HeldJob, outcome: Outcome) -> bool:
+        """Return whether a child has rejected a job only because it has another release."""
+        is_misfit = type(outcome) is Failed and outcome.is_misfit
+        # A child stops a job before its start if only one of the releases takes batches.
+        is_declined = type(outcome) is Stopped and not outcome.took_us and child.is_extra
+        return (is_misfit or is_declined) and self._differs(child, held.job.name)
+
+    def _differs(self, child: ChildProcess, name: str) -> bool:
+        """Return whether a child declares a function differently from the worker's release."""
+        own, announced = (
+            (release.parameters.get(name), name in release.batches)
+            for release in (child.application, self.application)
+        )
+        return own != announced
+
+    def _avoid(self, child: ChildProcess, name: str) -> None:
+        """Give a child of another release no more jobs of a function that it has rejected."""
+        if not child.is_extra:
+            self.replace(child)
+        elif name not in child.refused_functions:  # a replacement would import the same code
+            child.refused_functions.add(name)
+            log.warning(
+                "the code on disk has changed, so a new child process cannot run a function",
+                name=name,
+                hint="reload the worker",
+            )
 
     def _notify_ended(self, answers: Sequence[Answer]) -> None:
         """Pass outcomes to the owner, expanding batch calls into their jobs."""

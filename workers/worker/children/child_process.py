@@ -33,6 +33,7 @@ from coord.workers.child_protocol import (
     FramingError,
     FromChild,
     FromFlow,
+    Idle,
     JobEvent,
     Lingering,
     Loaded,
@@ -130,6 +131,10 @@ class ChildOwner(Protocol):
         """The child must get no more jobs."""
         ...
 
+    def on_idle(self, child: "ChildProcess") -> None:
+        """The child has answered that no thread or program of it is working."""
+        ...
+
     def on_started(self, held: HeldJob) -> None:
         """A rate-limited job has started."""
         ...
@@ -165,7 +170,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
     Attributes:
         concurrent: whether it runs several jobs at the same time.
         assigned: jobs and calls given and not answered, by run number, in order.
-        busy_since_s: when the running job was started, on the clock of the event loop.
+        busy_since_s: when the running job started or the last one ended, on the loop's clock.
         asked_s: when the child was last asked which jobs it has, on the clock of the event loop.
         ended: how many jobs it has answered.
         retiring: whether it is given no more jobs.
@@ -191,6 +196,10 @@ class ChildProcess(asyncio.SubprocessProtocol):
         self.index = 0
         self.is_candidate = is_candidate
         """Whether it tries a new release; its owner is then not told of its start or its end."""
+        self.is_extra = False
+        """Whether it was started on demand, alongside a child that has the worker's release."""
+        self.refused_functions: set[str] = set()
+        """The functions whose jobs an extra child cannot run, because it has another release."""
         self._declaration_report: asyncio.Future[DeclarationReport] | None = None
         self.cause_of_death = ""
         self.is_overgrown = False
@@ -541,6 +550,8 @@ class ChildProcess(asyncio.SubprocessProtocol):
             self.is_spoiled = True
         elif isinstance(message, Spoiled):
             self._owner.on_spoiled(self)
+        elif isinstance(message, Idle):
+            self._owner.on_idle(self)
         elif isinstance(message, Probed):
             self.loop_watch.answered(self.assigned.get(message.run), message.line)
         elif isinstance(message, Recalled):

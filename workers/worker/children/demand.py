@@ -1,48 +1,88 @@
-"""Decides how many children a worker has for functions that need a process each."""
+"""Decides how many children a worker has for functions that need a process each.
 
+With children on demand, there is one at first. The others are *extra* children. They start while
+jobs wait for a process, and end after IDLE_S without a job, unless they have background work.
+"""
+
+import asyncio
 import math
-from collections.abc import Collection
 
 import structlog
 
 from coord.process.memory_limits import available_bytes
+from coord.workers.child_protocol import AskIdle
 from coord.workers.worker.children.child_group import ChildGroup
-from coord.workers.worker.children.child_process import IN_CHILD
-from coord.workers.worker.settings import PoolSettings, usable_processors
+from coord.workers.worker.children.child_process import ChildProcess
+from coord.workers.worker.settings import PoolSettings
 
 BUSY_S_MIN = 0.25  # a shorter burst is over before a new child could be ready
 MEMORY_FACTOR = 2  # a child needs more memory for its jobs than for the import
-FEW_PROCESSES = 4
+IDLE_S = 300.0
+IDLE_CHECK_S = 30.0
 
 log = structlog.get_logger("workers")
 
 
 class Demand:
-    """Sets the size of the group of plain children. With "auto", it grows but never shrinks.
+    """Sets the size of the group of plain children.
 
-    An idle child may still be running work that a successful job has left, so none is retired.
+    Attributes:
+        is_automatic: whether they start on demand.
     """
 
     def __init__(self, group: ChildGroup, settings: PoolSettings) -> None:
+        self.is_automatic = settings.processes == "auto"
         self._group = group
-        self._is_automatic = settings.processes == "auto"
         self._is_default = settings.processes == 0
         self._size_max = settings.process_count
         self._busy_since_s = math.inf
         self._awaited_count = 0  # the `ready_count` of the group once its last growth has started
         self._child_bytes = 0
         self._has_reported_memory = False
-        group.size = 1 if self._is_automatic else self._size_max
+        self._idle_timer: asyncio.TimerHandle | None = None
+        group.size = 1
 
     @property
     def can_grow(self) -> bool:
         """Whether more children may start."""
         return self._group.size < self._size_max
 
+    def follow_application(self, *, has_shared_child: bool) -> None:
+        """By default, start children on demand if some slots are meant for the shared child."""
+        if self._is_default:
+            self.is_automatic = has_shared_child
+        self.resize(self._size_max)
+
     def resize(self, size_max: int) -> None:
         """Follow a change of the worker's slots."""
         self._size_max = size_max
-        self._group.size = min(self._group.size, size_max) if self._is_automatic else size_max
+        self._group.size = min(self._group.size, size_max) if self.is_automatic else size_max
+
+    def add_extra(self, child: ChildProcess) -> None:
+        """Begin to watch whether a new extra child is idle."""
+        loop = asyncio.get_running_loop()
+        child.is_extra = True
+        child.busy_since_s = loop.time()
+        self._idle_timer = self._idle_timer or loop.call_later(IDLE_CHECK_S, self._ask_idle_extras)
+
+    def on_idle(self, child: ChildProcess) -> None:
+        """End a child that has no background work, unless it was given a job in the meantime."""
+        if _is_unneeded(child):
+            self._group.size -= 1
+            log.info("ending an idle child process", processes=self._group.size)
+            child.retire()
+
+    def close(self) -> None:
+        """Stop watching the extra children."""
+        if self._idle_timer is not None:
+            self._idle_timer.cancel()
+
+    def _ask_idle_extras(self) -> None:
+        extras = [child for child in self._group.ready if child.is_extra]
+        for child in filter(_is_unneeded, extras):
+            child.send([AskIdle()])
+        loop = asyncio.get_running_loop()
+        self._idle_timer = loop.call_later(IDLE_CHECK_S, self._ask_idle_extras) if extras else None
 
     def observe(self, waiting_count: int, now_s: float) -> None:
         """Enlarge the group if all its children have been busy for a while; call this often.
@@ -84,13 +124,7 @@ class Demand:
             )
         return min(count, fitting_count)
 
-    def report_idle_processes(self, locations: Collection[str]) -> None:
-        """Suggest "auto" if the slots are probably meant for the functions in the shared child."""
-        plain_count = sum(location == IN_CHILD for location in locations)
-        is_mostly_shared = 0 < plain_count <= len(locations) / 2
-        is_many = self._group.size > max(FEW_PROCESSES, usable_processors())
-        if self._is_default and is_mostly_shared and is_many:
-            log.warning(
-                f"starting {self._group.size} child processes for plain def functions, one for each"
-                " slot; with --processes auto, they start only when jobs need them"
-            )
+
+def _is_unneeded(child: ChildProcess) -> bool:
+    idle_s = asyncio.get_running_loop().time() - child.busy_since_s
+    return child.is_ready and not child.assigned and idle_s >= IDLE_S

@@ -139,8 +139,8 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     type=_Processes(),
     metavar="NUMBER|auto",
     help="Number of child processes for plain def jobs, or auto to start them when jobs need them. "
-    "Async and thread jobs share one additional process. Default: one per slot, or one per CPU "
-    "above 1024 slots.",
+    "Async and thread jobs share one additional process. Default: auto if there are such jobs, "
+    "and otherwise one per slot.",
 )
 @click.option(
     "--preload",

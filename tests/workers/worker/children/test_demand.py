@@ -1,7 +1,8 @@
-"""With `processes="auto"`, plain children start only when jobs wait for them."""
+"""Children on demand start only when jobs wait for them, and end when they are idle."""
 
 import os
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import click
 import pytest
@@ -13,7 +14,7 @@ from coord.workers import Job, Limit, PoolSettings, State
 from coord.workers.jobs.keys import Places
 from coord.workers.limits.ledger import units_in
 from coord.workers.limits.store import LimitStore
-from coord.workers.testing.running_worker import ended, shows, working
+from coord.workers.testing.running_worker import ended, result, shows, working
 from coord.workers.worker.children import demand
 from coord.workers.worker.children.child_group import ChildGroup
 from coord.workers.worker_registry import send_slots
@@ -51,15 +52,13 @@ class Fleet:
 
 
 @pytest.fixture(autouse=True)
-def two_processors_and_much_memory(monkeypatch):
+def much_memory(monkeypatch):
     monkeypatch.setattr(demand, "available_bytes", lambda: 1 << 40)
-    monkeypatch.setattr(demand, "usable_processors", lambda: 2)
 
 
-def test_the_children_double_up_to_the_slots_and_then_stay():
+def test_the_children_double_up_to_the_slots():
     fleet = Fleet(slots=6)
     assert [fleet.observe(5, waiting=100) for _ in range(4)] == [2, 4, 6, 6]
-    assert fleet.observe(600, waiting=0, is_busy=False) == 6
 
 
 def test_no_more_children_start_than_jobs_are_waiting():
@@ -97,21 +96,15 @@ def test_children_start_only_while_memory_is_left(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("slots", "processes", "locations", "is_reported"),
-    [
-        (8, 0, ["child", "loop"], True),
-        (8, 0, ["child", "thread", "loop"], True),
-        (4, 0, ["child", "loop"], False),
-        (8, 0, ["child", "child", "loop"], False),
-        (8, 0, ["loop"], False),
-        (8, 8, ["child", "loop"], False),
-        (8, "auto", ["child", "loop"], False),
-    ],
+    ("processes", "has_shared_child", "size"),
+    [(0, True, 1), (0, False, 8), (4, True, 4), ("auto", False, 1)],
 )
-def test_many_idle_processes_are_reported(slots, processes, locations, is_reported):
-    with structlog.testing.capture_logs() as lines:
-        Fleet(slots, processes).demand.report_idle_processes(locations)
-    assert ["--processes auto" in line["event"] for line in lines] == [True] * is_reported
+def test_by_default_children_start_on_demand_if_there_is_a_shared_child(
+    processes, has_shared_child, size
+):
+    fleet = Fleet(8, processes)
+    fleet.demand.follow_application(has_shared_child=has_shared_child)
+    assert fleet.group.size == size
 
 
 @pytest.mark.parametrize(("typed", "value"), [("auto", "auto"), (" Auto", "auto"), ("3", 3)])
@@ -148,3 +141,99 @@ async def test_waiting_jobs_get_processes_without_losing_attempts_or_tokens(stor
         assert await count_tokens() <= 5
         await send_slots(store.client, store.places, "w", 2)
         await until_async(lambda: len(worker.pids) == 3)
+
+
+SHOP = """
+import os, pathlib, subprocess, sys, threading, time
+from concurrent.futures import ThreadPoolExecutor
+from coord.workers import App
+app = App()
+pool = ThreadPoolExecutor()
+
+def wait_for(path):
+    while not os.path.exists(path):
+        time.sleep(0.01)
+
+def finish_later():
+    wait_for("finish")
+    pathlib.Path("finished").touch()
+
+@app.job
+async def ping() -> None: ...
+
+@app.job
+def hold() -> None:
+    wait_for("release")
+
+@app.job
+def leave(kind: str) -> int:
+    if kind == "pool":
+        pool.submit(finish_later)
+    elif kind == "program":
+        script = "until test -e finish; do sleep 0.01; done; touch finished"
+        pool.program = subprocess.Popen(["sh", "-c", script])
+    else:
+        threading.Thread(target=finish_later, daemon=kind == "daemon").start()
+    return os.getpid()
+
+@app.job
+def thumbnail(size: int) -> int:
+    return size
+"""
+
+
+@pytest.fixture
+def shop(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PYTHONDONTWRITEBYTECODE", "1")
+    (tmp_path / "shop.py").write_text(SHOP)
+    return tmp_path
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("kind", ["thread", "daemon", "pool", "program"])
+@in_loop
+async def test_an_idle_child_ends_only_after_its_background_work(store, shop, monkeypatch, kind):
+    monkeypatch.setattr(demand, "IDLE_S", 0.2)
+    monkeypatch.setattr(demand, "IDLE_CHECK_S", 0.05)
+    questions = Mock(side_effect=demand.AskIdle)
+    monkeypatch.setattr(demand, "AskIdle", questions)
+    async with working(store.client, "shop", slots=8) as worker:
+        await ended(store, Job("ping"))
+        first_pids = worker.pids
+        assert len(first_pids) == 2
+        await store.enqueue("default", Job("hold"))
+        pid = result(await ended(store, Job("leave", {"kind": kind})))
+        (shop / "release").touch()
+        await until_async(lambda: questions.call_count >= 5)
+        assert worker.pids == (*first_pids, pid)
+        (shop / "finish").touch()
+        await until_async(lambda: worker.pids == first_pids)
+        assert (shop / "finished").exists()
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("def thumbnail", "def renamed"),
+        ("(size: int)", "(size: int, shape: str)"),
+        ("(size: int)", "(size: list[str])"),
+        ("@app.job\ndef thumbnail(size: int)", "@app.batch\ndef thumbnail(size: list[int])"),
+        ("import os,", "import missing, os,"),
+    ],
+)
+@in_loop
+async def test_a_late_child_of_other_code_leaves_jobs_to_its_sibling(store, shop, old, new):
+    async with working(store.client, "shop", slots=40):
+        await ended(store, Job("ping"))
+        (shop / "shop.py").write_text(SHOP.replace(old, new))
+        await store.enqueue("default", Job("hold"))
+        with structlog.testing.capture_logs() as lines:
+            job = Job("thumbnail", {"size": 3}, attempts_max=1)
+            job_ids = [await store.enqueue("default", job) for _ in range(25)]
+            problems = ("the code on disk has changed", "a child exited before it was ready")
+            await until_async(lambda: any(line["event"].startswith(problems) for line in lines))
+        assert (await ended(store, Job("ping"))).state is State.DONE
+        (shop / "release").touch()
+        assert [result(await store.wait(job_id)) for job_id in job_ids] == [3] * 25

@@ -46,7 +46,7 @@ async def test_a_job_that_expires_soon_does_not_wait_in_a_child(left_ms, may_wai
     pool = ChildPool(PoolSettings("app", slots=1), timer, pace)
     running = SimpleNamespace(job=Job("f"))
     fields = {"concurrent": False, "is_ready": True, "assigned": {1: running}, "head": running}
-    child: Any = Mock(**fields, busy_since_s=math.inf)
+    child: Any = Mock(**fields, refused_functions=(), busy_since_s=math.inf)
     pool._children.append(child)
     job = Job("f", expires_unix_ms=timer.now_unix_ms() + left_ms)
     assert (next(pool._room_for(Mock(job=job), {}), None) is child) == may_wait

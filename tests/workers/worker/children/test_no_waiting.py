@@ -32,7 +32,7 @@ async def test_no_job_is_put_behind_one_that_has_turned_out_to_be_long(
     pace.record(job.name, 10)
     pool = ChildPool(PoolSettings("a:b"), WallTimer(), pace)
     since_s = asyncio.get_running_loop().time() - busy_s + STUCK_S * 1000 * has_room
-    child = Mock(concurrent=False, busy_since_s=since_s)
+    child = Mock(concurrent=False, busy_since_s=since_s, refused_functions=())
     child.assigned = {1: Mock(job=job)}
     pool._children.append(child)
     assert (next(pool._room_for(Mock(job=job), {}), None) is not None) is has_room

@@ -39,7 +39,8 @@ async def test_no_two_children_are_within_their_hook_with_one_number(
 
 @in_loop
 async def test_a_pool_that_shrinks_keeps_the_lowest_numbers(store: JobStore) -> None:
-    async with working(store.client, "hanging_app:app", slots=2, crew={"preload": True}) as worker:
+    crew = {"preload": True, "processes": 2}
+    async with working(store.client, "hanging_app:app", slots=2, crew=crew) as worker:
         pool = worker._pool
         await pool.start()
         low, high = sorted(pool._plain.ready, key=lambda child: child.index)
