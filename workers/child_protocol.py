@@ -182,6 +182,43 @@ class StoreDeclarations(msgspec.Struct, frozen=True, array_like=True, tag=80):
 # --- from the child -----------------------------------------------------------------------------
 
 
+class PlainDatabase(msgspec.Struct, frozen=True, array_like=True):
+    """A URL, or else a driver's module and the msgpack of the arguments of its `connect`."""
+
+    url: str = ""
+    driver: str = ""
+    arguments: bytes = b""
+
+    def __repr__(self) -> str:
+        return "<database>"  # without its password
+
+
+class PlainOutbox(msgspec.Struct, frozen=True, array_like=True):
+    """An outbox that a relay can read without the application; `name` is that of its reports."""
+
+    table: str
+    name: str
+    database: PlainDatabase
+
+
+class RelayDescription(msgspec.Struct, frozen=True, array_like=True):
+    """All that a relay needs from an application whose rows can be checked without its code.
+
+    Attributes:
+        functions: the names of the job functions.
+        queues: its `outbox_queues`.
+        has_declared_queues: whether those follow from `strict`, and were not set explicitly.
+        environment: a hash of the environment variables and the folder that drivers use.
+        outboxes: each outbox that names its database; None for one with connection code.
+    """
+
+    functions: tuple[str, ...]
+    queues: tuple[str, ...] | None
+    has_declared_queues: bool
+    environment: bytes
+    outboxes: tuple[PlainOutbox | None, ...]
+
+
 class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
     """The application is imported.
 
@@ -207,6 +244,7 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
         progress_timeouts_ms: the `progress_timeout` of each function that has one.
         uses_index: whether the import or a hook has called `process_index`.
         unmatched_names: warnings about declarations that seem to apply to nothing.
+        relay: None if every relay must import the application.
     """
 
     functions: dict[str, str]
@@ -231,6 +269,7 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
     progress_timeouts_ms: dict[str, int] = {}
     uses_index: bool = False
     unmatched_names: tuple[str, ...] = ()
+    relay: RelayDescription | None = None
 
 
 class NotLoaded(msgspec.Struct, frozen=True, array_like=True, tag=18):

@@ -5,8 +5,8 @@ A system that is not installed is skipped. The exit code is 1 if coord misses a 
 
 \b
 async   FastAPI, an async durable function, an outbox and a declared limit; eight slots
-mixed   the same with one plain function; then a burst of eight plain jobs
-auto    like mixed, with --processes auto
+mixed   the same with one plain function; then a burst of eight plain jobs, and a wait until
+        their children have ended, which takes five and a half minutes and at most ten
 plain   plain jobs and two slots, without a web server
 django  Django tasks and two slots, started as in the guide, without a web server
 """
@@ -31,14 +31,13 @@ import psutil
 from benchmarks.jobs.compare_jobs import lacks
 from benchmarks.jobs.job_systems.redis_broker import RedisBroker
 from benchmarks.support.coord_cluster import pause
-from benchmarks.workers.footprint_apps import FILES
+from benchmarks.workers.footprint_apps import BURST_PROGRAM, FILES
 from coord.testing.local_cluster import free_base_port, stop
 from tests import databases
 
 SITES = {
     "async": ("coord", "dbos"),
     "mixed": ("coord",),
-    "auto": ("coord",),
     "plain": ("coord", "celery"),
     "django": ("coord", "celery"),
 }
@@ -47,13 +46,16 @@ SLOTS = 8
 SETTLE_S = 2.0
 SAMPLE_S = 0.02
 PATIENCE_S = 120.0
+QUIET_S_MAX = 600.0
 IDLE = "idle, MiB"
 STORE = "of which the store, MiB"
 PEAK = "peak of the start, MiB"
 BURST = "burst has begun after, ms"
 AFTER_BURST = "after the burst, MiB"
+LATER = "idle again, MiB"
 PEAK_OVER_IDLE_MAX = 1.1
-AUTO_OVER_ASYNC_MAX = 1.25
+MIXED_OVER_ASYNC_MAX = 1.25
+DJANGO_OVER_CELERY_MAX = 1.25
 
 Figures = dict[str, float]
 
@@ -133,18 +135,23 @@ class Site(ExitStack):
         pause(SETTLE_S)
         return {IDLE: _pss_mib(self._pids), STORE: _pss_mib([self._store_pid])}
 
-    def burst_figures(self) -> Figures:
-        """Enqueue a plain job for each slot, and wait until all run at the same time."""
-        self.get("burst/1")  # connects the web server to the store
+    def burst_figures(self, quiet_s_max: float) -> Figures:
+        """Run a plain job in every slot at the same time, and wait until the extra children end."""
+        self.run("-c", BURST_PROGRAM, "1")
         self._wait_until(lambda: self._count("begun") == 1)
         pause(SETTLE_S)
         (self._folder / "begun").write_text("")
-        began_s = time.monotonic()
-        self.get(f"burst/{SLOTS}")
+        process_count = len(_family(self._pids))
+        self.run("-c", BURST_PROGRAM, str(SLOTS))
+        began_s = (self._folder / "burst").stat().st_mtime
         self._wait_until(lambda: self._count("begun") == SLOTS)
-        took_ms = 1000 * (time.monotonic() - began_s)
+        took_ms = 1000 * ((self._folder / "begun").stat().st_mtime - began_s)
         pause(SETTLE_S)
-        return {BURST: took_ms, AFTER_BURST: _pss_mib(self._pids)}
+        figures = {BURST: took_ms, AFTER_BURST: _pss_mib(self._pids)}
+        end_s = time.monotonic() + quiet_s_max
+        while len(_family(self._pids)) > process_count and time.monotonic() < end_s:
+            pause(SETTLE_S)
+        return figures | {LATER: _pss_mib(self._pids)} if quiet_s_max else figures
 
     def _count(self, file_name: str) -> int:
         return (self._folder / file_name).stat().st_size
@@ -180,20 +187,19 @@ class Site(ExitStack):
         return click.ClickException(f"the site on {self.system} has failed:\n{log}")
 
 
-def measure_service(site: Site, name: str) -> Figures:
+def measure_service(site: Site, name: str, quiet_s_max: float) -> Figures:
     """Measure the FastAPI service. DBOS runs its functions in the web server."""
     if name != "async":
         site.environment["HAS_PLAIN_JOB"] = "1"
     web_peak_mib = site.start_web_server()
     site.get("review/0")
     if site.system == "coord":
-        processes = "--processes auto" if name == "auto" else ""
-        site.start(f"coord worker start -A service_on_coord -Q * -c {SLOTS} {processes}")
+        site.start(f"coord worker start -A service_on_coord -Q * -c {SLOTS}")
     peak_mib = max(web_peak_mib, site.peak_mib_of_start())
     for number in range(JOBS):
         site.get(f"review/{number}")
     figures = site.idle_figures() | {PEAK: peak_mib}
-    return figures if name == "async" else figures | site.burst_figures()
+    return figures if name == "async" else figures | site.burst_figures(quiet_s_max)
 
 
 def measure_worker(site: Site, name: str) -> Figures:
@@ -223,12 +229,16 @@ def measure_worker(site: Site, name: str) -> Figures:
 def _pss_mib(pids: list[int]) -> float:
     """Return the proportional set size of these processes and their descendants."""
     total_kib = 0
-    for root in map(psutil.Process, pids):
-        for process in (root, *root.children(recursive=True)):
-            with suppress(FileNotFoundError, ProcessLookupError, ValueError):  # it has just ended
-                words = Path(f"/proc/{process.pid}/smaps_rollup").read_text().split()
-                total_kib += int(words[words.index("Pss:") + 1])
+    for process in _family(pids):
+        with suppress(FileNotFoundError, ProcessLookupError, ValueError):  # it has just ended
+            words = Path(f"/proc/{process.pid}/smaps_rollup").read_text().split()
+            total_kib += int(words[words.index("Pss:") + 1])
     return total_kib / 1024
+
+
+def _family(pids: list[int]) -> list[psutil.Process]:
+    roots = map(psutil.Process, pids)
+    return [process for root in roots for process in (root, *root.children(recursive=True))]
 
 
 def _is_listening(port: int) -> bool:
@@ -252,9 +262,20 @@ def check_floors(medians: dict[tuple[str, str], Figures]) -> bool:
         (f"{name}: peak over idle", figures[PEAK] / figures[IDLE], PEAK_OVER_IDLE_MAX)
         for name, figures in own.items()
     ]
-    if own.keys() >= {"auto", "async"}:
-        ratio = own["auto"][IDLE] / own["async"][IDLE]
-        ratios.append(("idle: auto over async", ratio, AUTO_OVER_ASYNC_MAX))
+    if own.keys() >= {"mixed", "async"}:
+        ratios += [
+            (
+                f"mixed over async, {label}",
+                own["mixed"][key] / own["async"][IDLE],
+                MIXED_OVER_ASYNC_MAX,
+            )
+            for label, key in (("idle", IDLE), ("after a burst", LATER))
+            if key in own["mixed"]
+        ]
+    if celery := medians.get(("django", "celery")):
+        ratios.append(
+            ("django over Celery", own["django"][IDLE] / celery[IDLE], DJANGO_OVER_CELERY_MAX)
+        )
     for label, ratio, limit in ratios:
         click.echo(f"{label}, <= {limit}: {ratio:.2f}  {'met' if ratio <= limit else 'NOT MET'}")
     return all(ratio <= limit for _, ratio, limit in ratios)
@@ -263,7 +284,8 @@ def check_floors(medians: dict[tuple[str, str], Figures]) -> bool:
 @click.command(help=__doc__)
 @click.argument("names", nargs=-1, type=click.Choice(list(SITES)), metavar="[SITES]...")
 @click.option("--rounds", type=click.IntRange(1), default=3, help="Runs of each site.")
-def main(names: tuple[str, ...], rounds: int) -> None:
+@click.option("--no-wait", is_flag=True, help="Skip the wait for the children after the burst.")
+def main(names: tuple[str, ...], rounds: int, no_wait: bool) -> None:
     cases = []
     for name in names or SITES:
         for system in SITES[name]:
@@ -273,10 +295,14 @@ def main(names: tuple[str, ...], rounds: int) -> None:
                 cases.append((name, system))
     runs: dict[tuple[str, str], list[Figures]] = defaultdict(list)
     for name, system in cases * rounds:
-        measure = measure_worker if name in ("plain", "django") else measure_service
         with Site(system) as site:
             site.start_store()
-            runs[name, system].append(measure(site, name))
+            if name in ("plain", "django"):
+                runs[name, system].append(measure_worker(site, name))
+            else:
+                runs[name, system].append(
+                    measure_service(site, name, 0 if no_wait else QUIET_S_MAX)
+                )
     medians: dict[tuple[str, str], Figures] = defaultdict(dict)
     for (name, system), results in runs.items():
         for figure in results[0]:

@@ -45,10 +45,15 @@ if os.environ.get("HAS_PLAIN_JOB"):
             begun.write(".")
         while os.path.getsize("begun") < count:
             time.sleep(0.01)
+"""
+# Not in the web server, which would then differ from that of `async` by its client of the cluster.
+BURST_PROGRAM = """
+import sys
+from service_on_coord import hold_process, jobs
 
-    @web.get("/burst/{count}")
-    def start_burst(count: int) -> None:
-        jobs.enqueue_many([hold_process.call(count)] * count)
+count = int(sys.argv[1])
+jobs.enqueue_many([hold_process.call(count)] * count)
+open("burst", "w").close()
 """
 _SERVICE_ON_DBOS = """
 import os, threading

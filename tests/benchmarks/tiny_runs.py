@@ -88,7 +88,7 @@ RUNS = (
         {"WARM_UP_S": 0.05, "TRIPS": 3},
     ),
     Run(
-        "workers.footprint auto plain --rounds 1",
+        "workers.footprint mixed plain --rounds 1 --no-wait",
         "auto coord burst has begun after, ms #.* plain celery idle, MiB #",
         {"JOBS": 2, "SLOTS": 2, "SETTLE_S": 0},
         (*CELERY, "import redis", "redis-server", "import sqlalchemy", "import uvicorn"),

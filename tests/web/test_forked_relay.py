@@ -1,4 +1,4 @@
-"""With `--preload`, the relay of a worker is a fork of the application."""
+"""With `--preload`, a relay that needs its own process is a fork of the application."""
 
 import os
 import subprocess
@@ -19,6 +19,7 @@ pytestmark = [
 ]
 SHOP = """
 import os, sqlite3
+os.environ["PGAPPNAME"] = "shop"  # which a relay on threads of the worker would lack
 from coord.workers import App, Outbox
 with open("imports", "a") as file:
     file.write(".")

@@ -6,6 +6,7 @@ Running jobs:
   job_context             progress, cancellation and spawned jobs of a running attempt
   spawned_jobs            keeps those jobs, and sends them in pages if they are many
   job_functions           the interface of job functions, and their description for the worker
+  relay_description       what the relay of the worker needs to know of the application
   result_encoding         encodes what a job function returns
   losses                  tells hooks of lost attempts and of stored outcomes
 

@@ -60,6 +60,7 @@ from coord.workers.child.programs import (
     note_terminated_programs,
     terminate_programs,
 )
+from coord.workers.child.relay_description import describe_relays
 from coord.workers.child.sequential import ReusedLoop, SequentialRunner
 from coord.workers.child.started_work import Host
 from coord.workers.child.template import serve_as_template
@@ -110,6 +111,7 @@ def main(arguments: list[str]) -> None:
     if inheritance:
         _continue_in_forks(channel, streams, inheritance)
     channel.on_store_request = DeclarationWriter(functions, channel).start
+    relay = describe_relays(functions)  # before the hooks, which a relay does not run
     hooks = () if "--no-hooks" in arguments else functions.hooks
     with closing(ReusedLoop()) as loop, _enter_process_hooks(hooks, loop, channel):
         if memory_limit:
@@ -119,7 +121,9 @@ def main(arguments: list[str]) -> None:
         gc.freeze()  # imported modules stay, so the garbage collector need not scan them
         uses_index = process_index_was_read.is_set()
         channel.send(
-            msgspec.structs.replace(loaded_message, rss_bytes=rss_bytes(), uses_index=uses_index)
+            msgspec.structs.replace(
+                loaded_message, rss_bytes=rss_bytes(), uses_index=uses_index, relay=relay
+            )
         )
         config = channel.first()
         if isinstance(config, Configure):

@@ -20,10 +20,12 @@ from urllib.parse import SplitResult, parse_qsl, unquote, urlsplit
 from coord.errors import Misuse
 
 SQLITE_WAIT_S = 30.0
+_SQLITE = ("sqlite", "sqlite+aiosqlite")
+_POSTGRES = ("postgres", "postgresql")
 _MYSQL = ("mysql", "mariadb")
 _INTEGER_OPTIONS = ("_timeout", "client_flag", "max_allowed_packet", "port")  # options of PyMySQL
 # Behind PgBouncer, each transaction may get another session, with other prepared statements.
-_UNPREPARED: dict[str, dict[str, Any]] = {
+UNPREPARED: dict[str, dict[str, Any]] = {
     "psycopg": {"prepare_threshold": None},
     "asyncpg": {
         "statement_cache_size": 0,
@@ -43,6 +45,15 @@ def _has_unescaped_password(scheme: str, rest: str) -> bool:
     )
 
 
+def needs_framework(url: str) -> bool:
+    """Tell whether `parse_database_url` needs Django or SQLAlchemy, and not only a driver."""
+    scheme, _, rest = url.strip().partition(":")
+    scheme = scheme.lower()
+    return scheme not in (*_SQLITE, *_POSTGRES) and not (
+        scheme in _MYSQL and _is_for_pymysql(scheme, urlsplit(rest))
+    )
+
+
 def parse_database_url(scheme: str, rest: str) -> Any:
     """Return a connect function or a SQLAlchemy engine for the URL `scheme:rest`.
 
@@ -56,14 +67,14 @@ def parse_database_url(scheme: str, rest: str) -> Any:
         raise ValueError  # the driver would name a part of it as a wrong port or host
     if scheme == "django":
         return partial(_connect_django, import_module("django.db").connections, rest or "default")
-    if scheme in ("sqlite", "sqlite+aiosqlite"):
+    if scheme in _SQLITE:
         path = Path(unquote(rest.removeprefix("///").partition("?")[0])).absolute()
         if not path.is_file():  # it would be created, and the relay would wait at the wrong one
             raise Misuse(
                 f"there is no database {path}; check the path, or create the SQLite file first"
             )
         return partial(import_module("sqlite3").connect, path, timeout=SQLITE_WAIT_S)
-    if scheme in ("postgres", "postgresql"):
+    if scheme in _POSTGRES:
         return partial(_connect_psycopg, import_module("psycopg"), f"postgresql:{rest}")
     if scheme in _MYSQL and _is_for_pymysql(scheme, url := urlsplit(rest)):
         return _make_pymysql_connector(url)
@@ -75,7 +86,7 @@ def parse_database_url(scheme: str, rest: str) -> Any:
             if dialect.is_async
             else sqlalchemy.create_engine
         )
-        options = {"connect_args": _UNPREPARED.get(dialect.driver, {})}
+        options = {"connect_args": UNPREPARED.get(dialect.driver, {})}
         return create_engine(f"{scheme}:{rest}", poolclass=sqlalchemy.NullPool, **options)
     except sqlalchemy.exc.ArgumentError:  # its text may have the password
         raise Misuse(f"{scheme}: not a valid database URL") from None
@@ -83,7 +94,7 @@ def parse_database_url(scheme: str, rest: str) -> Any:
 
 def _connect_psycopg(psycopg: Any, url: str) -> Any:
     try:
-        return psycopg.connect(url, **_UNPREPARED["psycopg"])
+        return psycopg.connect(url, **UNPREPARED["psycopg"])
     except psycopg.ProgrammingError as error:
         # libpq quotes the part of the URL that it cannot parse, which may be the password.
         reason = str(error).partition('"')[0].rstrip(": \n")

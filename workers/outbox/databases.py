@@ -308,7 +308,7 @@ def connector(database: Any) -> Connect:
         return connect
     if callable(database):
         return partial(database)
-    database = _url_as_text(database)
+    database = url_as_text(database)
     scheme, colon, rest = str(database).strip().partition(":")
     if not isinstance(database, str) or not colon or not re.fullmatch(r"[\w+.-]+", scheme):
         detail = "the database must be a URL, an engine, or a function that returns a connection"
@@ -328,14 +328,14 @@ def database_name(database: Any) -> str:
     """Return a name for reports, without the password; "" for a function that connects."""
     if hasattr(database, "url"):
         database = database.url.database
-    database = _url_as_text(database)
+    database = url_as_text(database)
     if not isinstance(database, str):
         return ""
     public = re.sub(r"//([^/]*|[^/:]*:[^@?]*)@", "//", database.strip())
     return public.partition("?")[0].rpartition("/")[2]
 
 
-def _url_as_text(database: Any) -> Any:
+def url_as_text(database: Any) -> Any:
     """Return a `URL` of SQLAlchemy with its password, which `str` hides; all else as it is."""
     is_url = hasattr(database, "render_as_string")
     return database.render_as_string(hide_password=False) if is_url else database

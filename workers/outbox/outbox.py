@@ -21,6 +21,7 @@ from attrs import evolve, field, frozen
 from coord.client.concurrency.tasks import unless
 from coord.errors import Misuse, Unavailable
 from coord.workers.app.app import App
+from coord.workers.child_protocol import PlainOutbox
 from coord.workers.codecs.chain import run_without_blocking
 from coord.workers.functions.call import Call, Sending
 from coord.workers.functions.context import refuse_in_body
@@ -44,6 +45,7 @@ from coord.workers.outbox.databases import (
     resolve_connection,
     resolve_connection_async,
 )
+from coord.workers.outbox.plain_databases import describe_database
 from coord.workers.outbox.receipts import enqueue_rows, receipts_of
 from coord.workers.outbox.restrictions import check_and_encode_row
 from coord.workers.outbox.rows import (
@@ -264,6 +266,11 @@ class Outbox:
     @property
     def _report_name(self) -> str:
         return report_name(self.table, self._database)
+
+    def _describe(self) -> PlainOutbox | None:
+        """Describe it for the relay of a worker; see `describe_database`."""
+        database = describe_database(self._database)
+        return PlainOutbox(self.table.name, self._report_name, database) if database else None
 
     def create_table(self, connection: Any) -> None:
         """Create or upgrade the table and, on PostgreSQL, its trigger."""

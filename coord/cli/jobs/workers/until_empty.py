@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 import structlog
 
 from coord import aio
-from coord.cli.jobs.workers.relay_process import RelayProcess
+from coord.cli.jobs.workers.worker_relay import WorkerRelay
 from coord.client import ops
 from coord.client.retrying import pause_before_retry
 from coord.errors import CoordError
@@ -26,7 +26,7 @@ async def end_when_empty(
     places: Places,
     queues: Sequence[str],
     shutdown: Shutdown,
-    relays: Sequence[RelayProcess] = (),
+    relays: Sequence[WorkerRelay] = (),
     excluded: Sequence[str] = (),
     deferred: Callable[[], bytes] = bytes,
 ) -> None:

@@ -26,10 +26,10 @@ from coord.cli.jobs.workers.declaration_warnings import warn_of_declarations
 from coord.cli.jobs.workers.failed_start import remember_space, report_failed_start
 from coord.cli.jobs.workers.init_process import stay_as_init
 from coord.cli.jobs.workers.new_release import Reloader, request_reload
-from coord.cli.jobs.workers.relay_process import NAMED, RelayProcess
 from coord.cli.jobs.workers.reload import call_on_change, source_folders, times
 from coord.cli.jobs.workers.suspended_replays import replay_after_reloads
 from coord.cli.jobs.workers.until_empty import end_when_empty
+from coord.cli.jobs.workers.worker_relay import NAMED, WorkerRelay
 from coord.cli.settings import sources
 from coord.client.channel import allow_many_connections
 from coord.client.concurrency.event_loop import run
@@ -178,12 +178,12 @@ def _queue_slots(typed: str) -> tuple[str, int]:
     return queue, int(slots)
 
 
-def _relays(settings: WorkerSettings, options: dict[str, Any]) -> list[RelayProcess]:
+def _relays(settings: WorkerSettings, options: dict[str, Any]) -> list[WorkerRelay]:
     flags = _flags(app=options["app"], space=options["space"])
     flags += [f"--include={module}" for module in settings.crew.include]
-    named = [] if options["no_relay"] else [RelayProcess(NAMED, flags)]
-    table = _flags(table=options["relay_table"])
-    return [*named, *(RelayProcess(database, flags + table) for database in options["relay"])]
+    named = [] if options["no_relay"] else [WorkerRelay(NAMED, flags)]
+    table = options["relay_table"]
+    return [*named, *(WorkerRelay(database, flags, table) for database in options["relay"])]
 
 
 def _declaration_options(options: dict[str, Any]) -> list[str]:
@@ -201,7 +201,7 @@ async def _work(
     settings: WorkerSettings,
     listen_http: str | None,
     worker_log: WorkerLog,
-    relays: Sequence[RelayProcess],
+    relays: Sequence[WorkerRelay],
     *,
     own: Connection,
     read_from: ReadFrom,
@@ -279,7 +279,7 @@ async def _work(
                 )
             ]  # fmt: skip
         else:
-            tasks = [relay.run(pool) for relay in relays]
+            tasks = [relay.run(pool, connection, places) for relay in relays]
         tasks.append(warn_of_declarations(client, places, pool, follows_reloads=reload))
         if reload:
             restart = partial(_restart, worker, relays, has_reloaded)
@@ -374,7 +374,7 @@ async def _served(
 async def _switch_release(
     pool: ChildPool,
     keeper: DeclarationKeeper,
-    relays: Sequence[RelayProcess],
+    relays: Sequence[WorkerRelay],
     has_reloaded: asyncio.Event,
     on_postponed: Callable[[], None],
 ) -> None:
@@ -384,7 +384,7 @@ async def _switch_release(
         relay.restart()
 
 
-def _restart(worker: Worker, relays: Sequence[RelayProcess], has_reloaded: asyncio.Event) -> None:
+def _restart(worker: Worker, relays: Sequence[WorkerRelay], has_reloaded: asyncio.Event) -> None:
     """Apply an edit during development, where old code must not run even if the new code fails."""
     structlog.get_logger("workers").info("reloading the application")
     worker.restart_children()

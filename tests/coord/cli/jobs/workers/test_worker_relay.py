@@ -7,10 +7,21 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 import structlog
 
-from coord.cli.jobs.workers import relay_process
+from coord.cli.jobs.workers import worker_relay
 from coord.testing.local import in_loop
+from coord.workers.child_protocol import Loaded
 
 pytestmark = pytest.mark.quick
+
+
+def run(relay, fork, *, is_stopping):
+    pool = Mock(
+        application=Loaded({}),
+        edits=Mock(is_untried=False),
+        launcher=Mock(fork_program=fork),
+        is_stopping=is_stopping,
+    )
+    return relay.run(pool, Mock(), Mock())
 
 
 @pytest.mark.parametrize("reload_during", ["fork", "start"])
@@ -18,8 +29,8 @@ pytestmark = pytest.mark.quick
 async def test_a_reload_replaces_a_starting_relay_and_only_a_crash_is_an_error(
     monkeypatch, reload_during
 ):
-    monkeypatch.setattr(relay_process, "RESTART_S", 0)
-    relay, forks = relay_process.RelayProcess("sqlite:///shop.db", []), list[Mock]()
+    monkeypatch.setattr(worker_relay, "RESTART_S", 0)
+    relay, forks = worker_relay.WorkerRelay("sqlite:///shop.db", []), list[Mock]()
 
     def reload_at(moment):
         if moment == reload_during and len(forks) == 1:
@@ -39,16 +50,13 @@ async def test_a_reload_replaces_a_starting_relay_and_only_a_crash_is_an_error(
         return forks[-1]
 
     with structlog.testing.capture_logs() as logs, pytest.raises(asyncio.CancelledError):
-        await relay.run(
-            Mock(edits=Mock(is_untried=False), launcher=Mock(fork_program=fork), is_stopping=False)
-        )
+        await run(relay, fork, is_stopping=False)
     assert [each["exit_code"] for each in logs] == [7]  # that of the second
 
 
 @in_loop
 async def test_a_fork_that_dies_with_its_stopping_worker_is_no_error():
     fork = AsyncMock(side_effect=[Mock(wait=AsyncMock(return_value=-signal.SIGKILL))])
-    pool = Mock(edits=Mock(is_untried=False), launcher=Mock(fork_program=fork), is_stopping=True)
     with structlog.testing.capture_logs() as logs:
-        await relay_process.RelayProcess("sqlite:///shop.db", []).run(pool)
+        await run(worker_relay.WorkerRelay("sqlite:///shop.db", []), fork, is_stopping=True)
     assert logs == []

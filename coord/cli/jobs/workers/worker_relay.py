@@ -1,20 +1,24 @@
-"""The relay of a worker, in a process of its own, which ends with the worker.
+"""The relay of a worker, which ends with the worker.
 
-The worker itself must not import the application, and its children may be killed for any job.
-With `--preload`, the relay is a further fork of the application.
+The worker itself must not import the application, and its children may be killed for any job. So
+a relay that needs code of the application has a process of its own. With `--preload`, that is a
+further fork of the application. Any other relay runs on threads of the worker; see `relay_threads`.
 """
 
 import asyncio
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 import click
 import structlog
 
 from coord.client.concurrency.beat import next_beat
+from coord.client.config.connection import Connection
+from coord.workers.jobs.keys import Places
 from coord.workers.worker.children.child_pool import ChildPool
+from coord.workers.worker.children.fork_servers import package_times
 from coord.workers.worker.children.forked_program import ForkedProgram
 
 RESTART_S = 5.0
@@ -25,26 +29,31 @@ NAMED = ""
 log = structlog.get_logger("workers")
 
 
-class RelayProcess:
-    """Runs `coord outbox relay` with some options for a database."""
+class WorkerRelay:
+    """Relays a database; `options` are those of `coord outbox relay`, and None the usual table."""
 
-    def __init__(self, database: str, options: Sequence[str]) -> None:
+    def __init__(self, database: str, options: Sequence[str], table: str | None = None) -> None:
         self._database = database
-        self._options = options
+        self._table = table
+        self._options = [*options, f"--table={table}"] if table else options
+        self._packages = package_times()
         self._process: asyncio.subprocess.Process | ForkedProgram | None = None
+        self._stop_threads: Callable[[], None] = lambda: None
         self._is_outdated = False
 
     def is_needed(self, pool: ChildPool) -> bool:
         """Tell whether the application, as it was last imported, gives it anything to relay."""
         return self._database != NAMED or bool(pool.application.outboxes)
 
-    async def run(self, pool: ChildPool) -> None:
+    async def run(self, pool: ChildPool, connection: Connection, places: Places) -> None:
         """Keep it running until the worker stops, whenever it is needed."""
         while True:
             if pool.edits.is_untried or not self.is_needed(pool):
                 await next_beat(LOOK_S)
                 continue
             self._is_outdated = False
+            if await self._run_on_threads(pool, connection, places):
+                continue
             code = await self._run_forked(pool)
             if code is None:
                 code, _ = await self._run()
@@ -70,8 +79,9 @@ class RelayProcess:
         return int(output.rpartition(b" rows enqueued")[0].split()[-1])
 
     def restart(self) -> None:
-        """Let it import the application again."""
+        """Let it start again with the application's new release."""
         self._is_outdated = True
+        self._stop_threads()  # they would set aside the rows of new functions
         if self._process is not None:
             with suppress(ProcessLookupError):
                 self._process.terminate()
@@ -81,6 +91,39 @@ class RelayProcess:
         if self._is_outdated:  # a reload has come meanwhile, so it may have the old release
             with suppress(ProcessLookupError):
                 process.kill()  # a new fork does not heed TERM yet
+
+    async def _run_on_threads(
+        self, pool: ChildPool, connection: Connection, places: Places
+    ) -> bool:
+        """Relay until the application changes; return False if the relay needs a process."""
+        described = pool.application.relay
+        # After an upgrade on disk, this process would import the modules of another version.
+        if described is None or package_times() != self._packages:
+            return False
+        # Imported here, because most workers have no relay.
+        from coord.cli.jobs.workers.relay_threads import RelayThreads, describe_given_outbox
+
+        is_named = self._database == NAMED
+        outboxes = (
+            described.outboxes
+            if is_named
+            else (describe_given_outbox(self._database, self._table),)
+        )
+        if not outboxes or None in outboxes:
+            return False
+        threads = RelayThreads(described, list(filter(None, outboxes)), connection, places)
+        self._stop_threads = threads.request_stop
+        try:
+            while not self._is_outdated and pool.application.relay == described:
+                await asyncio.wait([threads.ended], timeout=LOOK_S)
+                if threads.ended.done():
+                    return threads.ended.result()
+        except Exception:
+            log.exception("the relay has crashed; restarting it")
+            await asyncio.sleep(RESTART_S)
+        finally:
+            await threads.stop()
+        return True
 
     async def _run_forked(self, pool: ChildPool) -> int | None:
         """Return the exit code of a fork; None if there can be none."""
