@@ -12,8 +12,10 @@ from coord.workers.gates.conditions import AnyOf, QueueSize, Signal
 from coord.workers.gates.gate import Gate
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.job import Job
+from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
+from coord.workers.steward.chore import Tenure
 from coord.workers.testing.hand_timer import HandTimer
 from simulation.jobs.harness.faulty_client import Fault, FaultyClient
 from simulation.jobs.harness.hand_worker import HandWorker
@@ -26,7 +28,7 @@ TIMER = HandTimer()
 
 async def _steward(cluster: LocalCluster, client: LocalClient) -> asyncio.Task[None]:
     tenure = await new_term(cluster.client(), Places())
-    own = type(tenure)(client, tenure.places, tenure.office)
+    own = Tenure(JobSpace(client, tenure.places, TIMER), tenure.office)
     running = asyncio.create_task(GateChore(TIMER).run(own))
     await settle()
     return running
