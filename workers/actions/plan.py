@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Any, TypeVar, cast
 
 import msgspec
-from attrs import define, evolve, field, frozen
+from attrs import define, field, frozen
 
 from coord.client import ops
 from coord.errors import NotDone, Refused
@@ -25,6 +25,7 @@ from coord.workers.jobs.job_space import TRIES_MAX, JobSpace
 from coord.workers.jobs.lifecycle.transitions import unchanged_since
 from coord.workers.jobs.queries.lookup import range_replies
 
+ROWS_MAX = 12
 T = TypeVar("T")
 
 
@@ -90,6 +91,13 @@ class Plan:
         return [*rows, *self.effects, *self.notes, *warnings]
 
 
+def shortened(rows: Sequence[Change]) -> list[Change]:
+    """Return the first rows, and one that counts the others. `targets` must then cover those."""
+    if len(rows) <= ROWS_MAX:
+        return list(rows)
+    return [*rows[:ROWS_MAX], Change("Others", None, f"{len(rows) - ROWS_MAX:,} more")]
+
+
 Planner = Callable[[int], Awaitable[Plan]]
 """Plans an action. Its argument is the `revision` of the plan to confirm, or 0 for a preview."""
 
@@ -127,7 +135,7 @@ async def apply_confirmed(
             return await apply(job_space, plan)
         client = _ConditionalClient(job_space.client, plan.conditions)
         with suppress(_ConditionFailed):
-            result = await apply(evolve(job_space, client=cast("JobClient", client)), plan)
+            result = await apply(job_space.through(cast("JobClient", client)), plan)
             if not client.has_failed:  # `apply` may have caught the exception
                 return result
     raise Contended

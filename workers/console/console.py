@@ -108,8 +108,7 @@ def writing_through(request: Request, job_space: JobSpace) -> Iterator[None]:
     """Let all stores of a request use the job space that enforces the conditions of its plan."""
     console = console_of(request)
     if job_space is not console.jobs.job_space:
-        jobs = JobStore(job_space.client, job_space.places, job_space.timer)
-        request.scope[_CONFIRMING] = evolve(console, jobs=jobs)
+        request.scope[_CONFIRMING] = evolve(console, jobs=JobStore(job_space))
     try:
         yield
     finally:

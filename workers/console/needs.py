@@ -14,13 +14,11 @@ from coord.errors import Refused
 from coord.workers.console.console import Console
 from coord.workers.console.offers import (
     Offer,
-    build_approval_offer,
     build_catch_up_offer,
     build_close_offer,
     build_queue_offers,
     build_recompute_offer,
     build_retry_offer,
-    jobs_text,
 )
 from coord.workers.doctor.facts import quick_facts
 from coord.workers.doctor.findings import findings
@@ -294,18 +292,10 @@ def _find_gate_approvals(runs: RunHealth) -> Iterator[Need]:
     for explanation in runs.shut:
         if explanation.signals:
             gate = explanation.gate
-            since_unix_ms = explanation.state.since_unix_ms
             backlog = (
                 f"; {_describe_ready_jobs(explanation.ready)} behind the gate" if gate.queue else ""
             )
             path = f"/api/v1/gates/{gate.name}/signal"
-            subject = f"gate {gate.name}"
-            effect = "The gate opens when its other conditions are also met."
-            effect += (
-                f" Opening it now would release {jobs_text(explanation.ready)}."
-                if gate.queue
-                else ""
-            )
             yield Need(
                 severity="waits",
                 kind="gate",
@@ -315,13 +305,7 @@ def _find_gate_approvals(runs: RunHealth) -> Iterator[Need]:
                 ),
                 details=(gate.note,) if gate.note else (),
                 offers=tuple(
-                    build_approval_offer(
-                        path,
-                        signal,
-                        subject,
-                        {"signal": signal, "since_unix_ms": since_unix_ms},
-                        effect,
-                    )
+                    Offer(f"Approve {signal}", path, {"signal": signal})
                     for signal in explanation.signals
                 ),
                 pattern=f"waits gate {explanation.signals} {gate.note}",
@@ -340,14 +324,16 @@ async def _find_pipeline_approvals(console: Console, runs: RunHealth) -> list[Ne
         except Refused:
             return None  # it was removed in the meantime
         signals = dict.fromkeys(name for stage in explanation.stages for name in stage.signals)
-        path = f"/api/v1/pipelines/{pipeline_id}/signals"
+        approvals = [name for stage in explanation.stages for name in stage.approvals]
+        path = f"/api/v1/pipelines/{pipeline_id}"
         texts = (f"waits: {explanation.waits_for}",)
-        effect = "The waiting stages start when their other conditions are also met."
         offers = tuple(
-            build_approval_offer(
-                path, name, run.title, {"name": name, "if_retries": explanation.run.retries}, effect
+            Offer(f"{verb} {name}", f"{path}/{action}", {"name": name}, subject=run.title)
+            for verb, action, names in (
+                ("Approve", "signals", signals),
+                ("Reject", "reject", approvals),
             )
-            for name in signals
+            for name in names
         )
         need = Need(
             severity="waits",

@@ -41,14 +41,7 @@ def build_queue_offers(
     """Yield offers to resume a paused queue, and to retry its dead jobs up to `revision`."""
     name = queue.name
     if "pause" in queue.shut:
-        waiting = jobs_text(queue.counts[State.READY] + queue.counts[State.PARKED])
-        yield Offer(
-            "Resume",
-            f"/api/v1/queues/{name}/resume",
-            question=f"Resume queue {name}?",
-            changes=((f"Queue {name}", "paused", "active"),),
-            effect=f"The waiting jobs will start (currently {waiting}).",
-        )
+        yield Offer("Resume", f"/api/v1/queues/{name}/resume")
     if may_retry and (dead_count := queue.counts[State.DEAD]):
         match = {"queue": [name], "state": [State.DEAD.value], "until_revision": revision}
         subject = f"{jobs_text(dead_count, 'dead ')} in queue {name}"
@@ -67,14 +60,7 @@ def build_queue_offers(
 
 def build_retry_offer(pipeline: str, run: Run) -> Offer:
     """Return the offer to continue a failed pipeline."""
-    return Offer(
-        "Retry the pipeline",
-        f"/api/v1/pipelines/{pipeline}/retry",
-        question=f"Continue {run.title}?",
-        changes=tuple((f"Stage {name}", "failed", "running") for name in run.causes),
-        effect="The failed jobs run again, as do stages that ran in response to the failure.",
-        subject=run.title,
-    )
+    return Offer("Retry the pipeline", f"/api/v1/pipelines/{pipeline}/retry", subject=run.title)
 
 
 def build_catch_up_offer(lost: LostDue) -> Offer:
@@ -106,30 +92,7 @@ def build_recompute_offer(origin: RunInfo) -> Offer:
 
 def build_close_offer(gate: Gate) -> Offer:
     """Return the offer to close a gate that is held open."""
-    return Offer(
-        "Close gate",
-        f"/api/v1/gates/{gate.name}/shut",
-        question=f"Close gate {gate.name}?",
-        changes=((f"Gate {gate.name}", "held open", "opens when its conditions are met"),),
-        effect="Jobs wait for the gate's conditions again. Running jobs continue.",
-    )
-
-
-def build_approval_offer(
-    path: str, signal: str, subject: str, body: dict[str, Any], effect: str
-) -> Offer:
-    """Return the offer to approve `signal` by posting `body` to `path`."""
-    question = f"Approve {signal} for {subject}?"
-    changes = ((signal, "missing", "approved"),)
-    return Offer(
-        label=f"Approve {signal}",
-        path=path,
-        body=body,
-        question=question,
-        changes=changes,
-        effect=effect,
-        subject=subject,
-    )
+    return Offer("Close gate", f"/api/v1/gates/{gate.name}/shut")
 
 
 def jobs_text(count: int, kind: str = "") -> str:

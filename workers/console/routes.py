@@ -32,6 +32,7 @@ from coord.workers.console.api import (
     session,
     settings,
     sheets,
+    signal_waits,
     stages,
     statistics,
     workers,
@@ -44,7 +45,7 @@ from coord.workers.console.responses import error_response, get
 _RESOURCES = (
     enqueue, job_results, jobs, flows, errors, pipelines, stages, schedules, schedule_actions, runs,
     calendar, gates, queues, celery, workers, statistics, overview, activity, live, coordination,
-    session, sheets, problems, builds, settings, readiness,
+    session, sheets, problems, builds, settings, readiness, signal_waits,
 )  # fmt: skip
 
 

@@ -185,12 +185,16 @@ class GiveUpPlan:
 
     Attributes:
         move: replaces the job's outcome and deletes the job. Without `retry`, it updates the run.
+        function: the name of the job's function; "" if it is unknown.
+        failed_revision: when the job's failure was stored.
         retry: the retry with which the pipeline continues, if it does.
         remarks: additional warnings.
         kept: the job's key in its group, if it was stopped and may have a journal.
     """
 
     move: PendingTxn
+    function: str
+    failed_revision: int
     retry: PreparedRetry | None = None
     remarks: tuple[str, ...] = ()
     kept: bytes = b""
@@ -273,6 +277,8 @@ async def plan_give_up(job_space: JobSpace, job_id: JobId, reason: str) -> GiveU
         txn_ops.append(ops.put(run_kv.key, encode_run(new_run)))
     return GiveUpPlan(
         PendingTxn((*guards, *run_guards), tuple(txn_ops)),
+        outcome.name,
+        outcome_kv.mod_revision,
         retry,
         remarks,
         kept_kv.key if kept_kv else b"",

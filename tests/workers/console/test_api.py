@@ -252,16 +252,10 @@ def test_limits_workers_and_members_are_listed(browser: Browser) -> None:
     assert "no live worker" in browser.post("/api/v1/workers/bob/drain", 409)["error"]
 
 
-def test_a_gate_is_not_set_over_an_edit_by_somebody_else(browser: Browser) -> None:
+def test_a_gate_is_checked_before_it_is_set(browser: Browser) -> None:
     condition = {"type": "queue", "queue": "mail", "at_least": 100}
     made = browser.post("/api/v1/gates/batch/set", condition=condition, queue="mail")
     assert made["verdict"]["target"] == 100
-    before = {field: made[field] for field in ("name", "condition", "queue")}
-    fewer = {**condition, "at_least": 50}
-    edited = browser.post("/api/v1/gates/batch/set", condition=fewer, queue="mail", before=before)
-    assert edited["verdict"]["target"] == 50
-    refused = browser.post("/api/v1/gates/batch/set", 409, condition=condition, before=before)
-    assert "meanwhile" in refused["error"]
     assert (
         "is always true"
         in browser.post("/api/v1/gates/batch/set", 422, condition={**condition, "at_least": 0})[

@@ -60,11 +60,10 @@ def test_a_stale_page_does_not_approve_recomputed_results(page, shop, path):
     pipelines(lambda store: store.retry(run_id, "sum", again=True))
     until(needs_approval)
     page.click("dialog button", "Approve payout")
-    page.wait_for("#message", "retried since you looked")
+    page.wait_for("dialog", "Something has changed")
     with guaranteed():
         assert needs_approval()
-    page.open(address)
-    page.confirm("button", "Approve payout")
+    page.click("dialog button", "Approve payout")
     page.wait_for("#message", "Approve payout: done")
 
 
@@ -75,10 +74,13 @@ def test_results_are_rejected_with_a_reason(page, shop):
     calls = (JobTemplate("push", OFFER, queue=QUEUE),)
     stages = (Stage("pay", calls, gate=Approval("payout")),)
     run_id = pipelines(lambda store: store.start(Pipeline("tips", stages)))
-    page.open(f"{shop.address}/pipelines/{run_id}")
-    page.click("button", "Reject payout")
+    page.open(shop.address)
+    page.click("summary", "tips")
+    page.click(".need details[open] button", "Reject payout")
     page.type("dialog input[name=reason]", "<b>too high</b>")
-    page.click("dialog button", "Reject payout")
+    page.press("Enter")
+    page.wait_for("#message", "Reject payout: done")
+    page.open(f"{shop.address}/pipelines/{run_id}")
     page.wait_for("p", "<b>too high</b>")
     page.wait_for("button", "Ask for approval again")
     assert pipelines(lambda store: store.status(run_id)).is_rejected
@@ -108,8 +110,9 @@ def test_outdated_results_are_recomputed_or_approved_explicitly(page, shop, endp
     until(needs_approval)
     send_data()
     page.open(f"{shop.address}/")
-    page.confirm("button", "Approve bonus")
-    page.wait_for("#message", "is outdated")
+    page.click("button", "Approve bonus")
+    page.wait_for("dialog", "These results are outdated")
+    assert not page.shows("dialog button", "Approve bonus")
     with guaranteed():
         assert needs_approval()
     with browse(reaching(endpoints, "approvals/"), "approvals/") as api:

@@ -22,5 +22,5 @@ def test_a_build_is_rolled_back_and_rebuilt(served, page):
     page.wait_for("td", "LoadCrashed")
     page.confirm("button", "Roll back to 1")
     page.wait_for("td", "newest, rollback to 1")
-    page.click("button", "Rebuild")
+    page.confirm("button", "Rebuild")
     page.wait_for("h2", "no builder running")

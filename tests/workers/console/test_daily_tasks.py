@@ -286,7 +286,7 @@ def cancel_a_job_and_pause_a_queue(user):
     user.page.confirm("td button", "Cancel")
     until(lambda: user.served.do(lambda jobs: jobs.find(job_id)).state is State.CANCELLED)
     user.open("queues/mail")
-    user.page.click("button", "Pause")
+    user.page.confirm("button", "Pause")
     user.page.wait_for("button", "Resume")
 
 

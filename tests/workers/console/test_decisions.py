@@ -76,7 +76,7 @@ def test_open_by_hand_releases_one_batch_unless_one_chooses_otherwise(served, pa
     page.wait_for("button", "Close gate")
     state = gates(lambda store: store.explain("truck")).state
     assert (state.is_open, state.is_open_to_all) == (True, False)
-    page.click("button", "Close gate")
+    page.confirm("button", "Close gate")
     page.click("button", "Open gate")
     page.click("dialog label", "Release only this batch")
     page.wait_for("dialog", "pass regardless of the conditions")

@@ -166,7 +166,7 @@ def test_queues_are_paused_and_limits_set(served: Served, page: Page) -> None:
 
     fill(served, ready=1)
     page.open(f"{served.address}/queues")
-    page.click("td button", "Pause")
+    page.confirm("td button", "Pause")
     page.confirm("td button", "Resume")
     page.wait_for("td button", "Pause")
     page.click("summary", "Set a limit")
@@ -193,7 +193,7 @@ def test_a_gate_is_created_edited_approved_opened_and_shut(served: Served, page:
     page.type("[placeholder=queue]", "mail")
     page.click("button", "Add a condition")
     page.type("[placeholder=tested]", "tested")
-    page.click("form button", "Create")
+    page.confirm("form button", "Create")
     page.wait_for(".conditions", "0 of 5")
     page.click("button", "Edit")
     page.choose("[aria-label='Number of jobs']", "2")
@@ -202,17 +202,17 @@ def test_a_gate_is_created_edited_approved_opened_and_shut(served: Served, page:
     page.confirm("button", "Approve tested")
     page.wait_for(".conditions .holds", "tested")
     page.click("button", "Edit")
-    page.wait_for(".gate-form", "the gate keeps its state")
     page.choose("[aria-label='Number of jobs']", "3")
-    page.wait_for(".gate-form", "The approval of tested is kept")
-    page.confirm("form button", "Save")
+    page.click("form button", "Save")
+    page.wait_for("dialog", "The approval of tested is kept")
+    page.click("dialog button", "Save")
     page.wait_for(".conditions", "0 of 3")
     explained = served.do(found).verdict
     assert [(part.target, part.holds) for part in explained.parts] == [(3, False), (1, True)]
     page.click("button", "Open gate")
     page.click("dialog button", "Open gate")
     page.wait_for("h1", "open")
-    page.click("button", "Close gate")
+    page.confirm("button", "Close gate")
     page.wait_for("h1", "closed")
     assert not served.do(found).state.is_open
 

@@ -160,9 +160,9 @@ def test_two_browsers_see_what_either_does(served: Served, page: Page, tmp_path:
         for each in (page, other):
             each.open(f"{served.address}/queues")
             each.wait_for("#live", "live")
-        page.click("td button", "Pause")
+        page.confirm("td button", "Pause")
         other.confirm("td button", "Resume")
-        page.click("td button", "Pause")
+        page.confirm("td button", "Pause")
         other.wait_for("td button", "Resume")
 
 

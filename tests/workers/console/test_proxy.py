@@ -54,7 +54,7 @@ def test_pages_links_changes_and_live_updates_pass_the_proxy(endpoints, tmp_path
         page.click("nav a", "Queues")
         page.wait_for("h1", "Queues")
         job = served.do(lambda jobs: jobs.enqueue("mail", Job("send")))
-        page.click("td button", "Pause")
+        page.confirm("td button", "Pause")
         page.wait_for("td button", "Resume")
         assert page.run("return location.pathname") == f"{base}/queues"
         page.open(f"{address}{base}/jobs/{job}")
@@ -90,7 +90,7 @@ def test_a_login_works_while_a_balancer_alternates_between_consoles(consoles, tm
         page.type("[name=user]", "ann")
         page.type("[name=password]", "ann")
         page.click("button", "Log in")
-        page.click("td button", "Pause")
+        page.confirm("td button", "Pause")
         page.wait_for("tr", "by ann")
         page.click("#who button", "Log out")
         page.wait_for(".log-in")

@@ -116,10 +116,11 @@ def test_an_approval_does_not_pass_to_the_next_batch(page, served):
     for path, label in (("", "Approve go"), ("gates", "Approve go"), ("gates", "Open gate")):
         page.open(f"{served.address}/{path}")
         page.click("button", label)
+        page.wait_for("dialog")
         gates("open", "truck")
         gates("shut", "truck")
         page.click("dialog button", label)
-        page.wait_for("#message", "meanwhile")
+        page.wait_for("dialog", "Something has changed")
     assert list(gates("explain", "truck").signals) == ["go"]
 
 
@@ -127,7 +128,7 @@ def test_a_new_gate_replaces_none_and_an_edit_keeps_a_hidden_note(browser):
     gate = {"condition": {"type": "signal", "name": "go"}, "note": "ftp://ann:s3same@host"}
     shown = gate | {"note": browser.post("/api/v1/gates/g/set", **gate, is_new=True)["note"]}
     assert "already" in browser.post("/api/v1/gates/g/set", 409, **gate, is_new=True)["error"]
-    browser.post("/api/v1/gates/g/set", **shown, queue="mail", before=shown | {"name": "g"})
+    browser.post("/api/v1/gates/g/set", **shown, queue="mail")
     stored = browser.call(lambda: browser.sessions.anonymous.gates.explain("g")).gate
     assert (shown["note"], stored.note) == ("ftp://ann:(hidden)@host", gate["note"])
 

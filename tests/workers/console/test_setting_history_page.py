@@ -23,9 +23,9 @@ def test_secrets_stay_hidden_and_ordinary_keys_cannot_be_changed(endpoints, brow
     with coord.connect(endpoints) as client:
         for value in ("hunter1", "hunter2"):
             Config(client, "config/hidden/").set("password", value)
-        revision = client.put("ordinary", "1").revision
+        client.put("ordinary", "1")
     edits = browser.get("/api/v1/settings/history?key=config/hidden/password")
     assert [edit["number"] for edit in edits] == [2, 1]
     assert "hunter" not in repr(edits)
     assert browser.get("/api/v1/settings?search=PASS+hidden") == ["config/hidden/password"]
-    browser.post("/api/v1/settings/undo", 409, key="ordinary", number=1, if_revision=revision)
+    browser.post("/api/v1/settings/undo", 409, key="ordinary", number=1)

@@ -85,6 +85,7 @@ def test_tabs_with_running_jobs_leave_the_browser_its_connections(endpoints, tmp
             page.run("tabs.push(open(arguments[0]))", f"/jobs/{job}")
             page.until("tabs.at(-1).document.body?.innerText.includes('row 1 is exported')")
         page.run("arguments[0].click()", page.wait_for("td button", "Pause"))
+        page.run("arguments[0].click()", page.wait_for("dialog button", "Pause"))
         page.wait_for("#message", "Pause: done for queue push")
         page.run("for (const tab of tabs) tab.close()")
         served.do(lambda jobs: jobs.cancel(job))

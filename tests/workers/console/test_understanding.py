@@ -172,6 +172,8 @@ def test_errors_are_retried_and_a_pause_is_undone_with_the_keyboard_alone(served
     page.press("Enter")
     page.tab_to("button", "Pause")
     page.press("Enter")
+    page.wait_for("dialog", "Pause queue mail?")
+    page.press("Enter")
     page.wait_for("#main p", "paused since")
     page.tab_to("td button", "Undo")
     page.press("Enter")

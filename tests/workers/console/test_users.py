@@ -296,6 +296,7 @@ def test_after_the_login_the_page_offers_what_the_user_may_do(
         page.click("#who button", "Log out")
         enter(page, "operator", "operator")
         page.click("tr:has([href='/queues/mail']) button", "Pause")
+        page.click("dialog button", "Pause")
         page.wait_for("tr", "by operator")
         page.click("#who button", "Log out")
         page.wait_for(".log-in")

@@ -1,6 +1,6 @@
 """Routes for the activity log, including the requests that undo recorded changes."""
 
-from typing import Annotated, Any, get_type_hints
+from typing import Annotated
 
 import msgspec
 from starlette.requests import Request
@@ -11,26 +11,43 @@ from coord.workers.console.operation import (
     After,
     operation,
 )
-from coord.workers.jobs.activity import Activity, signal_of
+from coord.workers.jobs.activity import Activity, AffectedRuns, signal_of
 from coord.workers.jobs.run_info import RunLabel
 from coord.workers.schedules.bulk_actions.action_records import find_action, read_names
 from coord.workers.schedules.edits.history import pauses_in_force
 
 PAGE_RECORDS = 100
-_RECORD = {name: kind for name, kind in get_type_hints(Activity).items() if name != "more_names"}
-_RECORD |= {"pipeline": RunLabel | None, "action_text": str}
-_OPPOSITES = {
-    ("queue", "pause"): ("resume", "Resume", "paused", "active", "The waiting jobs will start."),
-    ("queue", "resume"): ("pause", "Pause", "active", "paused", "Running jobs continue."),
-    ("gate", "open"): ("shut", "Close", "opened manually", "closed", "Running jobs continue."),
-}
-"""For each change: the action that undoes it, its verb, the states before and after, its effect."""
+_OPPOSITES = {("queue", "pause"): "resume", ("queue", "resume"): "pause", ("gate", "open"): "shut"}
 
 
-@operation(
-    "GET /activity",
-    answer={"records": [_RECORD | {"id": str, "undo": Offer | None}], "after": str},
-)
+class ActivityRow(msgspec.Struct, kw_only=True):
+    """Who changed what, and when. `undo` is the request that would undo it, if there is one."""
+
+    id: str
+    unix_ms: int
+    by: str
+    user: str
+    source: str
+    action: str
+    action_text: str
+    kind: str
+    names: list[str]
+    count: int
+    detail: str
+    action_id: str
+    runs: AffectedRuns | None
+    pipeline: RunLabel | None
+    undo: Offer | None
+
+
+class ActivityPage(msgspec.Struct):
+    """A page of records; `after` is empty on the last."""
+
+    records: list[ActivityRow]
+    after: str
+
+
+@operation("GET /activity")
 async def list_activity(
     request: Request,
     text: str = "",
@@ -38,9 +55,9 @@ async def list_activity(
     name: str | None = None,
     after: After = "",
     limit: Annotated[int, msgspec.Meta(ge=1, le=PAGE_RECORDS)] = PAGE_RECORDS,
-) -> dict[str, Any]:
+) -> ActivityPage:
     """Return the newest activity records, filtered by `kind`, `name` and all words of `text`."""
-    records: list[dict[str, Any]] = []
+    records: list[ActivityRow] = []
     changed_later: set[tuple[str, str]] = set()
     async for record_id, record in console_of(request).jobs.activity.newest():
         subjects = {
@@ -49,19 +66,21 @@ async def list_activity(
         is_candidate = kind in (None, record.kind) and (not after or record_id < after)
         if is_candidate and await _matches_filters(console_of(request), record, name, text):
             if len(records) == limit:
-                return {"records": records, "after": records[-1]["id"]}
+                return ActivityPage(records, records[-1].id)
             is_latest_change = record.count == 1 and not subjects & changed_later
             undo = (
                 await _build_undo_offer(console_of(request), record)
                 if is_latest_change or record.action_id
                 else None
             )
-            fields = {field: getattr(record, field) for field in _RECORD}
+            fields = msgspec.structs.asdict(record)
+            fields["pipeline"] = record.pipeline or None
+            del fields["more_names"]
             records.append(
-                fields | {"id": record_id, "undo": undo, "pipeline": record.pipeline or None}
+                ActivityRow(**fields, id=record_id, action_text=record.action_text, undo=undo)
             )
         changed_later |= subjects
-    return {"records": records, "after": ""}
+    return ActivityPage(records, "")
 
 
 async def _matches_filters(console: Console, record: Activity, name: str | None, text: str) -> bool:
@@ -81,37 +100,14 @@ async def _matches_filters(console: Console, record: Activity, name: str | None,
 async def _build_undo_offer(console: Console, record: Activity) -> Offer | None:
     """Return the request that would undo a recorded change, or None if there is none."""
     path = f"/api/v1/{record.kind}s/{record.names[0]}"
-    subject = f"{record.kind} {record.names[0]}"
     if (record.kind, record.action) == ("gate", "signal"):
-        signal = signal_of(record)
-        body = {"signal": signal, "withdraw": True}
-        question = f"Withdraw {signal} from {subject}?"
-        changes = ((signal, "approved", "missing"),)
-        effect = "Jobs that the gate has already released continue."
-        return Offer(
-            label="Withdraw",
-            path=f"{path}/signal",
-            body=body,
-            question=question,
-            changes=changes,
-            effect=effect,
-        )
+        return Offer("Withdraw", f"{path}/signal", {"signal": signal_of(record), "withdraw": True})
     if record.action_id:
         return await _build_bulk_undo_offer(console, record)
     if record.kind == "schedule" and record.action in ("set", "pause", "resume", "remove"):
         return await _build_edit_undo_offer(console, record, path)
     if opposite := _OPPOSITES.get((record.kind, record.action)):
-        action, verb, before, after, effect = opposite
-        question = f"{verb} {subject}?"
-        changes = ((subject, before, after),)
-        return Offer(
-            label="Undo",
-            path=f"{path}/{action}",
-            body={},
-            question=question,
-            changes=changes,
-            effect=effect,
-        )
+        return Offer("Undo", f"{path}/{opposite}")
     return None
 
 

@@ -1,25 +1,51 @@
 """Show gates with the value and target of each condition; set, open, close and signal them."""
 
-from typing import Any, Literal
+from contextlib import suppress
+from typing import Literal
 
 import msgspec
 from msgspec.structs import replace
 from starlette.requests import Request
 
 from coord.errors import Refused
+from coord.workers.actions import gates as plans
+from coord.workers.actions.plan import Plan
 from coord.workers.console.console import console_of
 from coord.workers.console.operation import JsonObject, operation
 from coord.workers.formatting.gate_text import explanation_json, gate_json
 from coord.workers.formatting.redaction import restored
 from coord.workers.functions.json_form import as_json
 from coord.workers.gates.conditions import Condition
-from coord.workers.gates.explanation import GateExplanation
 from coord.workers.gates.gate import Gate
-from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
 
 # A listing explains the conditions of this many gates. The rest show only their state.
 EXPLAINED_MAX = 100
-_GATE = {"name": str, "signals?": list[str]}
+
+
+class GateRow(msgspec.Struct, kw_only=True):
+    """A gate with its state. The optional fields explain what it waits for."""
+
+    name: str
+    condition: JsonObject
+    queue: str
+    rearm: Literal["never", "empty", "unmet"]
+    note: str
+    hold_returned: bool
+    admit_late: bool
+    timeout: int | float
+    state: JsonObject
+    verdict: JsonObject | msgspec.UnsetType = msgspec.UNSET
+    ready: int | msgspec.UnsetType = msgspec.UNSET
+    parked: int | msgspec.UnsetType = msgspec.UNSET
+    shut_by_others: list[str] | msgspec.UnsetType = msgspec.UNSET
+    warnings: list[str] | msgspec.UnsetType = msgspec.UNSET
+    signals: list[str] | msgspec.UnsetType = msgspec.UNSET
+
+
+class GateDetails(GateRow, kw_only=True):
+    """A gate with its history, oldest event first."""
+
+    history: list[JsonObject]
 
 
 class Signalled(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -36,9 +62,7 @@ class Declared(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     Attributes:
         condition, queue, rearm, note, hold_returned, admit_late: see `Gate`.
-        before: the definition that was edited. The request fails if the gate has changed since.
-            None skips this check.
-        keep: keep the gate's signals and its open or closed state, where possible.
+        keep: keep the gate's timeout, its signals and its open or closed state, where possible.
         is_new: refuse to replace a gate of this name.
     """
 
@@ -46,7 +70,6 @@ class Declared(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     queue: str = ""
     rearm: Literal["never", "empty", "unmet"] = "never"
     note: str = ""
-    before: Gate | None = None
     keep: bool = False
     hold_returned: bool = False
     admit_late: bool = False
@@ -69,57 +92,67 @@ class Nothing(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """An empty request body."""
 
 
-@operation("GET /gates", answer=[_GATE])
-async def list_gates(request: Request) -> list[dict[str, Any]]:
+@operation("GET /gates")
+async def list_gates(request: Request) -> list[GateRow]:
     """Return all gates sorted by name. The first 100 include the status of their conditions."""
-    gates = console_of(request).gates
     rows = []
-    for number, (gate, state) in enumerate(await gates.list()):
-        row = gate_json(gate, state)
-        if number < EXPLAINED_MAX:
-            try:
-                row = _explanation_to_json(await gates.explain(gate.name))
-            except Refused:
-                continue  # it was removed meanwhile
-        rows.append(row)
+    for number, (gate, state) in enumerate(await console_of(request).gates.list()):
+        if number >= EXPLAINED_MAX:
+            rows.append(msgspec.convert(gate_json(gate, state), GateRow))
+            continue
+        with suppress(Refused):  # it was removed meanwhile
+            rows.append(await _explain(request, gate.name))
     return rows
 
 
-@operation("GET /gates/{name}", answer=_GATE | {"history": list[JsonObject]})
-async def show_gate(request: Request, name: str) -> dict[str, Any]:
+@operation("GET /gates/{name}")
+async def show_gate(request: Request, name: str) -> GateDetails:
     """Return one gate with the status of its conditions and its history."""
-    gates = console_of(request).gates
-    explanation = _explanation_to_json(await gates.explain(name))
-    return {**explanation, "history": as_json(await gates.history(name))}
+    fields = msgspec.structs.asdict(await _explain(request, name))
+    return GateDetails(**fields, history=as_json(await console_of(request).gates.history(name)))
 
 
-@operation("POST /gates/{name}/set", answer=_GATE)
-async def set_gate(request: Request, name: str, body: Declared) -> dict[str, Any]:
-    """Create or replace a gate. Without `keep`, the gate closes and its signals are deleted."""
-    console = console_of(request)
-    note = body.note
-    if body.is_new and any(existing.name == name for existing, _ in await console.gates.list()):
-        raise Refused(f"there is already a gate {name}")
-    if body.before is not None:
-        stored = (await console.gates.explain(name)).gate
-        if body.before not in (stored, replace(stored, note=hide_url_secrets(stored.note))):
-            raise Refused(f"gate {name} was changed meanwhile; load it again")
-        note = str(restored({"note": note}, {"note": stored.note})["note"])
+async def _build_gate(request: Request, name: str, body: Declared) -> Gate:
+    """Return the gate that a request defines, with the hidden parts of the stored one."""
     gate = Gate(
         name=name,
         condition=body.condition,
         queue=body.queue,
         rearm=body.rearm,
-        note=note,
+        note=body.note,
         hold_returned=body.hold_returned,
         admit_late=body.admit_late,
     )
-    await console.gates.set(gate, console.user, keep=body.keep)
-    return _explanation_to_json(await console.gates.explain(name))
+    for stored, _ in await console_of(request).gates.list():
+        if stored.name == name:
+            if body.is_new:
+                raise Refused(f"there is already a gate {name}")
+            note = str(restored({"note": gate.note}, {"note": stored.note})["note"])
+            keeps_timeout = body.keep and gate.rearm == "never"
+            return replace(gate, note=note, timeout=stored.timeout if keeps_timeout else 0)
+    return gate
 
 
-@operation("POST /gates/{name}/signal", name="signal_gate", answer=_GATE)
-async def signal(request: Request, name: str, body: Signalled) -> dict[str, Any]:
+async def _plan_set(request: Request, name: str, body: Declared) -> Plan:
+    gate = await _build_gate(request, name, body)
+    return await plans.plan_set(console_of(request).jobs.job_space, gate, keep=body.keep)
+
+
+@operation("POST /gates/{name}/set", plan=_plan_set)
+async def set_gate(request: Request, name: str, body: Declared) -> GateRow:
+    """Create or replace a gate. Without `keep`, the gate closes and its signals are deleted."""
+    console = console_of(request)
+    await console.gates.set(await _build_gate(request, name, body), console.user, keep=body.keep)
+    return await _explain(request, name)
+
+
+async def _plan_signal(request: Request, name: str, body: Signalled) -> Plan:
+    planner = plans.plan_withdraw if body.withdraw else plans.plan_signal
+    return await planner(console_of(request).jobs.job_space, name, body.signal)
+
+
+@operation("POST /gates/{name}/signal", name="signal_gate", plan=_plan_signal)
+async def signal(request: Request, name: str, body: Signalled) -> GateRow:
     """Send a signal to a gate, or withdraw a signal."""
     console = console_of(request)
     await _check_unchanged(request, name, body.since_unix_ms)
@@ -127,29 +160,36 @@ async def signal(request: Request, name: str, body: Signalled) -> dict[str, Any]
         await console.gates.withdraw(name, body.signal)
     else:
         await console.gates.signal(name, body.signal, body.message, console.user)
-    return _explanation_to_json(await console.gates.explain(name))
+    return await _explain(request, name)
 
 
-@operation("POST /gates/{name}/open", answer=_GATE)
-async def open_gate(request: Request, name: str, body: ShownGate) -> dict[str, Any]:
+async def _plan_open(request: Request, name: str, body: ShownGate) -> Plan:
+    return await plans.plan_open(console_of(request).jobs.job_space, name, one_batch=body.one_batch)
+
+
+@operation("POST /gates/{name}/open", plan=_plan_open)
+async def open_gate(request: Request, name: str, body: ShownGate) -> GateRow:
     """Open a gate manually."""
     console = console_of(request)
     await _check_unchanged(request, name, body.since_unix_ms)
     await console.gates.open(name, console.user, one_batch=body.one_batch)
-    return _explanation_to_json(await console.gates.explain(name))
+    return await _explain(request, name)
 
 
-@operation("POST /gates/{name}/shut", answer=_GATE)
-async def shut_gate(request: Request, name: str, body: Nothing) -> dict[str, Any]:
+async def _plan_shut(request: Request, name: str) -> Plan:
+    return await plans.plan_shut(console_of(request).jobs.job_space, name)
+
+
+@operation("POST /gates/{name}/shut", plan=_plan_shut)
+async def shut_gate(request: Request, name: str, body: Nothing) -> GateRow:
     """Close a gate manually. It may reopen immediately if its conditions are met."""
     console = console_of(request)
     await console.gates.shut(name, console.user)
-    return _explanation_to_json(await console.gates.explain(name))
+    return await _explain(request, name)
 
 
 async def _check_unchanged(request: Request, name: str, since_unix_ms: int | None) -> None:
     """Raise Refused if the gate's state has changed since the user saw it."""
-    # Without this check, a click on an outdated page could release the next batch.
     gates = console_of(request).gates
     if (
         since_unix_ms is not None
@@ -158,5 +198,7 @@ async def _check_unchanged(request: Request, name: str, since_unix_ms: int | Non
         raise Refused(f"gate {name} has opened or was changed meanwhile; check it again")
 
 
-def _explanation_to_json(explanation: GateExplanation) -> dict[str, Any]:
-    return {**explanation_json(explanation), "signals": list(explanation.signals)}
+async def _explain(request: Request, name: str) -> GateRow:
+    explanation = await console_of(request).gates.explain(name)
+    fields = explanation_json(explanation) | {"signals": explanation.signals}
+    return msgspec.convert(fields, GateRow)

@@ -3,12 +3,14 @@
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, Self
 
 import msgspec
 from starlette.requests import Request
 
 from coord.errors import Misuse, Refused
+from coord.workers.actions import pipelines as plans
+from coord.workers.actions.plan import Plan
 from coord.workers.codecs.chain import run_without_blocking
 from coord.workers.console.api.job_results import decoding_codecs, explaining_codecs, json_value
 from coord.workers.console.console import console_of
@@ -24,18 +26,19 @@ from coord.workers.console.responses import read_request_catalog
 from coord.workers.doctor.approvals import read_awaited_signals
 from coord.workers.formatting.pipeline_text import explanation_json, review_json, run_json
 from coord.workers.formatting.redaction import redacted_pipeline
+from coord.workers.functions.catalog import Catalog
 from coord.workers.functions.pipeline_data import pipeline_from
 from coord.workers.gates.conditions import Approval, leaves
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.operations.receipts import created_id
 from coord.workers.jobs.run_info import local_time
+from coord.workers.pipelines import spec as pipeline_spec
+from coord.workers.pipelines.explanation import PipelineExplanation
 from coord.workers.pipelines.gating.outdated import read_outdated_reason
-from coord.workers.pipelines.job_repair import plan_give_up
-from coord.workers.pipelines.repair import collect_retry_warnings
 from coord.workers.pipelines.review import read_review
 from coord.workers.pipelines.run import RUN_ENDED, Run, RunState, StageState
-from coord.workers.pipelines.store import PipelineStore, plan_mark_done, plan_open_gate
+from coord.workers.pipelines.store import PipelineStore
 from coord.workers.timetable.times import parse_time
 from coord.workers.timetable.zones import find_zone
 
@@ -132,10 +135,9 @@ class RetryPipeline(Body, frozen=True):
 
 
 class Decision(Body, frozen=True):
-    """The reason for an operator's decision. `dry_run` returns the plan and changes nothing."""
+    """The reason for an operator's decision."""
 
     reason: str
-    dry_run: bool = False
 
 
 class ChangedPipeline(msgspec.Struct):
@@ -150,30 +152,146 @@ class RetriedPipeline(ChangedPipeline, omit_defaults=True):
     plan: tuple[str, ...] = ()
 
 
-PIPELINE_ROW = {
-    **{"id": str, "name": str, "title": str, "state": str, "cause": str, "schedule": str},
-    **{"user": str, "started_unix_ms": int, "ended_unix_ms": int, "info": JsonObject | None},
-    **{"unchanged_at?": str, "results_in?": str, "is_rejected?": bool, "period?": str},
-}
-_STAGE = {
-    **{"name": str, "state": str, "needs": list[str], "when": str, "signals": list[str]},
-    "partitions": list[JsonObject],
-    "approvals?": list[str],
-}
-_ITEM = {
-    "item": str,
-    "kind": str,
-    "why": str,
-    "before": JsonObject | None,
-    "after": JsonObject | None,
-}
-_REVIEW = {
-    **{"cause": str, "notes": list[str]},
-    "stages": [{"name": str, "has_run_before": bool, "counts": dict[str, int], "items": [_ITEM]}],
-}
+class PipelineSummary(msgspec.Struct, kw_only=True):
+    """The progress of a pipeline, without its stages."""
+
+    id: str
+    name: str
+    title: str
+    state: RunState
+    cause: str
+    cause_code: str
+    failed: bool
+    is_rejected: bool
+    started_unix_ms: int
+    ended_unix_ms: int
+    overdue_unix_ms: int
+    retries: int
+    once: str
+    keep_ms: int
+    user: str
+    schedule: str
+    tags: list[str]
+    info: JsonObject | None
+    period: str
+    may_overlap: bool
+    fail_fast: bool
+    declared: dict[str, str]
+    is_partial: bool
+    has_own_definition: bool
+    lacks: list[str]
+    unchanged_at: str
+    results_in: str
 
 
-@operation("GET /pipelines", answer={"pipelines": [PIPELINE_ROW], "after": str})
+class StageProgress(msgspec.Struct, kw_only=True):
+    """The progress of a stage. A running stage that still enqueues jobs has the state `open`."""
+
+    state: StageState
+    since_unix_ms: int
+    cursor: JsonObject
+    listed: int
+    released: int
+    reviving: bool
+    rounds: int
+    opened_unix_ms: int
+    opened_by: list[str]
+    cause: str
+    cause_code: str
+    checked: bool
+    when: str
+    last_round: int | None
+    hooked: bool
+    passes: list[int]
+    changes: list[JsonObject]
+    given_up: list[str]
+    is_announced: bool
+    is_outworn: bool
+    has_run_before: bool
+    is_stale: bool
+    gate_override: str
+    needs_approval: bool
+
+
+class PipelineRow(PipelineSummary, kw_only=True):
+    """A pipeline in a list, with its stages by name."""
+
+    stages: dict[str, StageProgress]
+
+
+class PipelinePage(msgspec.Struct):
+    """A page of pipelines; `after` is empty on the last."""
+
+    pipelines: list[PipelineRow]
+    after: str
+
+
+class StageDetails(StageProgress, kw_only=True):
+    """A stage with its jobs, and what it waits for.
+
+    Only the details of a pipeline have `needs` and `can_open_gate`.
+    """
+
+    name: str
+    open: int
+    done: int
+    failed: dict[str, str]
+    failures: int
+    errors: list[Any]
+    earlier_failures: dict[str, str]
+    waits_for: JsonObject | None
+    signals: list[str]
+    approvals: list[str]
+    unrun: list[str]
+    partitions: list[JsonObject]
+    is_at_gate: bool
+    missing: str
+    version_warning: str
+    needs: list[str] | msgspec.UnsetType = msgspec.UNSET
+    can_open_gate: bool | msgspec.UnsetType = msgspec.UNSET
+
+
+class PipelineDetails(PipelineSummary, kw_only=True):
+    """A pipeline with its stages. `replaced_by` is the ID of a later run for the same time."""
+
+    stages: list[StageDetails]
+    replaced_by: str
+    outdated_by: str | msgspec.UnsetType = msgspec.UNSET
+
+    @classmethod
+    def of(cls, explanation: PipelineExplanation) -> Self:
+        """Return what `coord pipeline show` prints as JSON, without secrets."""
+        return msgspec.convert(redacted_pipeline(explanation_json(explanation)), cls)
+
+
+class ReviewedItem(msgspec.Struct):
+    """An item that differs from the earlier runs, with its arguments before and after."""
+
+    item: str
+    kind: str
+    why: str
+    before: JsonObject | None
+    after: JsonObject | None
+
+
+class ReviewedStage(msgspec.Struct):
+    """The items of a stage; `counts` has their number for each kind."""
+
+    name: str
+    has_run_before: bool
+    counts: dict[str, int]
+    items: list[ReviewedItem]
+
+
+class PipelineReview(msgspec.Struct):
+    """What a reviewer has to know. `notes` has it as sentences."""
+
+    cause: str
+    notes: list[str]
+    stages: list[ReviewedStage]
+
+
+@operation("GET /pipelines")
 async def list_pipelines(
     request: Request,
     ended: bool = False,
@@ -181,7 +299,7 @@ async def list_pipelines(
     order: Literal["oldest", "newest"] = "oldest",
     after: After = "",
     limit: Annotated[int, msgspec.Meta(ge=1, le=PAGE_PIPELINES)] = PAGE_PIPELINES,
-) -> dict[str, Any]:
+) -> PipelinePage:
     """Return a page of the running pipelines, or of the finished ones if `ended` is true.
 
     `text` selects the pipelines whose title, period or state contains all of its words.
@@ -202,7 +320,8 @@ async def list_pipelines(
         after = candidates[-1][0]
     else:
         after = ""
-    return {"pipelines": [redacted_pipeline(run_json(*match)) for match in matches], "after": after}
+    rows = [redacted_pipeline(run_json(*match)) for match in matches]
+    return PipelinePage(msgspec.convert(rows, list[PipelineRow]), after)
 
 
 def _searchable_text(run: Run) -> str:
@@ -210,15 +329,16 @@ def _searchable_text(run: Run) -> str:
     return f"{run.title} {period or ''} {run.state.value} {'rejected' * run.is_rejected}".casefold()
 
 
-@operation("GET /pipelines/{id}/review", answer=_REVIEW)
-async def review_pipeline(request: Request, id: Id) -> dict[str, Any]:
+@operation("GET /pipelines/{id}/review")
+async def review_pipeline(request: Request, id: Id) -> PipelineReview:
     """Return why a period runs again, which stages have already run, and which items differ.
 
     Up to 100 items of each kind are listed, with their earlier and their new arguments.
     """
     pipelines = console_of(request).pipelines
     run = await pipelines.status(id)
-    return review_json(await read_review(pipelines.job_space, id, await pipelines.spec(id), run))
+    review = await read_review(pipelines.job_space, id, await pipelines.spec(id), run)
+    return msgspec.convert(review_json(review), PipelineReview)
 
 
 @operation("GET /approvals")
@@ -229,33 +349,38 @@ async def list_approvals(request: Request, id: tuple[str, ...] = ()) -> dict[str
     return await read_awaited_signals(console_of(request).jobs.job_space, id)
 
 
-@operation(
-    "GET /pipelines/{id}/details",
-    answer=PIPELINE_ROW
-    | {"retries": int, "outdated_by?": str, "replaced_by?": str, "stages": [_STAGE]},
-)
+@operation("GET /pipelines/{id}/details")
 async def show_pipeline(
     request: Request, id: Id, brief: bool = False, outdated: bool = False
-) -> dict[str, Any]:
+) -> PipelineDetails:
     """Return one pipeline: its stages, their dependencies, and what they wait for.
 
     With `outdated`, the field `outdated_by` says why an unfinished run is outdated, or is empty.
     """
     pipelines = console_of(request).pipelines
-    details = explanation_json(await pipelines.explain(id, brief=brief))
+    details = PipelineDetails.of(await pipelines.explain(id, brief=brief))
     if outdated:
-        details["outdated_by"] = await read_outdated_reason(pipelines.job_space, id)
+        details.outdated_by = await read_outdated_reason(pipelines.job_space, id)
     spec = await pipelines.spec(id)
-    needs = {stage.name: list(stage.needs) for stage in spec.stages}
-    for stage in details["stages"]:
-        stage["needs"] = needs[stage["name"]]
-        conditions = leaves(spec.stage(stage["name"]).gate)
-        has_input = any(not isinstance(leaf, Approval) for leaf in conditions)
-        stage["can_open_gate"] = has_input and not stage["opened_unix_ms"]
-    return redacted_pipeline(details)
+    for stage in details.stages:
+        definition = spec.stage(stage.name)
+        stage.needs = list(definition.needs)
+        has_input = any(not isinstance(leaf, Approval) for leaf in leaves(definition.gate))
+        stage.can_open_gate = has_input and not stage.opened_unix_ms
+    return details
 
 
-@operation("POST /pipelines")
+async def _parse_pipeline(body: NewPipeline, catalog: Catalog) -> pipeline_spec.Pipeline:
+    return await run_without_blocking(
+        catalog.app_codecs, partial(pipeline_from, body.pipeline, catalog)
+    )
+
+
+async def _plan_start(request: Request, body: NewPipeline) -> Plan:
+    return plans.plan_start(await _parse_pipeline(body, await read_request_catalog(request)))
+
+
+@operation("POST /pipelines", plan=_plan_start)
 async def start_pipeline(
     request: Request, body: NewPipeline, idempotency_key: IdempotencyKey = ""
 ) -> StartedPipeline:
@@ -267,9 +392,7 @@ async def start_pipeline(
     due = None if body.due is None else local_time(parse_time(body.due, zone), zone)
 
     async def start(store: PipelineStore) -> str:
-        pipeline = await run_without_blocking(
-            catalog.app_codecs, partial(pipeline_from, body.pipeline, catalog)
-        )
+        pipeline = await _parse_pipeline(body, catalog)
         return await store.start(pipeline, due=due, params=body.params)
 
     pipeline_id = await _apply_once(
@@ -321,9 +444,18 @@ async def get_stage_results(request: Request, id: Id, stage: str) -> StageResult
     return StageResults(results)
 
 
-@operation("POST /pipelines/{id}/signals")
+async def _plan_signal(request: Request, id: str, body: PipelineSignal) -> Plan:
+    pipelines = console_of(request).pipelines
+    return await plans.plan_signal(pipelines, id, body.name, allow_outdated=body.allow_outdated)
+
+
+@operation("POST /pipelines/{id}/signals", plan=_plan_signal)
 async def signal_pipeline(
-    request: Request, id: Id, body: PipelineSignal, idempotency_key: IdempotencyKey = ""
+    request: Request,
+    id: Id,
+    body: PipelineSignal,
+    idempotency_key: IdempotencyKey = "",
+    plan: Plan | None = None,
 ) -> ChangedPipeline:
     """Send a signal that a gate of the pipeline waits for."""
     console = console_of(request)
@@ -334,7 +466,7 @@ async def signal_pipeline(
             body.name,
             body.message,
             console.user,
-            if_retries=body.if_retries,
+            if_retries=plan.prepared if plan else body.if_retries,
             allow_outdated=body.allow_outdated,
         )
 
@@ -343,21 +475,36 @@ async def signal_pipeline(
     return ChangedPipeline(id)
 
 
-@operation("POST /pipelines/{id}/reject")
+async def _plan_reject(request: Request, id: str, body: RejectPipeline) -> Plan:
+    return await plans.plan_reject(console_of(request).pipelines, id, body.name)
+
+
+@operation("POST /pipelines/{id}/reject", plan=_plan_reject)
 async def reject_pipeline(
-    request: Request, id: Id, body: RejectPipeline, idempotency_key: IdempotencyKey = ""
+    request: Request,
+    id: Id,
+    body: RejectPipeline,
+    idempotency_key: IdempotencyKey = "",
+    plan: Plan | None = None,
 ) -> ChangedPipeline:
     """Reject the results that wait for an approval. The gated stages do not run; cleanup does."""
     console = console_of(request)
 
     async def reject(store: PipelineStore) -> None:
-        await store.reject(id, body.name, body.reason, by=console.user, if_retries=body.if_retries)
+        if_retries = plan.prepared if plan else body.if_retries
+        await store.reject(id, body.name, body.reason, by=console.user, if_retries=if_retries)
 
     await _apply_once(request, body, idempotency_key, console.pipelines.places.live, reject)
     return ChangedPipeline(id)
 
 
-@operation("POST /pipelines/{id}/retry", name="retry_pipeline")
+async def _plan_retry(request: Request, id: str, body: RetryPipeline) -> Plan:
+    options = msgspec.structs.asdict(body)
+    del options["dry_run"]
+    return await plans.plan_retry(console_of(request).pipelines, id, **options)
+
+
+@operation("POST /pipelines/{id}/retry", name="retry_pipeline", plan=_plan_retry)
 async def retry(
     request: Request, id: Id, body: RetryPipeline, idempotency_key: IdempotencyKey = ""
 ) -> RetriedPipeline:
@@ -383,44 +530,47 @@ async def retry(
     return RetriedPipeline(id)
 
 
-@operation("POST /pipelines/{id}/stages/{stage}/mark-done")
-async def mark_stage_done(request: Request, id: Id, stage: str, body: Decision) -> RetriedPipeline:
+async def _plan_mark_done(request: Request, id: str, stage: str) -> Plan:
+    return await plans.plan_mark_done(console_of(request).pipelines, id, stage)
+
+
+@operation("POST /pipelines/{id}/stages/{stage}/mark-done", plan=_plan_mark_done)
+async def mark_stage_done(request: Request, id: Id, stage: str, body: Decision) -> ChangedPipeline:
     """Mark a failed or waiting stage as done, so that the stages after it run."""
     console = console_of(request)
-    if body.dry_run:
-        repair = await plan_mark_done(console.pipelines, id, stage)
-        return RetriedPipeline(
-            id, (*repair.lines, *await collect_retry_warnings(console.pipelines.job_space, repair))
-        )
     await console.pipelines.mark_done(id, stage, body.reason, by=console.user)
-    return RetriedPipeline(id)
+    return ChangedPipeline(id)
 
 
-@operation("POST /pipelines/{id}/stages/{stage}/open-gate")
-async def open_stage_gate(request: Request, id: Id, stage: str, body: Decision) -> RetriedPipeline:
+async def _plan_open_gate(request: Request, id: str, stage: str) -> Plan:
+    return await plans.plan_open_gate(console_of(request).pipelines, id, stage)
+
+
+@operation("POST /pipelines/{id}/stages/{stage}/open-gate", plan=_plan_open_gate)
+async def open_stage_gate(request: Request, id: Id, stage: str, body: Decision) -> ChangedPipeline:
     """Run a stage on the input that has arrived, without waiting for the rest of its gate."""
     console = console_of(request)
-    if body.dry_run:
-        repair = await plan_open_gate(console.pipelines, id, stage)
-        warnings = await collect_retry_warnings(console.pipelines.job_space, repair)
-        return RetriedPipeline(id, (*repair.lines, *warnings))
     await console.pipelines.open_gate(id, stage, body.reason, by=console.user)
-    return RetriedPipeline(id)
+    return ChangedPipeline(id)
 
 
-@operation("POST /jobs/{id}/give-up")
-async def give_up_job(request: Request, id: str, body: Decision) -> RetriedPipeline:
+async def _plan_give_up(request: Request, id: str) -> Plan:
+    return await plans.plan_give_up(console_of(request).pipelines, JobId.parse(id))
+
+
+@operation("POST /jobs/{id}/give-up", plan=_plan_give_up)
+async def give_up_job(request: Request, id: str, body: Decision) -> ChangedPipeline:
     """Skip a failed job, so that the pipeline continues with the later stages."""
     console = console_of(request)
-    if body.dry_run:
-        job_space = console.pipelines.job_space
-        plan = await plan_give_up(job_space, JobId.parse(id), body.reason)
-        return RetriedPipeline(str(id), (*plan.lines, *await plan.warnings(job_space)))
     await console.pipelines.give_up(id, body.reason, by=console.user)
-    return RetriedPipeline(str(id))
+    return ChangedPipeline(str(id))
 
 
-@operation("POST /pipelines/{id}/cancel", name="cancel_pipeline")
+async def _plan_cancel(request: Request, id: str, body: CancelPipeline) -> Plan:
+    return await plans.plan_cancel(console_of(request).pipelines, id, hard=body.hard)
+
+
+@operation("POST /pipelines/{id}/cancel", name="cancel_pipeline", plan=_plan_cancel)
 async def cancel(request: Request, id: Id, body: CancelPipeline) -> ChangedPipeline:
     """Cancel a pipeline. It ends once its running jobs and its cleanup have finished."""
     console = console_of(request)

@@ -1,17 +1,13 @@
 """List the problems that `coord doctor` reports; add and withdraw acknowledgements."""
 
-from typing import Annotated
-
-import msgspec
 from starlette.requests import Request
 
 from coord.doctor.finding import Finding, Severity, Subject
+from coord.workers.actions.plan import Change, Plan, shortened
 from coord.workers.console.console import console_of
 from coord.workers.console.needs import Seen
 from coord.workers.console.operation import Body, Done, operation
 from coord.workers.doctor.problems import ProblemStore, list_problems_or_refuse
-
-PROBLEMS_MAX = 1_000  # in one request
 
 
 class Problem(Seen, frozen=True, kw_only=True):
@@ -25,7 +21,7 @@ class Problem(Seen, frozen=True, kw_only=True):
 class SeenProblems(Body, frozen=True):
     """Problems to change, in the form in which they were listed."""
 
-    problems: Annotated[list[Seen], msgspec.Meta(max_length=PROBLEMS_MAX)]
+    problems: list[Seen]
 
 
 class KnownProblems(SeenProblems, frozen=True):
@@ -56,7 +52,17 @@ async def list_problems(request: Request) -> list[Problem]:
     ]
 
 
-@operation("POST /problems/acknowledge")
+async def _plan_acknowledgement(request: Request, body: KnownProblems) -> Plan:
+    return _build_plan(
+        body,
+        "Acknowledge the problems of {}?",
+        ("needs attention", "acknowledged"),
+        "No job is started or retried. The problem is hidden from the overview and from alerts "
+        "until it gets worse or happens again.",
+    )
+
+
+@operation("POST /problems/acknowledge", plan=_plan_acknowledgement)
 async def acknowledge_problems(request: Request, body: KnownProblems) -> Done:
     """Acknowledge problems. A problem is reported again if it gets worse or happens again."""
     console = console_of(request)
@@ -66,12 +72,34 @@ async def acknowledge_problems(request: Request, body: KnownProblems) -> Done:
     return Done()
 
 
-@operation("POST /problems/withdraw")
+async def _plan_withdrawal(request: Request, body: SeenProblems) -> Plan:
+    return _build_plan(
+        body,
+        "Remove the acknowledgement for {}?",
+        ("acknowledged", "needs attention"),
+        "Alerts will report the problem again.",
+    )
+
+
+@operation("POST /problems/withdraw", plan=_plan_withdrawal)
 async def withdraw_acknowledgements(request: Request, body: SeenProblems) -> Done:
     """Withdraw acknowledgements, so that the problems are reported again."""
     console = console_of(request)
     await ProblemStore(console.jobs).withdraw(_to_findings(body), by=console.user)
     return Done()
+
+
+def _build_plan(body: SeenProblems, question: str, states: tuple[str, str], effect: str) -> Plan:
+    """Plan a change of problems. It is never stale: the body has the extent that was seen."""
+    subjects = list(dict.fromkeys(seen.about for seen in body.problems))
+    return Plan(
+        question=question.format(
+            subjects[0] if len(subjects) == 1 else f"{len(subjects)} subjects"
+        ),
+        rows=shortened([Change(subject, *states) for subject in subjects]),
+        effects=[effect],
+        refusal="" if subjects else "No problem is selected.",
+    )
 
 
 def _to_findings(body: SeenProblems) -> list[Finding]:

@@ -13,10 +13,12 @@ from coord.recipes.parts.setting_history import (
     setting_key_of,
     state_before,
 )
+from coord.workers.actions.plan import Change, Plan
 from coord.workers.console.console import console_of
 from coord.workers.console.coordination.display import describe_key, key_text, parse_key
 from coord.workers.console.coordination.key_space import KeySpace, prefix_span
 from coord.workers.console.operation import Body, Done, operation
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.role_fallback import if_permitted
 
 KEYS_SEARCHED = 10_000
@@ -42,11 +44,10 @@ class SettingEdit(msgspec.Struct, frozen=True):
 
 
 class SettingUndo(Body, frozen=True):
-    """The edit to undo. `if_revision` is the revision of the newest edit that was listed."""
+    """The edit to undo."""
 
     key: str
     number: int
-    if_revision: int
 
 
 @operation("GET /settings")
@@ -75,35 +76,62 @@ async def list_setting_edits(request: Request, key: str = "") -> list[SettingEdi
     with if_permitted():
         edits = await _read_setting_edits(SettingHistory(space.client, raw_key)) if key else []
 
-    def describe_value(edit: Edit) -> SettingValue:
-        if edit.value is None:
-            return SettingValue("large" if edit.is_too_large else "deleted")
-        shown = describe_key(KeyValue(raw_key, edit.value, 0, 0, 0), space.places)
-        return SettingValue(shown.form, shown.value)
-
     def describe_edit(edit: Edit) -> SettingEdit:
         previous = state_before(edits, edit.number)
-        restores = describe_value(previous) if previous and may_write else None
+        restores = (
+            _describe_value(raw_key, previous, space.places) if previous and may_write else None
+        )
         return SettingEdit(
             number=edit.number,
             revision=edit.revision,
             by=edit.by,
             unix_ms=edit.unix_ms,
-            value=describe_value(edit),
+            value=_describe_value(raw_key, edit, space.places),
             restores=restores,
         )
 
     return [describe_edit(edit) for edit in reversed(edits)]
 
 
-@operation("POST /settings/undo")
-async def undo_setting_edit(request: Request, body: SettingUndo) -> Done:
-    """Restore the value that a setting had before an edit, unless it has changed since."""
+def _describe_value(key: bytes, edit: Edit, places: Places) -> SettingValue:
+    if edit.value is None:
+        return SettingValue("large" if edit.is_too_large else "deleted")
+    shown = describe_key(KeyValue(key, edit.value, 0, 0, 0), places)
+    return SettingValue(shown.form, shown.value)
+
+
+async def _plan_undo(request: Request, body: SettingUndo) -> Plan:
+    jobs = console_of(request).jobs
+    key = parse_key(body.key)
+    edits = await _read_setting_edits(SettingHistory(jobs.client, key))
+    if not edits:
+        raise Refused(f"{body.key!r:.100} is not a setting with recorded edits")
+    previous = state_before(edits, body.number)
+    if previous is None:
+        raise Refused(f"the history has no value from before edit {body.number}")
+    before, after = (
+        shown.value or f"({'empty' if shown.form == 'text' else shown.form})"
+        for shown in (_describe_value(key, edit, jobs.places) for edit in (edits[-1], previous))
+    )
+    is_same = previous.value == edits[-1].value and not edits[-1].is_too_large
+    return Plan(
+        question=f"Restore the value from before edit {body.number}?",
+        rows=[Change(body.key, before, after)],
+        effects=["Running programs will use this value immediately."],
+        refusal="The setting already has this value." if is_same else "",
+        targets=edits[-1].revision,
+        prepared=edits[-1].revision,
+    )
+
+
+@operation("POST /settings/undo", plan=_plan_undo)
+async def undo_setting_edit(request: Request, body: SettingUndo, plan: Plan | None = None) -> Done:
+    """Restore the value that a setting had before an edit."""
     console = console_of(request)
     history = SettingHistory(console.jobs.client, parse_key(body.key))
     if not await _read_setting_edits(history):
         raise Refused(f"{body.key!r:.100} is not a setting with recorded edits")
-    await history.undo(body.number, by=console.user, if_revision=body.if_revision)
+    await history.undo(body.number, by=console.user, if_revision=plan.prepared if plan else None)
     await console.jobs.activity.record("undo", "setting", body.key, by=console.user)
     return Done()
 

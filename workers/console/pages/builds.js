@@ -2,9 +2,10 @@
 
 import { get } from "./api.js";
 import { h } from "./dom.js";
-import { actionButton, emptyText, link, pageHeader, relativeTime, table } from "./components.js";
+import { emptyText, link, pageHeader, relativeTime, table } from "./components.js";
 import { partialNote, withQuery } from "./coordination.js";
 import { formatNumber } from "./format.js";
+import { planButton } from "./plan_dialog.js";
 
 const STATES = {
   current: ["healthy", "up to date"],
@@ -41,30 +42,15 @@ export function buildBadge({ state }) {
 function buildSection(build, refresh) {
   const { name } = build;
   const options = { subject: `build ${name}`, onDone: refresh };
-  const rollbackButton = ({ version }) =>
-    actionButton(
-      `Roll back to ${version}`,
-      "/api/v1/builds/rollback",
-      { name, to: version, newest: build.version },
-      {
-        ...options,
-        question: `Return all servers of ${name} to version ${version}?`,
-        details: () => [
-          h(
-            "p",
-            null,
-            "All later versions are withdrawn, and rebuilds that are waiting or running are cancelled. ",
-            "Future rebuilds still run, including scheduled ones.",
-          ),
-          h(
-            "label",
-            { class: "choice" },
-            h("input", { type: "checkbox", name: "verify", checked: true }),
-            "Verify the stored data first",
-          ),
-        ],
-      },
+  const fields = () =>
+    h(
+      "label",
+      { class: "choice" },
+      h("input", { type: "checkbox", name: "verify", checked: true }),
+      "Verify the stored data first",
     );
+  const rollbackButton = ({ version }) =>
+    planButton(`Roll back to ${version}`, "/api/v1/builds/rollback", { name, to: version }, { fields, ...options });
   const versionColumns = [
     ["Version", (row) => String(row.version)],
     ["State", (row) => row.state + (row.rollback_to ? `, rollback to ${row.rollback_to}` : "")],
@@ -84,12 +70,7 @@ function buildSection(build, refresh) {
     h(
       "p",
       { class: "acts" },
-      actionButton(
-        "Rebuild",
-        "/api/v1/builds/rebuild",
-        { name },
-        { ...options, done: `Requested a rebuild of ${name}` },
-      ),
+      planButton("Rebuild", "/api/v1/builds/rebuild", { name }, { ...options, done: `Requested a rebuild of ${name}` }),
       build.job && link(`/jobs/${build.job}`, "Last job"),
       name.includes("/") && link(withQuery("/locks", { prefix: name }), "Attempts and progress"),
     ),

@@ -1,10 +1,9 @@
 // The form to create or edit a gate. Nothing is changed before it is saved.
 
-import { labelOf, valueText } from "./argument_fields.js";
 import { h } from "./dom.js";
-import { askToConfirm, beforeAndAfter, change, errorText, notify } from "./components.js";
 import { draftPlace } from "./drafts.js";
-import { browserZone, dateTimeField, formatDuration, formatTime } from "./format.js";
+import { browserZone, dateTimeField } from "./format.js";
+import { confirmPlan } from "./plan_dialog.js";
 
 /** @type {Record<string, [label: string, blank: () => object]>} */
 const KINDS = {
@@ -31,16 +30,6 @@ const REARMS = {
   never: "stays open",
   empty: "closes after each batch",
   unmet: "closes when the conditions are no longer met",
-};
-
-/** @type {Record<string, [label: string, words: (value: any) => string]>} */
-const SETTINGS = {
-  condition: ["Opens when", conditionText],
-  queue: ["Queue", (name) => name || "none"],
-  rearm: ["Once open, the gate", (rearm) => REARMS[rearm]],
-  hold_returned: ["Retries wait for the next batch", valueText],
-  admit_late: ["Late jobs join a batch", valueText],
-  note: ["Note", valueText],
 };
 
 let draft = null; // {gate, before}: the edited gate, and the saved one
@@ -101,24 +90,19 @@ export function form({ draw, refresh, go }, now = null) {
   const save = async (event) => {
     event.preventDefault();
     const { name, condition, ...others } = gate;
-    if (before && !(await askToConfirm(`Save gate ${name}?`, "Save", comparison(now)))) return;
-    try {
-      await change(`gate ${name}`, `/api/v1/gates/${encodeURIComponent(name)}/set`, {
-        ...others,
-        hold_returned: gate.rearm === "empty" && gate.hold_returned,
-        admit_late: gate.rearm === "empty" && gate.admit_late,
-        condition: plain(condition),
-        before,
-        is_new: !before,
-        keep: true,
-      });
-      discard();
-      notify(`${name} is saved`);
-      if (before) refresh();
-      else go(`/gates/${name}`, { replace: true });
-    } catch (error) {
-      notify(errorText(error, `gate ${name}`), "bad");
-    }
+    const body = {
+      ...others,
+      hold_returned: gate.rearm === "empty" && gate.hold_returned,
+      admit_late: gate.rearm === "empty" && gate.admit_late,
+      condition: plain(condition),
+      is_new: !before,
+      keep: true,
+    };
+    const path = `/api/v1/gates/${encodeURIComponent(name)}/set`;
+    if (!(await confirmPlan(before ? "Save" : "Create", path, body, { done: `${name} is saved` }))) return;
+    discard();
+    if (before) refresh();
+    else go(`/gates/${name}`, { replace: true });
   };
   return h(
     "form",
@@ -155,7 +139,6 @@ export function form({ draw, refresh, go }, now = null) {
       true: "join that batch",
     }),
     h("label", null, "Note", h("input", { value: gate.note, oninput: set("note"), autocomplete: "off" })),
-    before ? h("p", { class: "quiet", role: "status" }, effect(now)) : null,
     h(
       "div",
       { class: "acts" },
@@ -176,7 +159,7 @@ export function form({ draw, refresh, go }, now = null) {
   );
 }
 
-/** Take the saved value of each setting that was not edited, so that only changes of the same setting conflict. */
+/** Take the saved value of each setting that was not edited, so that saving does not undo the edit of a colleague. */
 function takeOver(now) {
   const { gate, before } = draft;
   const saved = fieldsOf(now);
@@ -187,63 +170,6 @@ function takeOver(now) {
     before[name] = saved[name];
     gate[name] = name === "condition" ? structuredClone(asGroup(saved[name])) : saved[name];
   }
-}
-
-/** The changed settings, before and after. */
-function comparison(now) {
-  const { gate, before } = draft;
-  const rows = Object.entries(SETTINGS)
-    .map(([name, [label, words]]) => [label, words(before[name]), words(gate[name])])
-    .filter(([, old, fresh]) => old !== fresh);
-  return beforeAndAfter(
-    rows,
-    effect(now),
-    "If its conditions are met, the gate opens immediately and the waiting jobs start.",
-  );
-}
-
-/** A condition with the words of the form. */
-function conditionText(condition) {
-  const { type, of, ...others } = plain(condition);
-  const field = ([name, value]) => {
-    if (name.endsWith("_unix_ms")) return formatTime(value);
-    return name.endsWith("_ms")
-      ? `${labelOf(name.slice(0, -3)).toLowerCase()} ${formatDuration(value, 4)}`
-      : `${labelOf(name).toLowerCase()} ${valueText(value)}`;
-  };
-  const parts = of ? of.map(conditionText) : Object.entries(others).sort().map(field);
-  return `${KINDS[type]?.[0] ?? type} (${parts.join(of ? "; " : ", ")})`;
-}
-
-/** What happens to the gate if the form is saved now. */
-function effect(now) {
-  const condition = plain(draft.gate.condition);
-  if (JSON.stringify(condition) === JSON.stringify(draft.before.condition))
-    return "The conditions are unchanged, so the gate keeps its state and its approvals.";
-  const given = new Set(
-    signals(now.condition, now.verdict)
-      .filter((each) => each.holds)
-      .map((each) => each.name),
-  );
-  const named = new Set(signals(condition).map((each) => each.name));
-  const approvals = (names, what) => (names.length ? ` The approval of ${names.join(" and ")} ${what}.` : "");
-  return [
-    "After you save, the gate is closed until the new conditions are met.",
-    approvals(
-      [...given].filter((name) => !named.has(name)),
-      "is deleted",
-    ),
-    approvals(
-      [...given].filter((name) => named.has(name)),
-      "is kept",
-    ),
-  ].join("");
-}
-
-/** The signals in a condition, and whether each was given. The verdict has the same structure. */
-function signals(condition, verdict) {
-  if (condition.of) return condition.of.flatMap((part, at) => signals(part, verdict?.parts[at]));
-  return condition.type === "signal" ? [{ name: condition.name, holds: verdict?.holds }] : [];
 }
 
 const options = (texts, chosen) =>

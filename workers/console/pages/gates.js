@@ -2,17 +2,9 @@
 
 import { get, isAllowed } from "./api.js";
 import { h } from "./dom.js";
-import {
-  actionButton,
-  badge,
-  beforeAndAfter,
-  elapsedTime,
-  emptyText,
-  link,
-  pageHeader,
-  relativeTime,
-} from "./components.js";
+import { badge, elapsedTime, emptyText, link, pageHeader, relativeTime } from "./components.js";
 import { formatDuration, formatNumber, formatTime, plural } from "./format.js";
+import { planButton } from "./plan_dialog.js";
 
 const SLOTS_MAX = 50;
 
@@ -47,33 +39,13 @@ export function view(gates, _route, { refresh }) {
   ];
 }
 
-const released = ({ queue, ready }) => (queue ? `Opening it now would release ${plural(ready ?? 0, "job")}.` : "");
-
-/** What opening a gate by hand does. One for batches releases one, unless the person chooses otherwise. */
-function opening(gate) {
-  const lasting = gate.rearm === "never" ? "open permanently" : "open until someone closes it";
-  if (gate.rearm !== "empty")
-    return beforeAndAfter(
-      [[`Gate ${gate.name}`, "closed", lasting]],
-      `${released(gate)} Future jobs also pass the gate.`,
-    );
-  const either = (one, all) => [h("span", { class: "one-batch" }, one), h("span", { class: "all-batches" }, all)];
-  return [
-    beforeAndAfter(
-      [
-        [`Gate ${gate.name}`, "closed", either("open for one batch", lasting)],
-        ["Future jobs", "wait", either("wait for the conditions again", "pass regardless of the conditions")],
-      ],
-      released(gate),
-    ),
-    h(
-      "label",
-      { class: "choice" },
-      h("input", { type: "checkbox", name: "one_batch", checked: true }),
-      "Release only this batch",
-    ),
-  ];
-}
+const oneBatchField = () =>
+  h(
+    "label",
+    { class: "choice" },
+    h("input", { type: "checkbox", name: "one_batch", checked: true }),
+    "Release only this batch",
+  );
 
 /** Whether a gate is open. */
 export const state = (gate) => badge(gate.state.is_open ? "open" : "shut");
@@ -81,7 +53,6 @@ export const state = (gate) => badge(gate.state.is_open ? "open" : "shut");
 /** The state and conditions of a gate, with the possible actions. */
 export function body(gate, refresh) {
   const at = `/api/v1/gates/${gate.name}`;
-  const shown = { since_unix_ms: gate.state.since_unix_ms };
   const reloads = { onDone: refresh };
   return [
     gate.note ? h("p", null, gate.note) : null,
@@ -107,28 +78,16 @@ export function body(gate, refresh) {
       "div",
       { class: "acts" },
       gate.signals?.map((signal) =>
-        actionButton(
-          `Approve ${signal}`,
-          `${at}/signal`,
-          { signal, ...shown },
-          {
-            question: `Approve ${signal} for gate ${gate.name}?`,
-            details: beforeAndAfter(
-              [[signal, "missing", "approved"]],
-              `The gate opens when its other conditions are also met. ${released(gate)}`,
-            ),
-            style: "strong",
-            ...reloads,
-          },
-        ),
+        planButton(`Approve ${signal}`, `${at}/signal`, { signal }, { style: "strong", ...reloads }),
       ),
       gate.state.is_open
-        ? actionButton("Close gate", `${at}/shut`, {}, reloads)
-        : actionButton("Open gate", `${at}/open`, shown, {
-            question: `Open ${gate.name} even though its conditions are not met?`,
-            details: opening(gate),
-            ...reloads,
-          }),
+        ? planButton("Close gate", `${at}/shut`, {}, { isForm: true, ...reloads })
+        : planButton(
+            "Open gate",
+            `${at}/open`,
+            {},
+            { fields: gate.rearm === "empty" ? oneBatchField : null, ...reloads },
+          ),
     ),
   ];
 }

@@ -75,7 +75,7 @@ export function view(job, { query }, { refresh, go, draw }) {
       actions.map((action) => (action === "retry" && unsent ? unsentLink([unsent]) : actionFor(action))),
       job.pipeline &&
         job.state === "dead" &&
-        giveUpButton(job.id, job.name, argumentRows(args), () => go(`/pipelines/${job.pipeline.id}`)),
+        giveUpButton(job.id, argumentRows(args), () => go(`/pipelines/${job.pipeline.id}`)),
     ),
     facts(
       ["Queue", link(`/queues/${job.queue}`, job.queue)],

@@ -1,13 +1,14 @@
 // The list of what needs attention.
 
-import { isAllowed } from "./api.js";
+import { isAllowed, post } from "./api.js";
 import { h } from "./dom.js";
-import { askInForm, beforeAndAfter, change, emptyText, errorText, foldedLine, notify } from "./components.js";
+import { emptyText, foldedLine } from "./components.js";
 import { hasVariants } from "./errors.js";
 import { formatNumber, plural, runTitle } from "./format.js";
 import { icon } from "./icons.js";
 import { offerButton, reasonField, RETRY } from "./questions.js";
 import { unsentLink } from "./schedule_parts.js";
+import { planButton } from "./plan_dialog.js";
 
 const ROWS = 6; // further problems are folded, unless they wait for an approval or a resend
 const SEVERITIES = {
@@ -22,8 +23,6 @@ const DURATIONS = [
   ["604800", "a week"],
 ];
 const SUBJECTS_ASKED = 5; // named in a question
-
-const PROBLEMS_MAX = 1000; // in one request
 
 const counted = (needs) => needs.reduce((all, need) => all + need.count, 0);
 
@@ -50,7 +49,8 @@ const rowOf = (group, all, refresh) =>
 
 /** The needs in their order. Those of one pattern are folded into one row, and effects into that of their cause. */
 export function needList(needs, refresh) {
-  if (!needs.length) return emptyText("Nothing has failed, is stalled or is waiting for approval.");
+  if (!needs.length)
+    return emptyText("Nothing has failed or is stalled, and no gate or pipeline is waiting for approval.");
   const groups = grouped(causes(needs));
   const isWaiting = (need) => need.severity === "waits" || unsentOf([need]).length > 0;
   const shown = new Set([...groups.slice(0, ROWS), ...groups.filter((group) => isWaiting(group[0])).slice(0, ROWS)]);
@@ -124,48 +124,37 @@ function acknowledgeButton(needs, all, refresh) {
   const label =
     (isKnown ? "Unacknowledge" : "Acknowledge") + (needs.length > 1 ? ` all ${formatNumber(counted(needs))}` : "");
   const about = needs.length > 1 ? plural(counted(needs), needs[0].kind) : titleOf(needs[0]);
-  const after = isKnown ? "needs attention" : "acknowledged";
-  const rows = withEffects.slice(0, SUBJECTS_ASKED).map((need) => [titleOf(need), need.texts.join("; "), after]);
-  const ask = () =>
-    askInForm(
-      isKnown ? `Remove the acknowledgement for ${about}?` : `Acknowledge the problems of ${about}?`,
-      label,
-      beforeAndAfter(
-        rows,
-        isKnown
-          ? "Alerts will report the problem again."
-          : "No job is started or retried. The problem is hidden from this list and from alerts until it gets worse or happens again.",
-      ),
-      !isKnown && [
-        reasonField(false),
-        h(
-          "label",
-          null,
-          "Hide for at most",
-          h(
-            "select",
-            { name: "duration" },
-            DURATIONS.map(([value, text]) => h("option", { value }, text)),
-          ),
-        ),
-      ],
+  const shown = withEffects.slice(0, SUBJECTS_ASKED).map((need) => `${titleOf(need)}: ${need.texts.join("; ")}`);
+  const details = () =>
+    h(
+      "ul",
+      { class: "listed" },
+      shown.map((text) => h("li", null, text)),
     );
-  const onclick = async () => {
-    const answers = await ask();
-    if (!answers) return;
-    const said = isKnown ? {} : { reason: answers.reason, duration_s: Number(answers.duration) || null };
-    try {
-      const path = `/api/v1/problems/${isKnown ? "withdraw" : "acknowledge"}`;
-      for (let first = 0; first < problems.length; first += PROBLEMS_MAX)
-        await change(about, path, { problems: problems.slice(first, first + PROBLEMS_MAX), ...said });
-      notify(`${label}: done for ${about}`);
-    } catch (error) {
-      notify(errorText(error, about), "bad");
-    }
-    await refresh();
-  };
-  return h("button", { type: "button", onclick }, label);
+  const options = { details, isForm: true, subject: about, onDone: refresh };
+  if (isKnown) return planButton(label, "/api/v1/problems/withdraw", { problems }, options);
+  const send = (path, body) => post(path, { ...body, duration_s: Number(body.duration_s) || null });
+  return planButton(
+    label,
+    "/api/v1/problems/acknowledge",
+    { problems },
+    { fields: acknowledgementFields, send, ...options },
+  );
 }
+
+const acknowledgementFields = () => [
+  reasonField(false),
+  h(
+    "label",
+    null,
+    "Hide for at most",
+    h(
+      "select",
+      { name: "duration_s" },
+      DURATIONS.map(([value, text]) => h("option", { value }, text)),
+    ),
+  ),
+];
 
 function row(need, all, refresh) {
   const effects = effectsOf(need, all);

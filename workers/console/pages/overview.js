@@ -14,7 +14,11 @@ const UPCOMING_SHOWN = 3;
 export const topic = "all";
 export const hasSamples = true;
 export const title = () => "Overview";
-export const load = () => get("/api/v1/overview");
+
+export async function load() {
+  const [overview, waits] = await Promise.all([get("/api/v1/overview"), get("/api/v1/signal-waits")]);
+  return { ...overview, waits };
+}
 
 /** @param {Loaded<typeof load>} data */
 export function view(data, _route, { refresh }) {
@@ -33,6 +37,7 @@ export function view(data, _route, { refresh }) {
           needList(data.acknowledged, refresh),
         ),
     ),
+    signalWaits(data.waits),
     h(
       "div",
       { class: "two overview" },
@@ -42,6 +47,35 @@ export function view(data, _route, { refresh }) {
     lastHour(data.last_hour),
     liveCharts(data),
   ];
+}
+
+/** These are not counted as problems, because a program may send the signal.
+ * @param {Answer<"/api/v1/signal-waits">} waits */
+function signalWaits({ groups, partial_queues: partial }) {
+  if (!groups.length && !partial.length) return null;
+  const jobs = ({ ids, count, queue, function: name }) => [
+    ids.map((id) => h("div", null, link(`/jobs/${id}`, id))),
+    count > ids.length &&
+      link(
+        `/jobs?${new URLSearchParams({ queue, name, state: "later" })}`,
+        `and ${formatNumber(count - ids.length)} more`,
+      ),
+  ];
+  return section(
+    "Waiting for an answer",
+    table(
+      "Durable functions that wait for a signal",
+      [
+        ["function", (group) => group.function],
+        ["waits for", (group) => group.signals.join(" or ")],
+        ["jobs", jobs],
+      ],
+      groups,
+      (group) => `${group.queue} ${group.function} ${group.signals}`,
+    ),
+    partial.length > 0 &&
+      h("p", { class: "quiet" }, `Only the first 5,000 delayed jobs were searched in: ${partial.join(", ")}.`),
+  );
 }
 
 /** Add a need's kinds of error, and the periods of its unsent pushes. Those are sent from the calendar, not retried. */

@@ -4,31 +4,18 @@ import { get } from "./api.js";
 import { h } from "./dom.js";
 import { displayJson } from "./json.js";
 import { conditions } from "./gates.js";
-import {
-  absoluteTime,
-  actionButton,
-  badge,
-  beforeAndAfter,
-  facts,
-  link,
-  pageHeader,
-  section,
-  stageState,
-} from "./components.js";
+import { absoluteTime, badge, facts, link, pageHeader, section, stageState } from "./components.js";
 import { formatShortDuration, pipelineTitle, plural } from "./format.js";
-import { argumentRows, giveUpButton, reasonField, repairPlan } from "./questions.js";
+import { argumentRows, giveUpButton, reasonField, rejectButton } from "./questions.js";
 import { approvalDetails, inputWarnings, reviewDetails } from "./run_questions.js";
 import { resetGraph, stageGraph } from "./stage_graph.js";
 import { jobRow } from "./stage_job.js";
 import { detail, timeAxis } from "./time_axis.js";
+import { planButton } from "./plan_dialog.js";
 
 const FAILED_SHOWN = 10;
 const FAILED_STAGES_SHOWN = 5;
 const ENDED = ["done", "failed", "cancelled", "skipped"];
-const STAGES_ASKED = 8; // named in a question
-const RETRIED = "Failed and stopped jobs run again. Stages that already ran in response to the failure also run again.";
-const ASKED_AGAIN = "The rejected stage starts only after a person has approved it.";
-const CANCELLED = "Waiting jobs are cancelled, and running jobs are asked to stop.";
 
 export const topic = "all"; // the progress of a stage is that of its jobs
 export const title = ({ name }) => `Pipeline ${name}`;
@@ -59,6 +46,7 @@ export async function load({ name, query }) {
 export function view(data, _route, { refresh, draw }) {
   const at = `/api/v1/pipelines/${data.id}`;
   const reloads = { onDone: refresh, subject: data.title };
+  const strong = { style: "strong", ...reloads };
   const runs = ["running", "stopping"].includes(data.state);
   const unended = data.stages.filter((stage) => !ENDED.includes(stage.state));
   const cleansUp = runs && unended.some((stage) => stage.when === "always");
@@ -66,75 +54,24 @@ export function view(data, _route, { refresh, draw }) {
     pageHeader(
       [data.title, " ", badge(data.needsApproval ? "approval" : data.is_rejected ? "rejected" : data.state)],
       data.stages.flatMap((stage) =>
-        stage.signals.map((signal) =>
-          actionButton(
-            `Approve ${signal}`,
+        stage.signals.map((name) =>
+          planButton(
+            `Approve ${name}`,
             `${at}/signals`,
-            { name: signal, if_retries: data.retries },
+            { name },
             {
-              question: `Approve ${signal} for ${data.title}?`,
-              details: async () => [
-                beforeAndAfter(
-                  [[signal, "missing", "approved"]],
-                  `Stage ${stage.name} starts when its other conditions are also met.`,
-                ),
-                await approvalDetails(at, signal, { allowsOutdated: true }),
-              ],
-              style: "strong",
-              ...reloads,
+              details: approvalDetails(at, name, { allowsOutdated: true }),
+              ...strong,
             },
           ),
         ),
       ),
-      data.stages.flatMap((stage) => (stage.approvals ?? []).map((name) => rejectButton(data, stage, name, refresh))),
-      canRetry(data)
-        ? actionButton(
-            data.is_rejected ? "Ask for approval again" : "Retry",
-            `${at}/retry`,
-            {},
-            {
-              question: data.is_rejected ? `Ask again for the approval of ${data.title}?` : `Retry ${data.title}?`,
-              details: async () => {
-                const stopped = data.stages.filter((each) => ["failed", "cancelled"].includes(each.state));
-                const plan = await repairPlan(`${at}/retry`, {});
-                return data.is_rejected
-                  ? [stageChange(stopped, "waiting", ASKED_AGAIN), plan]
-                  : [stageChange(stopped, "continues", RETRIED), plan];
-              },
-              style: "strong",
-              ...reloads,
-            },
-          )
-        : null,
-      runs
-        ? actionButton(
-            "Cancel",
-            `${at}/cancel`,
-            {},
-            {
-              question: `Cancel ${data.title}?`,
-              details: stageChange(
-                unended.filter((each) => each.when !== "always"),
-                "cancelled",
-                CANCELLED,
-                cleansUp && "Cleanup stages still run.",
-              ),
-              ...reloads,
-            },
-          )
-        : null,
-      cleansUp
-        ? actionButton(
-            "Skip cleanup and cancel",
-            `${at}/cancel`,
-            { hard: true },
-            {
-              question: `Cancel ${data.title}, including the stages that always run?`,
-              details: stageChange(unended, "cancelled", CANCELLED),
-              ...reloads,
-            },
-          )
-        : null,
+      data.stages.flatMap((stage) =>
+        stage.approvals.map((name) => rejectButton(`Reject ${name}`, `${at}/reject`, { name }, reloads)),
+      ),
+      canRetry(data) && planButton(data.is_rejected ? "Ask for approval again" : "Retry", `${at}/retry`, {}, strong),
+      runs && planButton("Cancel", `${at}/cancel`, {}, reloads),
+      cleansUp && planButton("Skip cleanup and cancel", `${at}/cancel`, { hard: true }, reloads),
     ),
     facts(
       ["Schedule", data.schedule && link(`/schedules/${data.schedule}`, data.schedule)],
@@ -175,23 +112,6 @@ export function view(data, _route, { refresh, draw }) {
 const canRetry = (data) =>
   !data.replaced_by &&
   (["failed", "cancelled"].includes(data.state) || (data.state === "running" && failedStages(data).length > 0));
-
-/** The details of a question that changes some stages alike. */
-const stageChange = (stages, after, ...effects) =>
-  beforeAndAfter(
-    [
-      ...stages.slice(0, STAGES_ASKED).map((stage) => [`Stage ${stage.name}`, stageState(stage), after]),
-      stages.length > STAGES_ASKED && [`${stages.length - STAGES_ASKED} more`, "", after],
-    ],
-    ...effects,
-  );
-
-/** A stage, and all that come after it. */
-function fromStage(data, first) {
-  const names = new Set([first.name]);
-  for (const name of names) for (const each of data.stages) if (each.needs.includes(name)) names.add(each.name);
-  return data.stages.filter((each) => names.has(each.name));
-}
 
 /** Whether the jobs of a stage that did not succeed were all cancelled, as after the failure of another. */
 const isOnlyCancelled = (stage) =>
@@ -299,17 +219,22 @@ function spansOf(data, stage) {
 }
 
 function details(data, stage, refresh) {
-  const retry = (label, more, question, change) => {
-    const [path, body] = [`/api/v1/pipelines/${data.id}/retry`, { stage: stage.name, ...more }];
-    const details = async () => [change, await repairPlan(path, body)];
-    return actionButton(label, path, body, { question, details, onDone: refresh, subject: data.title });
-  };
+  const at = `/api/v1/pipelines/${data.id}`;
+  const reloads = { onDone: refresh, subject: data.title };
+  const retry = (label, again) => planButton(label, `${at}/retry`, { stage: stage.name, again }, reloads);
+  const decide = (label, action) =>
+    planButton(
+      label,
+      `${at}/stages/${encodeURIComponent(stage.name)}/${action}`,
+      {},
+      { fields: reasonField, ...reloads },
+    );
   const when = { failure: "only after a failure", always: "also after a failure or a cancellation" };
   const failed = Object.entries(stage.failed).slice(0, FAILED_SHOWN);
   const earlierFailures = Object.entries(stage.earlier_failures).map(([job, error]) =>
     h("p", null, link(`/jobs/${job}`, job), ` ${error}`),
   );
-  const before = neededBy(data, stage).map((each, at) => [at > 0 && ", ", link(pathTo(data, each), each.name)]);
+  const before = neededBy(data, stage).map((each, index) => [index > 0 && ", ", link(pathTo(data, each), each.name)]);
   return [
     h("h3", null, stage.name, " ", badge(stageState(stage))),
     facts(
@@ -339,27 +264,11 @@ function details(data, stage, refresh) {
       ENDED.includes(data.state) &&
         ["failed", "cancelled", "done"].includes(stage.state) &&
         (data.state !== "done" || stage.failures > 0) &&
-        retry(
-          `Retry from ${stage.name}`,
-          {},
-          `Retry ${data.title} from ${stage.name}?`,
-          stageChange([stage], "continues", RETRIED),
-        ),
-      ENDED.includes(data.state) &&
-        stage.state === "done" &&
-        retry(
-          `Rerun ${stage.name}`,
-          { again: true },
-          `Rerun ${stage.name} and the stages after it from the beginning?`,
-          stageChange(
-            fromStage(data, stage),
-            "runs again",
-            "Their results are deleted, and successful jobs are repeated. Steps of durable functions get new idempotency keys.",
-          ),
-        ),
-      stage.can_open_gate && openGateButton(data, stage, refresh),
+        retry(`Retry from ${stage.name}`, false),
+      ENDED.includes(data.state) && stage.state === "done" && retry(`Rerun ${stage.name}`, true),
+      stage.can_open_gate && decide("Open gate", "open-gate"),
       (["failed", "cancelled"].includes(stage.state) || (stage.state === "waiting" && !stage.opened_unix_ms)) &&
-        markDoneButton(data, stage, refresh),
+        decide("Mark as done", "mark-done"),
     ),
   ];
 }
@@ -390,62 +299,12 @@ const replacementNote = (id) =>
         ".",
       );
 
-function rejectButton(data, stage, name, refresh) {
-  const details = () => [
-    beforeAndAfter(
-      [[name, "missing", "rejected"]],
-      `Stage ${stage.name} and the stages that need it do not run. Cleanup stages still run.`,
-    ),
-    reasonField(),
-  ];
-  return actionButton(
-    `Reject ${name}`,
-    `/api/v1/pipelines/${data.id}/reject`,
-    { name, if_retries: data.retries },
-    { question: `Reject ${name} for ${data.title}?`, details, subject: data.title, onDone: refresh },
-  );
-}
-
-function openGateButton(data, stage, refresh) {
-  const path = `/api/v1/pipelines/${data.id}/stages/${encodeURIComponent(stage.name)}/open-gate`;
-  const details = async () => [
-    stageChange([stage], "starts", "The stage runs on the input that has arrived. Approvals are still required."),
-    await repairPlan(path, { reason: "" }),
-    reasonField(),
-  ];
-  const question = `Open the gate of stage ${stage.name} in ${data.title}?`;
-  return actionButton("Open gate", path, {}, { question, details, subject: data.title, onDone: refresh });
-}
-
-const markDonePath = (data, stage) => `/api/v1/pipelines/${data.id}/stages/${encodeURIComponent(stage.name)}/mark-done`;
-
-const markDoneButton = (data, stage, refresh) =>
-  actionButton(
-    "Mark as done",
-    markDonePath(data, stage),
-    {},
-    {
-      question: `Mark stage ${stage.name} of ${data.title} as done?`,
-      details: async () => [
-        stageChange(
-          [stage],
-          "done",
-          "Its failed and remaining jobs do not run. The stages after it start without their results.",
-        ),
-        await repairPlan(markDonePath(data, stage), { reason: "" }),
-        reasonField(),
-      ],
-      subject: data.title,
-      onDone: refresh,
-    },
-  );
-
 function failedJob(data, stage, job, state, refresh) {
   const failure = stage.errors.find((each) => each.job === job);
   return [
     h("p", null, link(pathTo(data, stage, { job }), job), " ", badge(state)),
     failure && h("pre", { tabindex: 0 }, `${failure.name} ${displayJson(failure.args)}\n${failure.cause}`),
-    h("div", { class: "acts" }, giveUpButton(job, failure?.name ?? job, argumentRows(failure?.args), refresh)),
+    h("div", { class: "acts" }, giveUpButton(job, argumentRows(failure?.args), refresh)),
   ];
 }
 

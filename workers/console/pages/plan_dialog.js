@@ -109,6 +109,21 @@ const answersOf = (box) =>
       .map((field) => [field.name, field.type === "checkbox" ? field.checked : field.value]),
   );
 
+/** Redraw a part of the dialog, and keep what the user has entered there, and the focus. */
+function keepingAnswers(part, redraw) {
+  const identify = ({ name, type, value }) => (type === "radio" ? `${name}=${value}` : name);
+  const editable = () => inputsOf(part).filter(({ name, type }) => name && type !== "hidden");
+  const before = new Map(
+    editable().map((field) => [identify(field), [field.value, field.checked, field === document.activeElement]]),
+  );
+  redraw();
+  for (const field of editable().filter((each) => before.has(identify(each)))) {
+    const [value, checked, hasFocus] = before.get(identify(field));
+    Object.assign(field, { checked }, field.value !== value && { value });
+    if (hasFocus) field.focus();
+  }
+}
+
 /** Keep the dialog open until the user declines (null), or a confirmation succeeds ({plan, content, response}). */
 async function askUntilDone(label, body, preview, confirm, { fields = null, details = null, isForm = false }) {
   const question = h("p");
@@ -136,8 +151,7 @@ async function askUntilDone(label, body, preview, confirm, { fields = null, deta
     const fresh = await planned;
     const parts = h("div", null, planParts(fresh), await details?.(fresh));
     if (turn !== latest) return; // a field has changed again
-    for (const field of inputsOf(parts)) if (field.type !== "hidden") field.dataset.own = "";
-    morph(shown, parts);
+    keepingAnswers(shown, () => morph(shown, parts));
     plan = fresh;
     question.textContent = plan.question || `${label}?`;
     box.setAttribute("aria-label", question.textContent);

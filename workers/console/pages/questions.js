@@ -7,6 +7,7 @@ import { h } from "./dom.js";
 import { formatNumber, plural } from "./format.js";
 import { toJson } from "./json.js";
 import { approvalDetails, recomputationPlan } from "./run_questions.js";
+import { planButton } from "./plan_dialog.js";
 
 /** For each action, the state afterwards and what follows from it. */
 const ACTIONS = {
@@ -168,7 +169,20 @@ async function scheduleWarning(path) {
 }
 
 /** The button for an action that the console has offered. */
-export const offerButton = ({ label, path, body, question, changes, effect, arguments: args, subject }, onDone) =>
+export function offerButton(offer, onDone) {
+  const { label, path, body, subject } = offer;
+  if (offer.question) return writtenOfferButton(offer, onDone);
+  const options = { subject: subject || undefined, onDone };
+  if (path.endsWith("/reject")) return rejectButton(label, path, body, options);
+  const pipeline = PIPELINE_SIGNALS.exec(path)?.[1];
+  return planButton(label, path, body, { details: pipeline && approvalDetails(pipeline, body.name), ...options });
+}
+
+/** The button that rejects the results of a pipeline. Enter confirms it, once a reason has been typed. */
+export const rejectButton = (label, path, body, options) =>
+  planButton(label, path, body, { fields: reasonField, isForm: true, ...options });
+
+const writtenOfferButton = ({ label, path, body, question, changes, effect, arguments: args, subject }, onDone) =>
   actionButton(label, path, body, {
     question,
     details: async () => {
@@ -179,11 +193,9 @@ export const offerButton = ({ label, path, body, question, changes, effect, argu
         ]);
       if (path.endsWith("/backfill/outdated")) return recomputationPlan(path, body);
       const schedule = SCHEDULE_RUN.exec(path)?.[1];
-      const pipeline = PIPELINE_SIGNALS.exec(path)?.[1];
       return [
         changes.length > 0 && beforeAndAfter([...changes, ...argumentRows(args)], effect),
         schedule && (await scheduleWarning(schedule)),
-        pipeline && (await approvalDetails(pipeline, body.name)),
       ];
     },
     subject: subject || undefined,
@@ -191,22 +203,14 @@ export const offerButton = ({ label, path, body, question, changes, effect, argu
   });
 
 /** The button that lets a pipeline do without a failed job. */
-export const giveUpButton = (id, name, rows, onDone) =>
-  actionButton(
+export const giveUpButton = (id, rows, onDone) =>
+  planButton(
     "Skip job",
     `/api/v1/jobs/${id}/give-up`,
     {},
     {
-      question: `Skip ${name} and continue the pipeline?`,
-      details: async () => [
-        beforeAndAfter(
-          [[name, "failed", "skipped"], ...rows],
-          "The job is deleted and never runs. If no other job of its stage has failed, the later stages run without it.",
-          "The run records that this job was skipped.",
-        ),
-        await repairPlan(`/api/v1/jobs/${id}/give-up`, { reason: "" }),
-        reasonField(),
-      ],
+      details: () => beforeAndAfter(rows),
+      fields: reasonField,
       rights: "/api/v1/pipelines",
       onDone,
     },

@@ -2,22 +2,9 @@
 
 import { get, isAllowed } from "./api.js";
 import { formValues, h } from "./dom.js";
-import {
-  actionButton,
-  askInForm,
-  badge,
-  beforeAndAfter,
-  change,
-  emptyText,
-  errorText,
-  link,
-  notify,
-  pageHeader,
-  section,
-  table,
-} from "./components.js";
+import { badge, emptyText, link, notify, pageHeader, section, table } from "./components.js";
 import { formatNumber, limitText, plural } from "./format.js";
-import { planButton } from "./plan_dialog.js";
+import { confirmPlan, planButton } from "./plan_dialog.js";
 
 export const STATES = [
   ["ready", "ready"],
@@ -133,19 +120,11 @@ export function view({ queues, count, limits, celery }, { query }, { go, refresh
                 "",
                 (limit) =>
                   limit.rule && !limit.pattern
-                    ? actionButton(
+                    ? planButton(
                         "Remove",
                         `${limitPath(limit.name)}/remove`,
                         {},
-                        {
-                          question: `Remove the rule of ${limit.name}?`,
-                          details: beforeAndAfter(
-                            [[limit.name, limitText(limit.rule), "no rule"]],
-                            `${plural(limit.waiting, "waiting job")} can then start, unless a pattern rule also applies.`,
-                          ),
-                          subject: `limit ${limit.name}`,
-                          onDone: refresh,
-                        },
+                        { subject: `limit ${limit.name}`, onDone: refresh },
                       )
                     : null,
                 "acts",
@@ -154,7 +133,7 @@ export function view({ queues, count, limits, celery }, { query }, { go, refresh
             limits,
           )
         : emptyText("There are no limits. To restrict how many jobs run at once or per second, set a limit."),
-      isAllowed("/api/v1/limits/set") ? form(queues, limits, refresh) : null,
+      isAllowed("/api/v1/limits/set") ? form(queues, refresh) : null,
     ),
   ];
 }
@@ -170,7 +149,7 @@ export const pauseButton = (queue, refresh) =>
 // The server would take a slash for the end of the name, even an encoded one.
 const limitPath = (name) => `/api/v1/limits/${encodeURIComponent(name.replaceAll("/", "\\x2f"))}`;
 
-function form(queues, limits, refresh) {
+function form(queues, refresh) {
   const save = async (event) => {
     event.preventDefault();
     const target = event.currentTarget;
@@ -182,20 +161,11 @@ function form(queues, limits, refresh) {
       burst: Number(fields.burst),
       cost: fields.cost.trim(),
     };
-    const before = limitText(limits.find((each) => each.name === fields.limit)?.rule);
-    const details = beforeAndAfter(
-      [[fields.limit, before, limitText(rule)]],
-      "Waiting jobs start when the new rule allows it. Running jobs continue.",
-    );
-    if (!(await askInForm(`Set the limit ${fields.limit}?`, "Save", details))) return;
-    try {
-      const limit = await change(`limit ${fields.limit}`, `${limitPath(fields.limit)}/set`, rule);
-      notify(`${limit.name}: ${limit.text}`);
-      target.reset();
-      refresh();
-    } catch (error) {
-      notify(errorText(error, `limit ${fields.limit}`), "bad");
-    }
+    const done = (limit) => notify(`${limit.name}: ${limit.text}`);
+    const options = { subject: `limit ${fields.limit}`, isForm: true, done };
+    if (!(await confirmPlan("Save", `${limitPath(fields.limit)}/set`, rule, options))) return;
+    target.reset();
+    refresh();
   };
   const field = (label, name, value, more) =>
     h("label", null, label, h("input", { name, value, "data-own": true, ...more }));

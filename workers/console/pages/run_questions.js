@@ -10,25 +10,24 @@ import { displayJson } from "./json.js";
 const STAGES_SHOWN = 4;
 const JOBS_SHOWN = 5; // of each stage
 
-/** The results that a signal approves in the pipeline at `path`, and warnings about their input. */
-export async function approvalDetails(path, signal, { allowsOutdated = false } = {}) {
-  // Requested only now, because the check reads the history of all upstream runs.
-  const [run, review] = await Promise.all([get(`${path}/details?brief=true&outdated=true`), get(`${path}/review`)]);
-  const stages = stagesBefore(run, signal).filter((stage) => stage.done > 0);
-  const results = await Promise.all(stages.slice(0, STAGES_SHOWN).map((stage) => stageResults(path, stage)));
-  const consent = h("input", { type: "checkbox", name: "allow_outdated", required: true });
-  return [
-    Boolean(run.period) && h("p", null, `This run processes the data of ${run.period}.`),
-    reviewDetails(review),
-    results,
-    stages.length > STAGES_SHOWN && notShown(plural(stages.length - STAGES_SHOWN, "earlier stage")),
-    inputWarnings(run),
-    Boolean(run.outdated_by) && [
-      h("p", { class: "bad" }, `These results are outdated: ${run.outdated_by}.`),
-      allowsOutdated && h("label", null, consent, " Approve the outdated results anyway"),
-    ],
-  ];
-}
+/** The `details` of an approval in the pipeline at `path`: its results, and warnings about their input. */
+export const approvalDetails =
+  (path, signal, { allowsOutdated = false } = {}) =>
+  async () => {
+    // Requested only now, because the check reads the history of all upstream runs.
+    const [run, review] = await Promise.all([get(`${path}/details?brief=true&outdated=true`), get(`${path}/review`)]);
+    const stages = stagesBefore(run, signal).filter((stage) => stage.done > 0);
+    const results = await Promise.all(stages.slice(0, STAGES_SHOWN).map((stage) => stageResults(path, stage)));
+    const consent = h("input", { type: "checkbox", name: "allow_outdated", required: true });
+    return [
+      Boolean(run.period) && h("p", null, `This run processes the data of ${run.period}.`),
+      reviewDetails(review),
+      results,
+      stages.length > STAGES_SHOWN && notShown(plural(stages.length - STAGES_SHOWN, "earlier stage")),
+      inputWarnings(run),
+      Boolean(run.outdated_by) && allowsOutdated && h("label", null, consent, " Approve the outdated results anyway"),
+    ];
+  };
 
 /** What a recomputation repeats, and the items that differ from the earlier runs of its period. */
 export const reviewDetails = (review) => [

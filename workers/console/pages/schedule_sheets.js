@@ -290,7 +290,16 @@ function resultOf({ action, created, changed, removed, warnings }, go) {
 const countRemoved = (work) => work.preview.absent.filter((row) => row.is_removed).length;
 
 function previewOf(work, draw) {
-  const { changes, bad_rows: bad, unchanged, warnings, conflicts, to_record: toRecord, absent, encoding } = work.preview;
+  const {
+    changes,
+    bad_rows: bad,
+    unchanged,
+    warnings,
+    conflicts,
+    to_record: toRecord,
+    absent,
+    encoding,
+  } = work.preview;
   const removed = countRemoved(work);
   const hasChanges = changes.length + removed > 0;
   const revise = (revised) => preview("import", async () => ({ ...work.body, ...revised }), draw);

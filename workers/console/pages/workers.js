@@ -2,8 +2,9 @@
 
 import { get } from "./api.js";
 import { h } from "./dom.js";
-import { actionButton, badge, beforeAndAfter, emptyText, link, pageHeader, pill, table } from "./components.js";
+import { badge, emptyText, link, pageHeader, pill, table } from "./components.js";
 import { formatDuration, formatNumber, plural } from "./format.js";
+import { planButton } from "./plan_dialog.js";
 
 const JOBS_SHOWN = 5;
 
@@ -73,34 +74,9 @@ export function view(workers, _route, { refresh }) {
               (worker) =>
                 worker.ending
                   ? badge(worker.ending)
-                  : [
-                      actionButton(
-                        "Drain",
-                        `/api/v1/workers/${worker.name}/drain`,
-                        {},
-                        {
-                          question: `Stop ${worker.name} after it finishes its ${plural(worker.held, "job")}?`,
-                          details: beforeAndAfter(
-                            [[worker.name, "working", "stops when its jobs finish"]],
-                            "The worker takes no new jobs. No job is interrupted or repeated.",
-                          ),
-                          onDone: refresh,
-                        },
-                      ),
-                      actionButton(
-                        "Stop",
-                        `/api/v1/workers/${worker.name}/stop`,
-                        {},
-                        {
-                          question: `Stop ${worker.name} within its grace period?`,
-                          details: beforeAndAfter(
-                            [[worker.name, `holds ${plural(worker.held, "job")}`, "stopped"]],
-                            "Unfinished jobs return to their queues, and another worker runs them again.",
-                          ),
-                          onDone: refresh,
-                        },
-                      ),
-                    ],
+                  : ["Drain", "Stop"].map((verb) =>
+                      planButton(verb, `/api/v1/workers/${worker.name}/${verb.toLowerCase()}`, {}, { onDone: refresh }),
+                    ),
               "acts",
             ],
           ],

@@ -118,17 +118,9 @@ async def reject(
     for _ in range(TRIES_MAX):
         review = await _read_review(job_space, pipeline, name, if_retries, refusal)
         run = review.run
-        if review.given:
-            approval = f"it was already approved {decode_given(review.given.value)}".rstrip()
-            raise Refused(
-                f"{refusal}, because {approval}. To stop the run, use `coord pipeline cancel "
-                f"{pipeline}`"
-            )
-        stage_run = run.stages.get(review.stage)
-        if stage_run is None or stage_run.state is not StageState.WAITING:
-            raise Refused(f"{refusal}, because {run.title} is no longer waiting for it")
+        _check_undecided(pipeline, review, refusal)
         rejected = replace(
-            stage_run,
+            run.stages[review.stage],
             state=StageState.CANCELLED,
             since_unix_ms=job_space.timer.now_unix_ms(),
             cause=decision,
@@ -143,6 +135,24 @@ async def reject(
             if (await job_space.client.txn(guards, [put])).succeeded:
                 return
     raise Contended
+
+
+async def check_may_decide(job_space: JobSpace, pipeline: str, name: str, decision: str) -> None:
+    """Raise unless the results are ready, and nobody has approved or rejected them yet."""
+    refusal = f"{name} cannot be {decision}"
+    review = await _read_review(job_space, pipeline, name, None, refusal)
+    _check_undecided(pipeline, review, refusal)
+
+
+def _check_undecided(pipeline: str, review: _Review, refusal: str) -> None:
+    if review.given:
+        approval = f"it was already approved {decode_given(review.given.value)}".rstrip()
+        raise Refused(
+            f"{refusal}, because {approval}. To stop the run, use `coord pipeline cancel "
+            f"{pipeline}`"
+        )
+    if review.stage and review.run.stages[review.stage].state is not StageState.WAITING:
+        raise Refused(f"{refusal}, because {review.run.title} is no longer waiting for it")
 
 
 async def without_replaced(job_space: JobSpace, pipelines: Sequence[str]) -> list[str]:

@@ -8,7 +8,7 @@ import click
 
 from coord.cli.jobs.parts.application import check_option, named_codecs, using_catalog
 from coord.cli.jobs.parts.approval_options import ALLOW_OUTDATED, IF_RETRIES
-from coord.cli.jobs.parts.confirmation import REASON, YES, announce, confirm
+from coord.cli.jobs.parts.confirmation import REASON, YES, announce, confirm_plan
 from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
 from coord.cli.jobs.parts.pipeline_source import find_pipeline
 from coord.cli.jobs.parts.redraw import shown, watch_option
@@ -25,6 +25,7 @@ from coord.cli.output import (
 )
 from coord.errors import Refused
 from coord.process.user import this_person
+from coord.workers.actions import pipelines as plans
 from coord.workers.formatting.pipeline_text import (
     COLUMNS,
     at_work,
@@ -251,10 +252,12 @@ async def cancel(store: JobStore, id_: str, reason: str, hard: bool, yes: bool) 
         coord pipeline cancel ID --reason "wrong input" --yes
     """
     pipelines = _pipelines(store)
-    explanation = await pipelines.explain(id_, brief=True)
-    count = sum(stage.open for stage in explanation.stages)
-    confirm(f"cancel pipeline {explanation.run.title} with {count} open jobs", yes)
-    await pipelines.cancel(id_, reason, hard=hard)
+    await confirm_plan(
+        store.job_space,
+        lambda _: plans.plan_cancel(pipelines, id_, hard=hard),
+        lambda job_space, _: PipelineStore(job_space).cancel(id_, reason, hard=hard),
+        yes,
+    )
     click.echo(f"{id_} is being cancelled")
 
 
@@ -398,9 +401,12 @@ async def remove(store: JobStore, id_: str, yes: bool) -> None:
         coord pipeline remove ID --yes
     """
     pipelines = _pipelines(store)
-    run = await pipelines.status(id_)
-    confirm(f"delete pipeline {run.name} and its results", yes)
-    await pipelines.remove(id_)
+    await confirm_plan(
+        store.job_space,
+        lambda _: plans.plan_remove(pipelines, id_),
+        lambda job_space, _: PipelineStore(job_space).remove(id_),
+        yes,
+    )
     click.echo(f"{id_} is deleted")
 
 

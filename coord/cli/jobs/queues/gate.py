@@ -7,7 +7,7 @@ from typing import Any, Literal
 import click
 
 from coord.cli.arguments import SECONDS
-from coord.cli.jobs.parts.confirmation import YES, confirm
+from coord.cli.jobs.parts.confirmation import YES, confirm_plan
 from coord.cli.jobs.parts.job_store import with_job_store
 from coord.cli.jobs.parts.known_names import known_option, warn_unknown
 from coord.cli.jobs.parts.redraw import shown, watch_option
@@ -15,6 +15,7 @@ from coord.cli.jobs.queues.gate_condition import condition_of, condition_options
 from coord.cli.option_help import CommonFirstCommand
 from coord.cli.output import Format, Table, print_result, write_out
 from coord.errors import ErrorCode, Unavailable
+from coord.workers.actions.gates import plan_remove
 from coord.workers.formatting.gate_text import COLUMNS, explanation_json, gate_json, gate_row
 from coord.workers.formatting.job_text import when
 from coord.workers.functions.json_form import as_json
@@ -278,15 +279,12 @@ async def remove(store: JobStore, name: str, yes: bool) -> None:
     Example:
         coord gate remove release --yes
     """
-    gates = _gates(store)
-    explanation = await gates.explain(name)
-    opens = (
-        f" and release {explanation.ready} jobs"
-        if explanation.ready and not explanation.state.is_open
-        else ""
+    await confirm_plan(
+        store.job_space,
+        lambda _: plan_remove(store.job_space, name),
+        lambda job_space, _: GateStore(job_space).remove(name),
+        yes,
     )
-    confirm(f"remove gate {name}{opens}", yes)
-    await gates.remove(name)
     click.echo(f"gate {name} is removed")
 
 

@@ -35,3 +35,30 @@ def resume_a_queue(browser):
         meanwhile=lambda: browser.post("/api/v1/queues/mail/pause", reason="deploy"),
         harmless=lambda: enqueue(browser),
     )
+
+
+def rules(browser):
+    return [limit["text"] for limit in browser.get("/api/v1/limits")]
+
+
+@scenario("set_limit")
+def change_a_limit(browser):
+    browser.post("/api/v1/limits/sms/set", concurrency=3)
+    yield Case(
+        path="/limits/sms/set",
+        body={"concurrency": 5},
+        shows=("3 at once", "5 at once"),
+        is_done=lambda: rules(browser) == ["5 at once"],
+        meanwhile=lambda: browser.post("/api/v1/limits/sms/set", concurrency=1),
+    )
+
+
+@scenario("remove_limit")
+def remove_a_limit(browser):
+    browser.post("/api/v1/limits/sms/set", concurrency=3)
+    yield Case(
+        path="/limits/sms/remove",
+        shows=("3 at once", "no rule"),
+        is_done=lambda: not rules(browser),
+        meanwhile=lambda: browser.post("/api/v1/limits/sms/set", concurrency=1),
+    )

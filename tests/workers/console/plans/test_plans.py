@@ -27,7 +27,8 @@ def prepared(request, endpoints):
 
 
 def stored(browser):
-    reply = browser.call(lambda: browser.jobs.client.get(browser.space, prefix=True))
+    prefix = browser.space.removesuffix("/")  # builds and settings are next to the space
+    reply = browser.call(lambda: browser.jobs.client.get(prefix, prefix=True))
     return {kv.key: kv.mod_revision for kv in reply.kvs}
 
 

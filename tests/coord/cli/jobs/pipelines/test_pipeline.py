@@ -148,7 +148,7 @@ def test_pipeline_is_cancelled_only_after_confirmation(
 ) -> None:
     made = coord_command("pipeline", "start", spec).stdout.strip()
     refused = coord_command("pipeline", "cancel", made)
-    assert (refused.exit_code, "cancel pipeline nightly with 0 open jobs" in refused.output) == (
+    assert (refused.exit_code, "cancel nightly; confirm with --yes" in refused.output) == (
         2,
         True,
     )
