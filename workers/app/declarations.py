@@ -20,7 +20,6 @@ from coord.workers.app.schedules import (
     Schedules,
     apply_declared_settings,
     call_or_pipeline_of,
-    warn_of_unapplied_key,
 )
 from coord.workers.functions.call import Call
 from coord.workers.functions.foreign_tasks import is_job_function
@@ -121,7 +120,6 @@ class Declarations(Schedules):
             if isinstance(call_or_pipeline, Pipeline):
                 schedule = Schedule.of_pipeline(schedule_name, call_or_pipeline, rule)
             else:
-                warn_of_unapplied_key(call_or_pipeline)
                 schedule = schedule_for(
                     schedule_name, rule, evolve(call_or_pipeline, codecs=None).new_job(0)
                 )

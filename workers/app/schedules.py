@@ -1,7 +1,5 @@
 """Stores the schedules that a program sets, singly or as one source."""
 
-import functools
-import logging
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 from typing import TYPE_CHECKING, Any, Unpack, cast
@@ -16,8 +14,7 @@ from coord.workers.functions.context import refuse_in_body
 from coord.workers.functions.foreign_tasks import is_job_function, job_type_of
 from coord.workers.functions.function import JobType
 from coord.workers.functions.hooks import Hooks
-from coord.workers.functions.task_arguments import is_key_function
-from coord.workers.jobs.fields.headers import SCHEDULE_NO_KEY, TRACE_HEADERS
+from coord.workers.jobs.fields.headers import TRACE_HEADERS
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.schedules.schedule import Schedule, When, rule_of, schedule_for
 from coord.workers.schedules.setting_types import ScheduleSettings
@@ -201,6 +198,8 @@ class Schedules(Stores):
         **settings: Any,
     ) -> "Definition[Schedule]":
         """Build the validated definition of a schedule, with hooks and codecs applied."""
+        from coord.workers.schedules.job_keys import with_key_headers
+
         rule = rule_of(when, zone)
         hooks = (*self.hooks, _Untraced()) if self.hooks else ()
         if isinstance(call, Pipeline):
@@ -209,8 +208,8 @@ class Schedules(Stores):
             call = evolve(
                 apply_enqueue_hooks(call, hooks), codecs=call.codecs or self.codecs, module=""
             )
-            warn_of_unapplied_key(call)
-            schedule = schedule_for(name, rule, _noting_replaced_key(call).new_job(0))
+            call = call.with_headers(with_key_headers({}, call))
+            schedule = schedule_for(name, rule, call.new_job(0))
         kind = manifests.schedules
         why = why or settings.get("note", "")
         schedule, stated = apply_declared_settings(schedule, settings, kind.catalog)
@@ -278,38 +277,6 @@ def apply_declared_settings(
         )
         raise Misuse(detail)
     return with_settings(schedule.name, schedule, with_default_overlap(stated), catalog), stated
-
-
-def warn_of_unapplied_key(call: Call[Any]) -> None:
-    """Warn if a worker cannot compute the unique key of a scheduled call; see `scheduled_keys`.
-
-    The schedule's own key still keeps its runs apart, which is all that many applications need.
-    """
-    unique = call.options.unique
-    if unique is None or not unique.applies_to_schedules:
-        return
-    if call.declared and call.declared.unique != unique:
-        _warn_once(call.name, "is not the one that its function declares")
-    elif is_key_function(unique.key) or (call.codecs and call.codecs.encrypts):
-        _warn_once(call.name, "is computed by a function, or from encrypted arguments")
-
-
-def _noting_replaced_key(call: Call[Any]) -> Call[Any]:
-    """Tell workers if a scheduled call has removed or replaced its function's unique key."""
-    declared = call.declared.unique if call.declared else None
-    if declared is None or declared == call.options.unique:
-        return call
-    headers = {**call.options.headers, SCHEDULE_NO_KEY: "1"}
-    return evolve(call, options=evolve(call.options, headers=headers))
-
-
-@functools.cache
-def _warn_once(job_name: str, reason: str) -> None:
-    logging.getLogger("coord.workers").warning(
-        "job %s: its unique key does not apply in a schedule, because it %s. To keep scheduled and "
-        "enqueued jobs apart, declare order=... too; options(unique=None) silences this warning",
-        *(job_name, reason),
-    )
 
 
 class _Untraced(Hooks):

@@ -58,7 +58,7 @@ from coord.workers.flows.running_steps import Clocks, RunningSteps
 from coord.workers.flows.suspensions import index_op
 from coord.workers.jobs.admission.quota_guard import accepted_work
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
-from coord.workers.jobs.calls.order import build_hold_debounce_op
+from coord.workers.jobs.calls.order import build_hold_debounce_op, debounce_limit_in
 from coord.workers.jobs.fields.tracebacks import failure_fields
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_job, decode_outcome, encode_job
 from coord.workers.jobs.job import encode_outcome as encode_whole
@@ -75,7 +75,6 @@ from coord.workers.jobs.lifecycle.durable import (
     marked,
     origins_under,
 )
-from coord.workers.jobs.operations.debounce import is_debounced
 from coord.workers.jobs.operations.old_children import is_undoing
 from coord.workers.jobs.operations.ownership import give_up_child, is_recorded_owner
 from coord.workers.jobs.operations.purge import newest_first
@@ -397,7 +396,7 @@ class Recorder:
                 self._queue_write(held, job_rewrite)
             else:
                 pending_write.ops = [*job_rewrite.ops, *pending_write.ops]
-        if not flow_claim.holds_debounce and is_debounced(job):
+        if not flow_claim.holds_debounce and debounce_limit_in(job.limits):
             flow_claim.holds_debounce = True
             # Nested, so that it is not sent together with the outcome, which deletes the same key.
             debounce_txn = ops.txn((), [build_hold_debounce_op(self._places, held.id, job)])

@@ -18,11 +18,11 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, RangeReply, Reply, Txn, TxnReply
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.timer import Timer
+from coord.workers.jobs.calls.order import debounce_limit_in
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lifecycle.transitions import admit_if, queue_limit, still_unlimited
-from coord.workers.jobs.operations.debounce import is_debounced
 from coord.workers.limits.permits import Permit, decode_permit
 from coord.workers.limits.tickets import job_of, ticket_of
 from coord.workers.steward.bulk_reads import read_neighbours
@@ -142,7 +142,7 @@ class Handover:
         freed_by_lane: dict[tuple[str, tuple[str, ...]], list[FreedSlots]] = {}
         for freed_job in freed:
             # Such a job may only have begun to wait, and then still holds back its debounce key.
-            if freed_job.job.is_durable and is_debounced(freed_job.job):
+            if freed_job.job.is_durable and debounce_limit_in(freed_job.job.limits):
                 continue
             freed_by_lane.setdefault((freed_job.id.queue, freed_job.job.limits), []).append(
                 freed_job

@@ -20,7 +20,7 @@ from coord.recipes.errors import Contended
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
 from coord.workers.flows.records import Kind, decode_record
-from coord.workers.jobs.calls.order import build_hold_debounce_op
+from coord.workers.jobs.calls.order import build_hold_debounce_op, debounce_limit_in
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.fields.names import FLOW_GROUPS, PIPELINE_GROUPS
 from coord.workers.jobs.job import DAY_MS, Job, JobId, JobOutcome
@@ -196,7 +196,7 @@ async def build_requeue_txn(
         job = replace(job, _resumed_revision=limit.revision)
     txn = put_back(job_space.places, job_status.id, job, now_unix_ms, queue_limited=bool(limit.kvs))
     txn_ops = [*unique_key_txn.ops, *txn.ops]
-    if job.is_durable and is_debounced(job):
+    if job.is_durable and debounce_limit_in(job.limits):
         txn_ops.append(build_hold_debounce_op(job_space.places, job_status.id, job))
     return PendingTxn((*guards, *unique_key_txn.compare, *txn.compare), tuple(txn_ops))
 

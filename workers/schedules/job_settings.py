@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from coord.workers.codecs.codec import Undecodable
 from coord.workers.codecs.type_notes import unseal_note
-from coord.workers.functions.call import new_job
+from coord.workers.functions.call import Call, new_job
 from coord.workers.functions.catalog import Catalog
 from coord.workers.functions.plain import to_plain
 from coord.workers.jobs.calls.checks import PLAIN_BACKOFF
@@ -23,6 +23,7 @@ from coord.workers.jobs.calls.options import STORED, JobOptions
 from coord.workers.jobs.calls.order import split_order, with_order, with_partition_order
 from coord.workers.jobs.fields.bad_arguments import BadArguments
 from coord.workers.jobs.fields.encoded import SEAL, marks_of, split_encoded
+from coord.workers.jobs.fields.headers import SCHEDULE_KEY, SCHEDULE_NO_KEY
 from coord.workers.jobs.fields.templates import limit_of, templates_not_using
 from coord.workers.jobs.fields.type_notes import (
     add_note_headers,
@@ -33,6 +34,7 @@ from coord.workers.jobs.job import Job, type_notes_of
 from coord.workers.jobs.lifecycle import retry_time
 from coord.workers.schedules.argument_types import merge_notes, select_fitting_notes
 from coord.workers.schedules.checks import check_args_size
+from coord.workers.schedules.job_keys import with_key_headers
 from coord.workers.schedules.schedule import NO_JOB, Schedule
 
 _OPTIONS_STORED_IN_JOB = (*STORED, "group")
@@ -114,7 +116,8 @@ def with_job(schedule: Schedule, settings: Mapping[str, Any], catalog: Catalog) 
         stored_args = _encode_args(old_job, name, given_args, catalog)
         check_args_size(stored_args)
         job = replace(old_job, name=name, args=stored_args, checked=call.checked)
-        options = call.options
+        headers = _follow_key(old_job, job, call, unreadable_names, catalog)
+        options = attrs.evolve(call.options, headers=headers)
     # Build a job as an enqueue would, and copy the fields that follow from its options.
     rebuilt_job = new_job(
         name, attrs.evolve(options, unique=None, delay_ms=0, at=None), args, 0
@@ -139,6 +142,28 @@ def with_job(schedule: Schedule, settings: Mapping[str, Any], catalog: Catalog) 
         priority=options.priority,
         expires_ms=options.expires_after_ms,
     )
+
+
+def _follow_key(
+    old_job: Job, edited_job: Job, call: Call[Any], unreadable_names: list[str], catalog: Catalog
+) -> dict[str, str]:
+    """Return the headers of an edited job, with the unique key of its new function and arguments.
+
+    Raises:
+        BadArguments: the recorded key must change, and only the application can compute it.
+    """
+    headers = dict(call.options.headers)
+    if SCHEDULE_NO_KEY in headers:  # the schedule has its own key, or none
+        return headers
+    is_known = call.options.unique is not None or bool(catalog.app and catalog.app._find(call.name))
+    if is_known and set(unreadable_names) <= {SEAL}:
+        return with_key_headers(headers, call)
+    if old_job.name not in ("", edited_job.name):
+        headers.pop(SCHEDULE_KEY, None)
+    elif SCHEDULE_KEY in old_job.headers and old_job.args != edited_job.args:
+        detail = "its unique key is computed from its arguments; to change them, name the"
+        raise BadArguments(f"{old_job.name}: {detail} application with -A")
+    return headers
 
 
 def with_declared_options(schedule: Schedule, catalog: Catalog) -> Schedule:

@@ -1,10 +1,14 @@
 """A declared option is applied or refused, also for a step, a retry and a schedule."""
 
+import json
+from pathlib import Path
+
 import attrs
 import pytest
 
 from coord.workers import (
     App,
+    BadArguments,
     Context,
     DuplicateJob,
     Encryption,
@@ -16,7 +20,11 @@ from coord.workers import (
     Unique,
 )
 from coord.workers.flows.replay.run import Run
+from coord.workers.functions.catalog import Catalog
+from coord.workers.schedules.job_keys import with_key_headers
+from coord.workers.schedules.job_settings import with_job
 
+GOLDEN = Path(__file__).parents[2] / "golden" / "schedule-keys-level-8.json"
 pytestmark = pytest.mark.quick
 
 
@@ -148,21 +156,77 @@ def test_a_scheduled_job_waits_for_another_job_but_not_for_its_window(result_ttl
     assert events == ["hand", "schedule", "schedule"]
 
 
-@pytest.mark.parametrize("is_encrypted", [False, True])
-def test_a_schedule_runs_and_warns_if_no_worker_can_compute_its_key(is_encrypted, caplog):
-    app = App(codecs=[Encryption({1: bytes(32)})] if is_encrypted else [])
-    unique = Unique() if is_encrypted else Unique(key=lambda: "one")
-    runs = []
+def declare_sync(kind):
+    """Return an application, its job with a key that no worker can compute, and the job's runs."""
+    app = App(codecs=[Encryption({1: bytes(32)})] if kind == "encrypted" else [])
+    shops = []
+    unique = Unique(key=lambda shop: shop.lower()) if kind == "function" else Unique()
 
-    @app.periodic("0 1 * * *")
-    @app.job(name=f"sync_{is_encrypted}", unique=unique)
-    def sync() -> None:
-        runs.append(1)
+    @app.job(name="sync", unique=Unique(key="other") if kind == "replaced" else unique)
+    def sync(shop: str) -> None:
+        shops.append(shop)
 
+    return app, sync.options(unique=unique), shops
+
+
+@pytest.mark.parametrize("kind", ["function", "encrypted", "replaced"])
+def test_a_scheduled_job_waits_for_a_key_that_only_the_application_computes(kind):
+    app, sync, shops = declare_sync(kind)
+    app.periodic("0 1 * * *", sync.call("north"))
     with Kit(app, start="2026-01-01T00:00") as kit:
-        kit.advance(hours=2)
-    assert runs == [1]
-    assert caplog.text.count("its unique key does not apply in a schedule") == 1
+        sync.options(delay="62m").enqueue("north")
+        kit.advance(minutes=61)
+        assert shops == []
+        kit.advance(minutes=2)
+    assert shops == ["north", "north"]
+
+
+@pytest.mark.parametrize("kind", ["function", "encrypted"])
+def test_a_recorded_key_follows_an_edit_of_the_arguments_or_the_edit_is_refused(kind):
+    app, sync, shops = declare_sync(kind)
+    with Kit(app, start="2026-01-01T00:00") as kit:
+        app.schedule("sync", "0 1 * * *", sync.call("north"))
+        schedule = kit.schedules.get("sync").schedule
+        with pytest.raises(BadArguments, match="-A"):
+            with_job(schedule, {"args": {"shop": "south"}}, Catalog())
+        app.schedules.edit("sync", args={"shop": "south"})
+        sync.options(delay="5h").enqueue("north")
+        sync.options(delay="62m").enqueue("south")
+        kit.advance(minutes=61)
+        assert shops == []
+        kit.advance(minutes=2)
+    assert shops == ["south", "south"]
+
+
+def test_a_scheduled_job_does_not_overlap_a_job_with_its_debounce_key():
+    app = App()
+    events = []
+
+    def note(event: str) -> None:
+        events.append(event)
+
+    @app.job(unique=Unique(key="{album}", policy="debounce"))
+    def reindex(flow: Flow, album: str, by: str) -> None:
+        flow.step(note, f"{by} begins")
+        flow.sleep(minutes=10)
+        flow.step(note, f"{by} ends")
+
+    app.periodic("0 1 * * *", reindex.call("jazz", "schedule"))
+    with Kit(app, start="2026-01-01T00:55", check_flows=False) as kit:
+        reindex.enqueue("jazz", "hand")
+        kit.advance(minutes=15)
+        reindex.enqueue("jazz", "later")
+        kit.advance(hours=1)
+    callers = ("hand", "schedule", "later")
+    assert events == [f"{by} {what}" for by in callers for what in ("begins", "ends")]
+
+
+def test_the_key_headers_of_schedules_are_written_as_in_the_golden_file():
+    jobs = {kind: declare_sync(kind)[1] for kind in ("function", "encrypted", "replaced")}
+    jobs["removed"] = jobs["function"].options(unique=None)
+    jobs["debounce"] = jobs["function"].options(unique=Unique(policy="debounce"))
+    headers = {kind: with_key_headers({}, job.call("north")) for kind, job in jobs.items()}
+    assert headers == json.loads(GOLDEN.read_text())
 
 
 def test_a_function_that_an_earlier_release_started_ignores_the_options_of_its_steps(monkeypatch):

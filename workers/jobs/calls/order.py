@@ -151,16 +151,21 @@ def line_limit_in(limits: Iterable[str]) -> str:
     return next((name for name in limits if name.startswith(BUILT_IN_LIMITS)), "")
 
 
+def debounce_limit_in(limits: Iterable[str]) -> str:
+    """Return the limit of a debounce key among `limits`; "" if there is none."""
+    return next((name for name in limits if name.startswith(DEBOUNCE_LIMITS)), "")
+
+
 def build_hold_debounce_op(places: Places, job_id: JobId, job: Job) -> Put:
     """Return the operation with which a debounced durable function holds back its successors."""
-    key = line_key(places, DEBOUNCE_LIMITS + job.unique, job_id)
+    key = line_key(places, debounce_limit_in(job.limits), job_id)
     return ops.put(key, f"{job_id.queue}:{job_id.item[0]}")
 
 
 def build_release_debounce_ops(places: Places, job_id: JobId, job: Job) -> list[DeleteRange]:
     """Return the operations that undo `build_hold_debounce_op`, if the job is debounced."""
-    limit = DEBOUNCE_LIMITS + job.unique
-    return [ops.delete(line_key(places, limit, job_id))] if limit in job.limits else []
+    limit = debounce_limit_in(job.limits) if job.limits else ""
+    return [ops.delete(line_key(places, limit, job_id))] if limit else []
 
 
 def line_key(places: Places, limit: str, job_id: JobId) -> bytes:

@@ -14,6 +14,7 @@ TRACE_HEADERS = frozenset({"traceparent", "tracestate", "baggage", "sentry-trace
 SCHEDULE_RULE = "coord-schedule-rule"  # as JSON, in each job that a schedule has enqueued
 SCHEDULE_JITTER = "coord-schedule-jitter"  # in milliseconds, if the schedule has jitter
 SCHEDULE_NO_KEY = "coord-schedule-no-key"  # if its job does not take its function's unique key
+SCHEDULE_KEY = "coord-schedule-key"  # a unique key that workers cannot compute, or a debounce limit
 RUN = "coord-run"  # a RunInfo as JSON, in every job of a run
 ROW_ID = "coord-row-id"  # the id by which a job was known before its transaction committed
 MODULE = "coord-module"  # of the called function, unless that also creates the application

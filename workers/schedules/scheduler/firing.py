@@ -28,7 +28,9 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.gates.partitions import partition_leaves
-from coord.workers.jobs.fields.headers import SCHEDULE_JITTER, SCHEDULE_RULE
+from coord.workers.jobs.calls.order import line_limit_in
+from coord.workers.jobs.fields.headers import SCHEDULE_JITTER, SCHEDULE_KEY, SCHEDULE_RULE
+from coord.workers.jobs.fields.names import DEBOUNCE_LIMITS
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.lifecycle.events import EventType, LifecycleEvent, emit
 from coord.workers.jobs.lifecycle.partition_records import PartitionKeys
@@ -437,6 +439,9 @@ def job_of(known: ScheduleSnapshot, fire: Interval, now_unix_ms: int, *, overlap
     whole_queue_limit = queue_limit(schedule.queue)
     if known.queue_limited and whole_queue_limit not in limits:
         limits = (*limits, whole_queue_limit)
+    key = job.headers.get(SCHEDULE_KEY, "")
+    if key.startswith(DEBOUNCE_LIMITS) and not line_limit_in(limits):  # a job has only one line
+        limits = (*limits, key)
     jitter_header = {SCHEDULE_JITTER: str(schedule.jitter_ms)} if schedule.jitter_ms else {}
     expiry_start_unix_ms = (
         now_unix_ms if fire.is_requested else fire_unix_ms(schedule, fire.due_unix_ms)

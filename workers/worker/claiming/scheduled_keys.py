@@ -5,8 +5,7 @@ declared key before each attempt, under its own lease, and frees it with the att
 an unfinished job has the key, the scheduled job waits, because dropping it would leave a hole. It
 does not wait for the `window` of a job that has ended.
 
-Debounce keys and `per_run` keys do not apply. Neither do keys that only the application can
-compute, which cause a warning when the schedule is declared.
+The schedule records the keys that only the application can compute; see `schedules.job_keys`.
 """
 
 from contextlib import suppress
@@ -16,7 +15,8 @@ from coord.client import ops
 from coord.client.retrying import until_answered
 from coord.errors import Misuse
 from coord.workers.jobs.calls.options import Unique
-from coord.workers.jobs.fields.headers import SCHEDULE_NO_KEY, SCHEDULE_RULE
+from coord.workers.jobs.fields.headers import SCHEDULE_KEY, SCHEDULE_NO_KEY, SCHEDULE_RULE
+from coord.workers.jobs.fields.names import DEBOUNCE_LIMITS
 from coord.workers.jobs.job import Job, JobId, own_args
 from coord.workers.jobs.queries.business_keys import key_holder
 from coord.workers.jobs.queries.lookup import find
@@ -30,8 +30,12 @@ RECHECK_MS = 10_000
 
 
 def may_need_key(context: SessionContext, job: Job) -> bool:
-    """Tell whether a job comes from a schedule, and its function declares a unique key."""
-    if SCHEDULE_RULE not in job.headers or SCHEDULE_NO_KEY in job.headers:
+    """Tell whether a job comes from a schedule, and has a unique key to take."""
+    if SCHEDULE_RULE not in job.headers:
+        return False
+    if recorded_key := job.headers.get(SCHEDULE_KEY):
+        return not recorded_key.startswith(DEBOUNCE_LIMITS)  # that is one of the job's limits
+    if SCHEDULE_NO_KEY in job.headers:
         return False
     parameters = context.pool.known.functions.get(job.name)
     return parameters is not None and '"unique":' in parameters.options
@@ -39,7 +43,7 @@ def may_need_key(context: SessionContext, job: Job) -> bool:
 
 async def take_declared_key(context: SessionContext, held: HeldJob) -> Defer | None:
     """Take the key for a job that `may_need_key`; return how long it waits if the key is taken."""
-    if not (unique := _compute_key(context, held)):
+    if not (unique := held.job.headers.get(SCHEDULE_KEY) or _compute_key(context, held)):
         return None
     take = partial(_try_take, context, context.places.unique(unique), held.id)
     with if_permitted():
