@@ -65,7 +65,7 @@ from coord.workers.app.app import App
 from coord.workers.app.django_setup import DjangoConnections
 from coord.workers.app.importing import import_all
 from coord.workers.errors import BadArguments
-from coord.workers.functions.call import Call, PackedArguments
+from coord.workers.functions.call import NO_DEFAULTS, Call, PackedArguments
 from coord.workers.functions.context import body_here
 from coord.workers.functions.function import JobType
 from coord.workers.jobs.calls.new_job import NewJob
@@ -224,14 +224,16 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         """
         options = self._options_of(task)
         name = job_name_of(task)
-        self.app.job_type(name)._check_queue(options.queue)
+        job_type = self.app.job_type(name)
+        job_type._check_queue(options.queue)
         at = options.at and _exact_unix_ms(options.at)
         using = {"priority": task.priority, "run_after_unix_ms": at}
         stored = pack(task, args, kwargs)
         if using := {field: value for field, value in using.items() if value}:
             stored["using"] = using
         fits = not misfit(task, args, kwargs)  # or it would wait for a release that takes it
-        return Call(name, stored, options, Any, fits, self.app.codecs)
+        defaults = job_type.signature.defaults if options.unique else NO_DEFAULTS
+        return Call(name, stored, options, Any, fits, self.app.codecs, defaults=defaults)
 
     def check_arguments(self, task: Any, args: Any, kwargs: Any) -> None:
         """Raise BadArguments for a call that a worker would certainly refuse."""

@@ -15,6 +15,7 @@ from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.type_notes import seal_note
+from coord.workers.functions.task_arguments import AllArguments
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.calls.options import ARGS, JobOptions, Unique
 from coord.workers.jobs.calls.order import skips_dead, with_order, with_partition_order
@@ -198,8 +199,14 @@ def without_defaults(
 
     Defaults are removed and not filled in, because keys must survive a new optional parameter.
     """
-    if unique.key != ARGS or not defaults:
-        return args
+    if defaults and isinstance(unique.key, AllArguments) and unique.scope == "job":
+        named = unique.key.name_all(args) or {}
+        kept = _remove_defaults(named, defaults)
+        return {"args": [], "kwargs": kept} if len(kept) < len(named) else args
+    return _remove_defaults(args, defaults) if unique.key == ARGS and defaults else args
+
+
+def _remove_defaults(args: dict[str, object], defaults: Defaults) -> dict[str, object]:
     return {
         name: value
         for name, value in args.items()
@@ -217,7 +224,7 @@ def former_key_arguments(
         args: the result of `for_keys`.
         key_args: the result of `without_defaults`.
     """
-    if len(key_args) < len(args):
+    if key_args is not args and key_args != args:
         return args  # up to 0.11.0, a default that was passed was part of the key
     return call_args.unsorted if type(call_args) is SetArguments else None
 

@@ -58,16 +58,24 @@ class AllArguments:
 
     def __call__(self, /, **arguments: Any) -> str:
         """Return the key for stored arguments, or for the result of `name_stored`."""
-        if {"args", "kwargs"} <= arguments.keys():
-            args, kwargs = arguments["args"], arguments["kwargs"]
-        else:
-            args, kwargs = split_stored(self.positional, arguments)
-        args, kwargs = list(args), dict(kwargs)
+        args, kwargs = self._split(arguments)
         for name in self.positional[len(args) :]:
             if name not in kwargs:
                 break
             args.append(kwargs.pop(name))
         return json.dumps([args, kwargs], sort_keys=True)
+
+    def name_all(self, arguments: Mapping[str, Any]) -> dict[str, object] | None:
+        """Return the same arguments by name; None if some have only a position."""
+        args, kwargs = self._split(arguments)
+        has_names = len(args) <= len(self.positional)
+        return dict(zip(self.positional, args, strict=False)) | kwargs if has_names else None
+
+    def _split(self, arguments: Mapping[str, Any]) -> tuple[list[Any], dict[str, Any]]:
+        if {"args", "kwargs"} <= arguments.keys():
+            return list(arguments["args"]), dict(arguments["kwargs"])
+        args, kwargs = split_stored(self.positional, arguments)
+        return list(args), kwargs
 
 
 def is_key_function(key: object) -> bool:

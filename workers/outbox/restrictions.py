@@ -7,11 +7,12 @@ from msgspec.structs import replace
 
 from coord.errors import CoordError, Misuse
 from coord.workers.app.app import App
-from coord.workers.functions.call import unique_hash
+from coord.workers.functions.call import unique_hash, without_defaults
 from coord.workers.functions.plain import to_plain
 from coord.workers.jobs.calls.checks import check_job
 from coord.workers.jobs.calls.isolation import shared_name
 from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.jobs.calls.options import Unique
 from coord.workers.jobs.calls.order import order_limit_in, with_order
 from coord.workers.jobs.fields.bad_arguments import BadArguments
 from coord.workers.jobs.fields.limit_names import name_of_text
@@ -131,7 +132,6 @@ def _read_arguments(app: App, job: Job) -> dict[str, object]:
 def _strip_declared_keys(app: App, new: NewJob) -> Job:
     """Return a job without the keys and the group that its function declares for its arguments."""
     job = new.job
-    codecs = app.codecs
     if (declared_options := app._declared_options(job.name)) is None:
         return job
     args = _read_arguments(app, job)
@@ -141,20 +141,30 @@ def _strip_declared_keys(app: App, new: NewJob) -> Job:
     for form in _iter_argument_forms(app, job.name, args):
         forms_tried += 1
         try:
-            key = declared_options.unique and unique_hash(
-                job.name, new.queue, declared_options.unique, form, codecs
-            )
+            keys = _compute_unique_keys(app, new, declared_options.unique, form)
             order_limits = limit_names(job.name, with_order((), declared_options.order), form)
         except Exception as error:  # noqa: BLE001 - raised below, unless another form suits the key
             errors.append(error)
             continue
         limits = tuple(limit for limit in job.limits if limit not in order_limits)
-        job = replace(job, unique="" if job.unique == key else job.unique, limits=limits)
+        job = replace(job, unique="" if job.unique in keys else job.unique, limits=limits)
         if not shared_name(new.queue, job):
             break
     if len(errors) == forms_tried:
         raise errors[0]
     return job
+
+
+def _compute_unique_keys(
+    app: App, new: NewJob, unique: Unique | None, args: dict[str, object]
+) -> set[str]:
+    """Return a call's unique key, and the one that 0.11.0 made if a default was passed."""
+    if unique is None:
+        return set()
+    name = new.job.name
+    function = app._jobs.get(name)
+    key_args = without_defaults(unique, args, function.signature.defaults if function else {})
+    return {unique_hash(name, new.queue, unique, form, app.codecs) for form in (key_args, args)}
 
 
 def _iter_argument_forms(

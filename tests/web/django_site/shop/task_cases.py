@@ -9,6 +9,7 @@ from types import ModuleType
 from typing import TYPE_CHECKING
 from unittest import mock
 
+import attrs
 import msgspec
 from asgiref.sync import async_to_sync
 from django.core import checks
@@ -177,7 +178,12 @@ class AsJobs(InNewApp, TestCase):
 
     def test_a_scheduled_task_waits_for_the_job_that_has_its_unique_key(self):
         kit = self.start()
-        for each, args in ((export, ("acme", 2)), (archive, ("acme",))):
+        for each, args in (
+            (export, ("acme", 2)),
+            (export, ("acme", 1)),
+            (archive, ("acme",)),
+            (decorated, ("acme",)),
+        ):
             held = each.using(run_after=START + timedelta(days=1)).enqueue(*args)
             self.app.schedule("s", timedelta(minutes=1), call_of(each, *args))
             kit.advance(minutes=2)
@@ -197,13 +203,18 @@ class AsJobs(InNewApp, TestCase):
         assert call.new_job(0).job.unique == own.new_job(0).job.unique
         assert not catalog.warnings
 
-    def test_a_schedule_warns_that_it_cannot_apply_a_key_function(self):
-        self.start()
-        with self.assertLogs("coord.workers", "WARNING") as logs:
-            self.app.schedule("s", "0 8 * * *", call_of(decorated, "acme"))
-            self.app.schedule("t", "0 8 * * *", call_of(export, "acme"))
-        (warning,) = logs.output
-        assert "decorated: its unique key does not apply in a schedule" in warning
+    def test_passing_a_default_gives_the_same_key_as_omitting_it(self):
+        calls = [
+            call_of(export, "acme"),
+            call_of(export, "acme", 1),
+            call_of(export, customer="acme", zipped=False),
+            call_of(export, "acme", 2),
+        ]
+        omitted, by_position, by_name, other = (call.new_job(0) for call in calls)
+        assert omitted.job.unique == by_position.job.unique == by_name.job.unique
+        assert other.job.unique != omitted.job.unique
+        earlier = attrs.evolve(calls[1], defaults={}).new_job(0)  # as 0.11.0 has stored it
+        assert by_position.legacy_unique[0] == earlier.job.unique != omitted.job.unique
 
     def test_arguments_stay_packed_while_a_previous_worker_runs(self):
         kit = self.start()
