@@ -1,8 +1,8 @@
 """Records which Celery applications run a beat in a space, so that each keeps its own schedules.
 
-An application is identified by its name and its default queue. The key beat/applications lists them
-as JSON. The first one has the keys and the queue that all shared in 0.10.0, and the others have a
-label in theirs.
+An application is identified by its name, its default queue, and a task that it has in common with
+its last release. The key beat/applications lists them as JSON. The first one has the keys and the
+queue that all shared in 0.10.0, and the others have a label in theirs.
 
 A new application continues the schedules of another one in two cases:
 
@@ -44,12 +44,20 @@ class Application(msgspec.Struct, frozen=True):
         name, default_queue: its `app.main` and `task_default_queue`.
         connection: the beat that has recorded it; see `Keys.worker`.
         label: distinguishes its keys and its queue; "" for the first application.
+        tasks: the tasks that its last beat has registered or scheduled; empty if not recorded.
     """
 
     name: str
     default_queue: str
     connection: str = ""
     label: str = ""
+    tasks: tuple[str, ...] = ()
+
+    def is_release_of(self, earlier: "Application") -> bool:
+        """Tell whether both are one application, and not two services with the same name."""
+        if (self.name, self.default_queue) != (earlier.name, earlier.default_queue):
+            return False
+        return not (self.tasks and earlier.tasks and set(self.tasks).isdisjoint(earlier.tasks))
 
 
 @frozen
@@ -114,10 +122,18 @@ async def register(client: Client, space: bytes, new: Application, calls: Set[Ca
     while True:
         kv = only(await client.get(key))
         known = msgspec.json.decode(kv.value, type=list[Application]) if kv else []
-        for application in known:
-            if (application.name, application.default_queue) == (new.name, new.default_queue):
-                return BeatKeys(space, application.label)
-        label, stopped = await _choose_label(client, space, new, calls, known)
+        earlier = max(
+            filter(new.is_release_of, known),
+            key=lambda application: len(set(application.tasks).intersection(new.tasks)),
+            default=None,
+        )
+        if earlier and new.tasks in ((), earlier.tasks):
+            return BeatKeys(space, earlier.label)
+        label, stopped = (
+            (earlier.label, [])
+            if earlier
+            else await _choose_label(client, space, new, calls, known)
+        )
         others = [application for application in known if application.label != label]
         value = msgspec.json.encode([*others, msgspec.structs.replace(new, label=label)])
         # Two beats may start at the same time.
@@ -131,7 +147,8 @@ async def register(client: Client, space: bytes, new: Application, calls: Set[Ca
                     new.name,
                     ", ".join(stopped),
                 )
-            await _warn_of_duplicates(client, space, new, calls, others)
+            if not earlier:
+                await _warn_of_duplicates(client, space, new, calls, others)
             return BeatKeys(space, label)
 
 

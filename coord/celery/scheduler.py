@@ -131,7 +131,9 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
 
     async def _write_entries(self, connection: str) -> None:
         default_queue = self.app.conf.task_default_queue or ""
-        application = Application(self.app.main or "", default_queue, connection)
+        tasks = {*self.app.tasks, *(str(entry.task) for entry in self.schedule.values())}
+        own_tasks = tuple(sorted(task for task in tasks if not task.startswith("celery.")))
+        application = Application(self.app.main or "", default_queue, connection, tasks=own_tasks)
         await self._entries.register(application, self._translated)
         await self._entries.update(self._translated, {*self.schedule, *self.app.conf.beat_schedule})
 

@@ -34,10 +34,10 @@ def entries_of(tasks):
     return beat_entries(entries, Address(), app)
 
 
-async def deploy(client, name, tasks, queue="celery"):
+async def deploy(client, name, tasks, queue="celery", registered=()):
     """Do what a starting beat does; return its queue."""
     store = EntryStore(client, SPACE)
-    await store.register(Application(name, queue, name), entries_of(tasks))
+    await store.register(Application(name, queue, name, tasks=registered), entries_of(tasks))
     await store.update(entries_of(tasks))
     return store.keys.queue
 
@@ -190,6 +190,23 @@ def test_an_entry_that_two_running_applications_send_is_reported(caplog, task, i
         await deploy(client, "shop", {"dunning": task, "sweep": "sweep"}, queue="default")
         message = "the same entries as 'shop' with the default queue 'celery': celery.dunning."
         assert (message in caplog.text) is is_reported
+
+    run(test)
+
+
+def test_services_of_one_name_keep_their_own_schedules_across_releases():
+    async def test(client):
+        await deploy(client, "app", {"sweep": "mail.sweep", "old": "mail.old"})  # as 0.11.0 does
+        for release in ("a", "b"):
+            for service in ("mail", "billing"):
+                registered = (f"{service}.{release}", f"{service}.sweep")
+                await deploy(client, "app", {"sweep": f"{service}.sweep"}, registered=registered)
+        assert await stored(client) == {
+            "celery.sweep": ("celery.beat", "mail.sweep"),
+            "celery.sweep@app": ("celery.beat@app", "billing.sweep"),
+        }
+        (kv,) = (await client.get(BeatKeys(SPACE).applications)).kvs
+        assert kv.value == GOLDEN.with_name("celery-applications-2.json").read_bytes().strip()
 
     run(test)
 
