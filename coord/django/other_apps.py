@@ -16,6 +16,7 @@ from coord.django.deferred_jobs import choose_database, defer
 from coord.workers.app.app import App
 from coord.workers.functions.call import Call
 from coord.workers.functions.handle import AsyncJobHandle
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.outbox.outbox import Outbox
 from coord.workers.outbox.rows import TABLE
 
@@ -30,7 +31,16 @@ def enqueue_with_transaction(app: App, calls: Sequence[Call[Any]]) -> list[Async
         return []
     share_outboxes(app)
     mode = "outbox" if using in _relayed_databases(app) else "on_commit"
+    if mode == "on_commit":
+        app.wait(_check_cluster(app))
     return [defer(app, call, mode, using) for call in calls]
+
+
+async def _check_cluster(app: App) -> None:
+    """Raise during an outage, while the transaction can still be rolled back with its jobs."""
+    store = await app.store()
+    with if_permitted():  # a refusal is an answer too
+        await store.client.get(app.places.workers, count_only=True)
 
 
 async def enqueue_with_transaction_async(

@@ -45,6 +45,26 @@ def test_a_plain_app_follows_transactions_without_any_setting_for_coord(start, t
     assert start("-c", textwrap.dedent(script)).wait() == 0, (tmp_path / "log").read_text()
 
 
+def test_a_plain_app_does_not_let_a_transaction_commit_without_its_job(start, tmp_path):
+    script = f"""
+        import django, pytest
+        from django.conf import settings
+        from django.db import connection, transaction
+        from coord import Unavailable
+        from coord.workers import App
+        app = App(endpoints="ipc://{tmp_path}/down", timeout=1)
+        charge = app.job(name="charge")(lambda: None)
+        database = dict(ENGINE="django.db.backends.sqlite3", NAME=":memory:")
+        settings.configure(DATABASES=dict(default=database))
+        django.setup()
+        with pytest.raises(Unavailable), transaction.atomic():
+            connection.cursor().execute("CREATE TABLE orders (id INT)")
+            charge.enqueue()
+        assert connection.introspection.table_names() == []
+    """
+    assert start("-c", textwrap.dedent(script)).wait() == 0, (tmp_path / "log").read_text()
+
+
 def test_a_worker_starts_only_after_the_migration(start, manage, tmp_path):
     script = str(SITE / "manage.py")
     app = "coord.django.backends:default"

@@ -158,3 +158,51 @@ def test_pytest_does_not_compile_coord_again_or_import_what_a_suite_does_not_use
     start(*command, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1").wait(300)
     log = (tmp_path / "log").read_text()
     assert "1 passed in" in log, log
+
+
+SUBPROCESS = """
+import subprocess, sys, pytest
+from shop import app
+
+def enqueue():
+    return subprocess.run([sys.executable, "-c", "import shop; shop.ship.enqueue()"]).returncode
+
+def test_guarded():
+    assert enqueue() == 1
+
+@pytest.mark.coord_cluster
+def test_allowed():
+    assert not app.jobs.queues()
+    assert enqueue() == 0
+"""
+UNITTEST = """
+import os, unittest
+from coord.workers import App
+from shop import ship
+
+class Orders(unittest.TestCase):
+    def test_forgetful(self):
+        ship.enqueue()
+
+    def test_own_cluster(self):
+        App(endpoints=os.environ["COORD_ENDPOINTS"]).jobs.queues()
+"""
+
+
+def test_the_guard_covers_subprocesses(start, tmp_path):
+    (tmp_path / "shop.py").write_text(SHOP.partition("app.schedule")[0])
+    (tmp_path / "test_shop.py").write_text(SUBPROCESS)
+    command = "-m", "pytest", "-q", "-p", "coord.integrations.pytest"
+    start(*command, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1").wait(300)
+    log = (tmp_path / "log").read_text()
+    assert "2 passed in" in log, log
+
+
+@pytest.mark.parametrize(("guard", "end"), [("", "FAILED (errors=1)"), ("off", "OK")])
+def test_unittest_reaches_only_a_cluster_that_it_asks_for(start, tmp_path, guard, end):
+    (tmp_path / "shop.py").write_text(SHOP.partition("app.schedule")[0])
+    (tmp_path / "test_shop.py").write_text(UNITTEST)
+    start("-m", "unittest", COORD_TEST_GUARD=guard).wait(300)
+    log = (tmp_path / "log").read_text()
+    assert end in log.splitlines(), log
+    assert ("use a Kit, or set COORD_TEST_GUARD=off" in log) is not bool(guard)
