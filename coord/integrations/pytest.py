@@ -4,6 +4,7 @@ pytest imports it wherever coord is installed, so the rest of coord is imported 
 """
 
 import logging
+import os
 import sys
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext
@@ -132,6 +133,8 @@ class _Guard:
         """Give every App its store by a function, within a block; None lets it connect."""
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(under_test, "store_guard", store)
+            if store == self._refuse and under_test.GUARD_VARIABLE not in os.environ:
+                patch.setenv(under_test.GUARD_VARIABLE, "on")
             yield
 
     async def scratch(self, connections: "Connections") -> "JobStore":

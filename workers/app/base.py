@@ -44,6 +44,7 @@ from coord.client.config.settings import (
 )
 from coord.client.ops import Text, key_bytes
 from coord.errors import Misuse
+from coord.process import under_test
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.app.body_guard import GuardedStore
 from coord.workers.app.connections import Connect, Connections
@@ -177,7 +178,9 @@ class AppBase:
         """Each `Outbox` that names its database, and that workers therefore relay."""
         self._relays: dict[object, tuple[Any, Any]] = {}
         """The table and the database of each `Relay` that runs in this process."""
-        self._is_configured_by_test = False
+        # Django imports some modules of a project only during its tests.
+        is_in_test = under_test.is_unittest_running() and not _is_django_testing()
+        self._is_configured_by_test = bool(endpoints) and is_in_test
 
     if not TYPE_CHECKING:
 
@@ -204,7 +207,8 @@ class AppBase:
         new_endpoints = _normalize_endpoints(self._endpoints if endpoints is None else endpoints)
         places = self.places if space is None else Places(key_bytes(space))
         merged_access: Access = {**self._access, **access}
-        is_by_test = bool(endpoints) and not self._is_configured_by_test and _is_django_testing()
+        is_testing = _is_django_testing() or under_test.is_unittest_running()
+        is_by_test = bool(endpoints) and not self._is_configured_by_test and is_testing
         current_settings = _normalize_endpoints(self._endpoints), self.places, self._access
         if is_by_test or (new_endpoints, places, merged_access) != current_settings:
             self._own_connections.move_to(places)
@@ -372,6 +376,11 @@ class AppBase:
         """Return a client context for the cluster, or an in-memory store in Django tests."""
         if _is_django_testing() and not self._is_configured_by_test:
             return _store_for_django_tests()
+        if under_test.is_guarded() and not self._is_configured_by_test:
+            raise Misuse(
+                "a test, or a process that it has started, uses a real cluster; use a Kit, or set "
+                f"{under_test.GUARD_VARIABLE}=off"
+            )
         uses_embedded = not endpoints_to_connect(self._endpoints or None, os.environ)
         if uses_embedded and (warning := claim_space(self.places.space, self._declared_in)):
             logging.getLogger("coord.workers").warning(warning)
