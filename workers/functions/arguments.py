@@ -192,7 +192,7 @@ class Signature:
                 return ""
             sent = SentObject(digest_of_annotation(hint))
             return encode_note(TypeNode(class_name(type(value)), sent=sent, is_implied=True), plain)
-        return self._describe(f"argument {name!r}", value, hint, lambda: plain)
+        return self._describe(f"argument {name!r}", value, hint, lambda: plain, is_argument=True)
 
     def result_note(self, result: object, *, is_passed_on: bool) -> str:
         """Return the type note of a result; `is_passed_on` if other functions may receive it."""
@@ -206,9 +206,15 @@ class Signature:
         return self._has_plain_result
 
     def _describe(
-        self, subject: str, value: object, hint: Any, get_plain: Callable[[], object]
+        self,
+        subject: str,
+        value: object,
+        hint: Any,
+        get_plain: Callable[[], object],
+        *,
+        is_argument: bool = False,
     ) -> str:
-        """Return a value's type note, and log once if the value arrives as another class."""
+        """Return a value's type note; warn or refuse as `_check_unchanged` if it loses a class."""
         writer = NoteWriter()
         try:
             root = writer.describe(value, hint)
@@ -217,6 +223,12 @@ class Signature:
             problem = f"reading it raised {type(error).__name__}"
             warn_of_lost_types(f"job {self._name}: {subject}", problem)
             return ""
+        if writer.lost and writer.is_undeclared and is_argument and body_here.get() is None:
+            raise BadArguments(
+                f"{self._name}: {subject} has a {writer.lost.__qualname__}, which would arrive as "
+                "another type; name that class in the annotation of its container, or use Any to "
+                "accept that, as in dict[str, Any]"
+            )
         if writer.lost is not None and subject not in self._warned:
             self._warned.add(subject)
             log.warning(

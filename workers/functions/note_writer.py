@@ -51,10 +51,12 @@ class NoteWriter:
 
     Attributes:
         lost: the first class that arrives as another class; None if there is none.
+        is_undeclared: whether it is in a container whose annotation names no types, as `dict`.
     """
 
     def __init__(self) -> None:
         self.lost: type | None = None
+        self.is_undeclared = False
         self._sent_objects = 0
         self._unvalidated_states = 0
         self._links = 0
@@ -84,7 +86,9 @@ class NoteWriter:
             return None
         sent_before = self._sent_objects
         if container := container_of(cls):
+            lost_before = self.lost
             node = self._describe_container(value, container, member)
+            self.is_undeclared |= self.lost is not lost_before and not member.part_hints()
         elif is_data_class(cls):
             is_member = member.cls is cls or generic_origin(member.cls) is cls
             cls = member.cls if is_member else cls
@@ -237,7 +241,9 @@ class NoteWriter:
             return  # such as AwareDatetime, whose values are of another class
         if isinstance(value, PurePath) and any(each.cls is PathLike for each in allowed.members):
             return
-        self.lost = self.lost or _find_custom_class(value)
+        if self.lost is None:
+            self.lost = _find_custom_class(value)
+            self.is_undeclared = False
 
 
 def _is_converted_to(cls: type, member: Member) -> bool:

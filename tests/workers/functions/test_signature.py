@@ -234,6 +234,18 @@ def test_a_context_may_be_left_out_in_a_call_and_is_no_later_parameter() -> None
         Signature("f", misplaced)
 
 
+@pytest.mark.parametrize("hint", [dict, dict | None, dict[str, list]])
+def test_a_value_that_would_change_inside_a_bare_container_is_refused(hint: Any) -> None:
+    def function(order, anything: dict[str, Any], prices: dict[str, list[Decimal]]) -> None: ...
+
+    function.__annotations__["order"] = hint
+    signature = Signature("f", function)
+    prices = {"tea": [Decimal(10)]}
+    assert signature.bind(({"tea": [10]}, prices, prices), {})["anything"] == {"tea": ["10"]}
+    with pytest.raises(BadArguments, match="'order' has a Decimal"):
+        signature.bind((prices, {}, {}), {})
+
+
 def test_an_argument_whose_type_is_converted_warns_once(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
