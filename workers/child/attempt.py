@@ -48,6 +48,7 @@ from coord.workers.functions.context import (
     Declaration,
     Misfit,
     NoRetry,
+    NotYetSealed,
     Retry,
     Skip,
     Snooze,
@@ -217,7 +218,10 @@ class Execution:
             return msgspec.structs.replace(failure, is_requested=True)
         can_retry = not self.context.is_hopeless(error)
         if isinstance(error, CallRejected):
-            return self._classified(self.failed(message_of(error), again=False), error)
+            # A checked job without a seal is from an old release of a program, so it waits.
+            can_wait = isinstance(error, NotYetSealed) and self.job.checked
+            failure = self.failed(message_of(error), again=False, is_misfit=can_wait)
+            return self._classified(failure, error)
         if isinstance(error, NoRetry):
             failure = self.failed("", _describe_with_cause(error), error, again=can_retry)
             return self._classified(failure, error)

@@ -137,7 +137,7 @@ class Codecs:
     def seal_fault(self, job: str, stored: Mapping[str, object]) -> str:
         """Return why the seal of the stored arguments is missing or invalid, or "" if valid."""
         if not self.is_sealed(stored.get(SEAL)):
-            return "its call is not sealed; if you trust it, run `coord job seal`, and retry it"
+            return "its call is not sealed; if you trust it, run `coord job seal`"
         try:
             digest, *added = msgspec.convert(self.decode(job, _CALL, stored[SEAL]), list[str])
         except Undecodable as error:

@@ -12,8 +12,10 @@ from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import UnknownPipeline
 from coord.workers.functions.catalog import read_catalog
 from coord.workers.jobs.fields.encoded import SEAL, is_encoded
+from coord.workers.jobs.fleet.functions import decode_wanted
 from coord.workers.jobs.fleet.space_rules import require_seal
 from coord.workers.jobs.job import Job, encode_job
+from coord.workers.jobs.lifecycle.transitions import line_up
 from coord.workers.jobs.queries.listing import every_job
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.queue_names import stored_queues
@@ -79,19 +81,35 @@ async def find_unsealed(
 async def seal_jobs(store: JobStore, codecs: Codecs, functions: Collection[str]) -> int:
     """Add a seal to the waiting and dead jobs of some functions that have none; return how many.
 
-    A job that changes meanwhile is skipped.
+    A job that workers have parked for lack of a seal returns to its queue. A job that changes
+    meanwhile is skipped.
     """
     count = 0
     async for status, job in _jobs(store, (*_UNFINISHED, State.DEAD)):
         if job.name in functions and SEAL not in job.args and status.state is not State.RUNNING:
-            args = codecs.with_seal(job.name, job.args, named_results(job))
-            key = status.kv.key
-            reply = await store.client.txn(
-                [ops.modified(key, "==", status.kv.mod_revision)],
-                [ops.put(key, encode_job(replace(job, args=args)))],
-            )
+            sealed = replace(job, args=codecs.with_seal(job.name, job.args, named_results(job)))
+            kv = replace(status.kv, value=encode_job(sealed))
+            if entry := await _find_refusal(store, status, job):
+                steps = line_up(store.places, status.id, entry, kv, sealed).ops
+                steps += () if job.limits else (ops.delete(kv.key),)
+            else:
+                steps = (ops.put(kv.key, kv.value),)
+            reply = await store.client.txn([ops.modified(kv.key, "==", kv.mod_revision)], steps)
             count += reply.succeeded
     return count
+
+
+async def _find_refusal(store: JobStore, status: JobStatus, job: Job) -> bytes | None:
+    """Return the entry of a parked job whose arguments workers have refused; None if none."""
+    if status.state is not State.PARKED:
+        return None
+    queue_keys = store.places.queue(status.id.queue)
+    for kv in (await store.client.get(queue_keys.wanted, prefix=True)).kvs:
+        if (wanted := decode_wanted(kv.value)) and wanted.name == job.name and wanted.refused:
+            entry = queue_keys.left(wanted.kind) + status.id.item.encode()
+            if (await store.client.get(entry)).kvs:
+                return entry
+    return None
 
 
 async def require_seals(store: JobStore, source: str, functions: Collection[str]) -> None:

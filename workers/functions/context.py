@@ -68,6 +68,10 @@ class CallRejected(NoRetry):
     """coord refuses to run a job. The message has no data of the job, so it is never encrypted."""
 
 
+class NotYetSealed(CallRejected):
+    """A job lacks the seal that its job space requires. `coord job seal` can still add it."""
+
+
 class Misfit(BadArguments):
     """Raised by an adapter whose function does not take the call; another worker may take it."""
 

@@ -23,7 +23,7 @@ from coord.client.concurrency.event_loop import refuse_to_stop_loop
 from coord.errors import CoordError, Misuse, Refused
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import only
-from coord.workers.codecs.chain import RESULT, Codecs, run_without_blocking
+from coord.workers.codecs.chain import OUTPUT, RESULT, Codecs, run_without_blocking
 from coord.workers.codecs.sealing import unseal_async
 from coord.workers.codecs.type_notes import RESULT_NOTE, pad_note, unseal_note
 from coord.workers.errors import JobFailed, NotKept, UnknownJob
@@ -166,6 +166,9 @@ class AsyncJobHandle(Generic[R]):
                 "State",
                 await body._once(f"cancel.{self.id.item}", partial(self.cancel, reason, now=now)),
             )
+        if reason and self.codecs is not None and self.codecs.covers_output:
+            encode = partial(self.codecs.encode, (await self.status()).name, OUTPUT, reason)
+            reason = str(await run_without_blocking(self.codecs, encode))
         return await (await self._get_store()).cancel(self.id, reason, now=now)
 
     async def signal(

@@ -36,6 +36,7 @@ from coord.workers.functions.context import (
     Declaration,
     DurableContext,
     NoRetry,
+    NotYetSealed,
     PreviousItem,
     Running,
     Skip,
@@ -51,6 +52,7 @@ from coord.workers.functions.plain import to_checked_plain
 from coord.workers.functions.published import with_declaration
 from coord.workers.functions.pydantic_types import validator_of
 from coord.workers.jobs.calls.options import JobOptions, options_like
+from coord.workers.jobs.fields.encoded import SEAL
 from coord.workers.jobs.fields.headers import MODULE
 from coord.workers.jobs.fields.type_notes import (
     has_sent_objects,
@@ -439,7 +441,9 @@ class _AttemptCodec:
         """
         with _snooze_if_storage_unavailable():
             if self._requires_seal and (problem := self._codecs.seal_fault(self._job_name, args)):
-                raise CallRejected(f"{self._job_name} requires encryption, and {problem}")
+                can_wait = self._codecs.follows_space and SEAL not in args
+                rejection = NotYetSealed if can_wait else CallRejected
+                raise rejection(f"{self._job_name} requires encryption, and {problem}")
             try:
                 failures = decode_failure_args(self._codecs, args)
                 decoded = self._codecs.decode_args(self._job_name, args) | failures

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from coord.testing.local_cluster import started_cluster, stop
+from coord.testing.local_cluster import started_cluster, stop, wait_for
 from coord.workers import App, Job, State
 from tests.waiting import until
 
@@ -158,7 +158,11 @@ def test_an_existing_application_comes_to_require_seals_and_loses_no_job(site):
         assert "coord job seal" not in site.coord("doctor")
         late = site.app.jobs.enqueue("default", Job("echo", {"text": "late"}))
         assert site.app.handle(late).wait(timeout=60).state is State.DEAD
+        parked = site.python("-c", enqueue.format(0), OLD="1").strip()
+        wait_for(lambda: site.app.handle(parked).status().state is State.PARKED, 60, str)
+        assert "coord job seal" in site.coord("doctor", code=1)
         site.coord("job seal -A shop")
+        assert site.app.handle(parked).wait(timeout=60).state is State.DONE
         site.coord(f"job retry {late}")
         site.coord(f"job wake {later}")
         assert site.coord(f"job wait {later} {late} -A shop").split()[1::2] in (

@@ -71,3 +71,12 @@ def test_a_checkpoint_changes_only_with_its_position_and_stays_readable_for_olde
     assert codecs.decode_checkpoint("f", '"of 0.11.0"') == '"of 0.11.0"'
     codecs.space_rules = SpaceRules(has_older_workers=True)
     assert codecs.encode_checkpoint("f", "2", first) == "2"
+
+
+def test_the_reason_of_a_cancellation_is_hidden_and_the_application_reads_it():
+    with Kit(app) as kit:
+        handle = charge.options(delay="1h").enqueue("1")
+        handle.cancel("secret reason")
+        assert b"secret" not in stored(kit)
+        with pytest.raises(JobFailed, match="secret reason"):
+            handle.result()
