@@ -66,6 +66,8 @@ class NodeConfig:
     """Be a permanent learner, without a vote."""
     at_once: bool = False
     """Create a cluster without first looking for members that know this one."""
+    from_clock: bool = False
+    """With `at_once`: take the first revision from the clock, as other clusters do."""
     cluster_token: str = "coord"
     """Distinguishes clusters whose members have the same names."""
     tick_ms: int = limits.TICK_MS

@@ -260,7 +260,7 @@ class _Process:
             is_observer=config.learner,
             listen_ms=0.0 if is_quick else _LISTEN_MS,
             unix_ms=unix_ms(),
-            starts_from_clock=not config.at_once,
+            starts_from_clock=config.from_clock or not config.at_once,
         )
         origin = self._folder.origin
         bootstrap = Bootstrap(newcomer, origin, transport.peers, clock, self._draw, self._report)

@@ -118,7 +118,7 @@ def started_cluster(
     log_file = folder / "up.log"
     ready_file.unlink(missing_ok=True)
     command = [sys.executable, "-m", "coord.cli", "up", "--isolated", "--nodes", str(nodes)]
-    command += ["--data-dir", str(folder / "data"), "--base-port", str(base_port)]
+    command += ["--data-dir", str(folder / "data"), "--base-port", str(base_port), "--throwaway"]
     command += ["--ready-file", str(ready_file), "--log-level", "warning", *options]
     with log_file.open("ab") as log:
         process = subprocess.Popen(command, stdout=log, stderr=log, stdin=subprocess.DEVNULL)

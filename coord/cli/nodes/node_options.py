@@ -151,6 +151,7 @@ def as_arguments(tuning: Mapping[str, object]) -> list[str]:
     return [
         *(f"--{name}={value}" for name, value in named),
         *(["--unsafe-no-fsync"] if tuning.get("unsafe_no_fsync") else []),
+        *(["--from-clock"] if tuning.get("from_clock") else []),
         *(
             f"--{name}" if value is True else f"--{name}={value}"
             for name, value in secured

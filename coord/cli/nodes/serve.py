@@ -90,6 +90,7 @@ _ASK_MS = 1_500.0  # time to find a client port at an address given to --join
     hidden=True,
     help="Create a throwaway cluster: look for no other members, and start at revision 1.",
 )
+@click.option("--from-clock", is_flag=True, hidden=True, help="With --at-once: not at revision 1.")
 @click.option("--parent-pid", type=int, hidden=True, help="Exit when this process has ended.")
 @tls_options
 @tuning_options

@@ -55,6 +55,7 @@ NODES_MAX = 9
 @click.option("--etcd", is_flag=True, help="Node i serves the etcd API on BASE + 10 i + 3.")
 @click.option("--console", is_flag=True, help="Serve the web console for jobs on BASE + 80.")
 @click.option("--restart", is_flag=True, help="Restart nodes that exit unexpectedly.")
+@click.option("--throwaway", is_flag=True, hidden=True, help="Start at revision 1, for tests.")
 @tls_options
 @tuning_options
 def up(
@@ -66,6 +67,7 @@ def up(
     etcd: bool,
     console: bool,
     restart: bool,
+    throwaway: bool,
     **tuning: Any,
 ) -> int:
     """Run a local cluster, one process per member, until SIGTERM or Ctrl-C.
@@ -86,6 +88,7 @@ def up(
         raise Misuse("coord uses assertions as safety checks; run without python -O")
     if console:
         check_installed()
+    tuning["from_clock"] = not throwaway  # so that it repeats no job ID of a deleted cluster
     plans = plan_nodes(count, data_dir, base_port, http=http, etcd=etcd)
     # Report a fault that affects all nodes once, before any of them starts.
     configs = [node_config(plan, plans, tuning) for plan in plans]

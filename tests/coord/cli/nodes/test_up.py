@@ -9,8 +9,10 @@ from typing import Any
 
 import pytest
 
+from coord import connect
 from coord.cli.nodes.processes import plan_nodes
 from coord.cli.nodes.ready_file import ready_text, write_ready_file
+from coord.testing.local_cluster import free_base_port, wait_for
 
 
 def test_ready_file_lists_the_nodes_and_the_leader(tmp_path: Path) -> None:
@@ -86,3 +88,20 @@ def test_nothing_runs_without_its_asserts(tmp_path: Path, command: str) -> None:
     )
     assert done.returncode == 2
     assert "run without python -O" in done.stderr
+
+
+@pytest.mark.integration
+def test_a_new_cluster_repeats_no_revision_of_a_deleted_one(tmp_path: Path) -> None:
+    revisions = []
+    for name in ("lost", "new"):
+        ready = tmp_path / f"{name}.json"
+        options = ["--nodes=1", f"--data-dir={tmp_path / name}", f"--ready-file={ready}"]
+        options += ["--isolated", f"--base-port={free_base_port(1)}", "--log-level=error"]
+        with subprocess.Popen([sys.executable, "-m", "coord.cli", "up", *options]) as process:
+            try:
+                wait_for(ready.exists, 60, str)
+                with connect(json.loads(ready.read_text())["nodes"][0]["client"]) as client:
+                    revisions.append(client.put("key").revision)
+            finally:
+                process.terminate()
+    assert revisions[0] < revisions[1]
