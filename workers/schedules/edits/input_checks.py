@@ -5,11 +5,12 @@ A condition that the stored schedule already has is not checked, so that schedul
 
 from coord.errors import Misuse
 from coord.workers.functions.catalog import Catalog
-from coord.workers.gates.conditions import Leaf, PipelineDone, QueueSize
+from coord.workers.gates.conditions import Drained, Leaf, NoneDead, PipelineDone, QueueSize
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import is_pipeline_id
 from coord.workers.jobs.lifecycle.partition_records import PartitionKeys
 from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.pipelines.spec import Pipeline
 from coord.workers.schedules.schedule import Schedule
 
 
@@ -23,7 +24,7 @@ async def check_own_input(
     stored_subjects = {_subject(leaf) for leaf in stored_leaves}
     for leaf in new.pipeline.store_leaves:
         if _subject(leaf) not in stored_subjects and (
-            problem := await _find_problem(job_space, leaf, catalog)
+            problem := await _find_problem(job_space, leaf, new.pipeline, catalog)
         ):
             raise Misuse(f"schedule {new.name} {problem}")
 
@@ -33,7 +34,9 @@ def _subject(leaf: Leaf) -> object:
     return (leaf.queue, leaf.place) if isinstance(leaf, QueueSize) else leaf
 
 
-async def _find_problem(job_space: JobSpace, leaf: Leaf, catalog: Catalog) -> str:
+async def _find_problem(
+    job_space: JobSpace, leaf: Leaf, pipeline: Pipeline, catalog: Catalog
+) -> str:
     match leaf:
         case PipelineDone(name, well=True, within_ms=0) if not is_pipeline_id(name):
             return (
@@ -47,7 +50,18 @@ async def _find_problem(job_space: JobSpace, leaf: Leaf, catalog: Catalog) -> st
                 "or duplicate job would count for the wrong run. Declare them with "
                 'partition="{day}/{source}" and latest_wins'
             )
+        case Drained(queue) | NoneDead(queue) if _ignores_jobs(pipeline, queue, catalog):
+            return (
+                f"waits for the queue {queue}, but would ignore its jobs without a partition. Put "
+                "the functions with a partition in their own queue"
+            )
     return ""
+
+
+def _ignores_jobs(pipeline: Pipeline, queue: str, catalog: Catalog) -> bool:
+    """Tell whether only some of a queue's functions have partitions, and no gate counts those."""
+    kinds = {bool(options.partition) for options in catalog.all_options() if options.queue == queue}
+    return kinds == {True, False} and (queue, "done") not in map(_subject, pipeline.store_leaves)
 
 
 async def _lacks_partitions(job_space: JobSpace, queue: str, catalog: Catalog) -> bool:

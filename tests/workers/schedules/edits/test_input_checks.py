@@ -3,7 +3,7 @@
 import pytest
 
 from coord import Misuse
-from coord.workers import App, Kit, PipelineBuilder, PipelineDone, all_done
+from coord.workers import App, Drained, Kit, PipelineBuilder, PipelineDone, all_done
 from simulation.jobs.earlier_schedules import as_stored_earlier
 
 app = App()
@@ -15,6 +15,14 @@ def upload(day: str) -> None: ...
 
 @app.job(queue="parted", partition="{day}", latest_wins=True)
 def upload_day(day: str) -> None: ...
+
+
+@app.job(queue="mixed", partition="{day}", latest_wins=True)
+def receive(day: str) -> None: ...
+
+
+@app.job(queue="mixed")
+def convert() -> None: ...
 
 
 @app.job
@@ -29,7 +37,11 @@ def declare(gate, cron="0 1 * * *"):
 
 @pytest.mark.parametrize(
     ("gate", "spelling"),
-    [(all_done("plain", 2), 'partition="{day}'), (PipelineDone("etl"), "RunDone.*within=")],
+    [
+        (all_done("plain", 2), 'partition="{day}'),
+        (PipelineDone("etl"), "RunDone.*within="),
+        (Drained("mixed"), "own queue"),
+    ],
 )
 def test_such_a_gate_is_refused_unless_it_is_stored_already(gate, spelling):
     with Kit(app):
@@ -44,7 +56,14 @@ def test_such_a_gate_is_refused_unless_it_is_stored_already(gate, spelling):
 
 @pytest.mark.parametrize(
     "gate",
-    [all_done("parted", 2), PipelineDone("etl", within="6h"), PipelineDone("etl", well=False)],
+    [
+        all_done("parted", 2),
+        all_done("mixed", 2),
+        Drained("parted"),
+        Drained("plain"),
+        PipelineDone("etl", within="6h"),
+        PipelineDone("etl", well=False),
+    ],
 )
 def test_a_gate_that_knows_its_input_is_accepted(gate):
     with Kit(app):
