@@ -123,7 +123,9 @@ class FlowStore:
         """Set the result of a step or a wait, and let the job continue."""
     def resolve(self, job_id: JobId | str, choice: Choice, *, by: str = ...) -> None:
         """Resolve a job's suspension with a decision, so that the job can continue."""
-    def resolve_all(self, job_id: JobId | str, choice: Choice, *, by: str = ...) -> int:
+    def resolve_all(
+        self, job_id: JobId | str, choice: Choice, *, by: str = ..., until_revision: int = ...
+    ) -> int:
         """Like `resolve`, but for all jobs of the function that have the same suspension cause."""
     def find(
         self,

@@ -118,6 +118,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
         note_code: what the note means, if that was stored; read `code` instead.
         diverged_step: for a suspension, the short name of the record that the code contradicts.
         is_unintended: whether a step has failed permanently with an error that is not deliberate.
+        awaited_type: for a wait, "bool", "str", "int" or "float" if it needs exactly that type.
     """
 
     kind: Kind
@@ -160,6 +161,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
     note_code: str = ""
     diverged_step: str = ""
     is_unintended: Annotated[bool, Since(8, is_optional=True)] = False
+    awaited_type: Annotated[str, Since(8, is_optional=True)] = ""
 
     @property
     def code(self) -> str:
@@ -228,6 +230,11 @@ def decode_record(value: bytes) -> Record | None:
 def short_name(name: str) -> str:
     """Return the name of a record as people see and type it: without its round."""
     return name.partition("/")[2] or name
+
+
+def awaited_signal(name: str) -> str:
+    """Return the signal that a wait is for, given the name of its record."""
+    return name.rpartition("@wait.")[2].rpartition("#")[0]
 
 
 def line_of(name: str, record: Record) -> JournalLine:

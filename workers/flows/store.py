@@ -31,6 +31,7 @@ from coord.workers.flows.records import (
     Kind,
     Record,
     Status,
+    awaited_signal,
     decode_record,
     encode_record,
     short_name,
@@ -121,6 +122,17 @@ class FlowView:
         return self.suspension.hint.decode().split() if self.suspension else []
 
     @property
+    def diverged_step(self) -> str:
+        """The short name of the record that a suspended job's code contradicts; "" for none."""
+        suspension = self.suspension
+        if suspension is None:
+            return ""
+        # Records below format level 6 have the name only in their note.
+        names = map(short_name, self.records)
+        noted_names = (name for name in names if f"see {name}, recorded at" in suspension.note)
+        return suspension.diverged_step or next(noted_names, "")
+
+    @property
     def version(self) -> int:
         """The function's version when the job first started; 0 if that is not known."""
         job = self.found.job
@@ -139,6 +151,28 @@ class FlowView:
             for name, record in self.records.items()
             if record.status is Status.WAITING
         )
+
+    def answered_waits(self) -> list[str]:
+        """Return the names of the waits for which a signal is stored, but not read yet."""
+        return [
+            name
+            for signal, count in self.signals.items()
+            for name in self._list_waits(signal)[:count]
+        ]
+
+    def next_wait(self, signal: str, now_unix_ms: int) -> str:
+        """Return the name of the wait that a signal sent now would answer; "" if there is none."""
+        for name in self._list_waits(signal)[self.signals.get(signal, 0) :]:
+            if not 0 < self.records[name].due_unix_ms <= now_unix_ms:
+                return name
+        return ""
+
+    def _list_waits(self, signal: str) -> list[str]:
+        return [
+            name
+            for name, record in self.waiting()
+            if record.kind is Kind.SIGNAL and awaited_signal(name) == signal
+        ]
 
     def find(self, step: str, *, last: bool) -> str:
         """Return the full name of a record, given the name that a user typed.
@@ -452,8 +486,12 @@ class FlowStore:
         await self._resolve(job_id, choice, by)
 
     @recorded("job", is_rare=True)
-    async def resolve_all(self, job_id: JobId | str, choice: Choice, *, by: str = "") -> int:
+    async def resolve_all(
+        self, job_id: JobId | str, choice: Choice, *, by: str = "", until_revision: int = 0
+    ) -> int:
         """Like `resolve`, but for all jobs of the function that have the same suspension cause.
+
+        With `until_revision`, jobs that were suspended after this revision stay suspended.
 
         Returns:
             How many jobs continue.
@@ -466,11 +504,17 @@ class FlowStore:
         suspension = await self._resolve(job_id, choice, by)
         assert suspension is not None
         return await self._resolve_others(
-            await resolved(self._jobs.job_space, job_id), suspension, choice, by, {}
+            await resolved(self._jobs.job_space, job_id), suspension, choice, by, {}, until_revision
         )
 
     async def _resolve_others(
-        self, first: JobId, like: Record, choice: str, by: str, foreseen: Mapping[JobId, Record]
+        self,
+        first: JobId,
+        like: Record,
+        choice: str,
+        by: str,
+        foreseen: Mapping[JobId, Record],
+        until_revision: int = 0,
     ) -> int:
         """Resolve the jobs that are suspended `like` the job `first`, or are `foreseen` to be.
 
@@ -493,7 +537,7 @@ class FlowStore:
             return False
 
         for queue in await self._jobs.queues():
-            async for page in suspended_jobs(self._jobs.job_space, queue):
+            async for page in suspended_jobs(self._jobs.job_space, queue, until_revision):
                 alike = [
                     job
                     for job, suspension in page.items()

@@ -67,14 +67,19 @@ def check_retry(job: JobId, stored: bytes) -> None:
         raise NotReplayable(f"job {job} needs a decision instead of a retry: {record.note}")
 
 
-async def suspended_jobs(job_space: JobSpace, queue: str) -> AsyncIterator[dict[JobId, Record]]:
-    """Yield the suspended jobs of a queue in pages, each with its suspension in short."""
+async def suspended_jobs(
+    job_space: JobSpace, queue: str, until_revision: int = 0
+) -> AsyncIterator[dict[JobId, Record]]:
+    """Yield the suspended jobs of a queue in pages, each with its suspension in short.
+
+    With `until_revision`, skip those that were suspended later.
+    """
     prefix = job_space.places.queue(check_name("queue", queue)).suspended
     async for page in Pages(job_space.client, prefix, limit=PAGE_JOBS):
         yield {
             JobId(queue, kv.key.removeprefix(prefix).decode()): record
             for kv in page.kvs
-            if (record := decode_record(kv.value))
+            if not 0 < until_revision < kv.create_revision and (record := decode_record(kv.value))
         }
 
 

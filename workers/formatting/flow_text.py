@@ -8,7 +8,16 @@ from typing import Any
 import msgspec
 
 from coord.workers.flows.history import entry_of, plain
-from coord.workers.flows.records import ENDINGS, UNDOING, Kind, Record, Status, line_of, short_name
+from coord.workers.flows.records import (
+    ENDINGS,
+    UNDOING,
+    Kind,
+    Record,
+    Status,
+    awaited_signal,
+    line_of,
+    short_name,
+)
 from coord.workers.flows.store import FlowView, finished_work
 from coord.workers.formatting.job_text import when
 from coord.workers.jobs.fields.encoded import describe_encoded_values
@@ -80,7 +89,7 @@ def _record_to_row(view: FlowView, name: str, record: Record) -> Row:
         line=line,
         value=entry.result,
         source=record.line,
-        signal=_parse_signal_name(name) if is_waiting and record.kind is Kind.SIGNAL else "",
+        signal=awaited_signal(name) if is_waiting and record.kind is Kind.SIGNAL else "",
         can_answer=is_open and record.kind in (Kind.STEP, Kind.UNDO, Kind.SIGNAL),
         arguments=entry.arguments,
         due_unix_ms=record.due_unix_ms,
@@ -92,10 +101,6 @@ def _record_to_row(view: FlowView, name: str, record: Record) -> Row:
 def published_state(view: FlowView) -> dict[str, Any]:
     """Return the values that a job has published, in plain form."""
     return {name: plain(stored, view.codecs) for name, stored in view.state.items()}
-
-
-def _parse_signal_name(name: str) -> str:
-    return name.rpartition("@wait.")[2].rpartition("#")[0]
 
 
 class WaitLine(msgspec.Struct, frozen=True):
@@ -173,7 +178,9 @@ def _describe_unread_signals(view: FlowView) -> Iterator[str]:
 def _describe_wait(view: FlowView, name: str, record: Record) -> WaitLine:
     signal = ""
     if record.kind is Kind.SIGNAL:
-        signal = _parse_signal_name(name)
+        signal = awaited_signal(name)
+        if name in view.answered_waits():
+            return WaitLine(f"has an answer for {signal!r}, which a worker will read")
         text = f"waits for signal {signal!r}"
     elif record.kind is Kind.FIRST:
         signal = "|".join(view.found.job.signals if view.found.job else ())

@@ -161,6 +161,11 @@ class Catalog:
         shows_defaults = bool(self.app and self.app._find(name)) and not self.encrypts(name)
         return schema_of(declaration.signature, with_defaults=shows_defaults)
 
+    def defaults(self, name: str) -> dict[str, object]:
+        """Return the default arguments of a function that are not secret, as JSON values."""
+        schemas = (self.schema(name) or {}).get("properties", {})
+        return {arg: schema["default"] for arg, schema in schemas.items() if "default" in schema}
+
     def encrypts(self, name: str) -> bool:
         """Tell whether the application of a function encrypts its arguments."""
         if codecs := self.codecs(name):

@@ -3,7 +3,6 @@
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.queries.lookup import find_moved
-from coord.workers.jobs.queries.newer_jobs import check_is_newest
 from coord.workers.jobs.queries.restarts import find_undone_ancestor
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -11,21 +10,17 @@ from coord.workers.schedules.edits.retries import find_retry_objection
 
 
 async def replay_unseen(
-    store: JobStore, job_id: JobId, *, by: str = "", force: bool = False, dry_run: bool = False
+    store: JobStore, job_id: JobId, *, by: str = "", force: bool = False
 ) -> None:
     """Retry a dead job that was selected in bulk, with stricter checks than `JobStore.replay`.
 
     A job of a stage needs `force` to override an objection of its schedule. A user who names that
     job alone means to repair its pipeline, and only gets a warning. The child of an undone function
     also needs `force`, because the function may be in the same selection.
-
-    With `dry_run`, only raise the objections of the job's schedule and origins.
     """
     if not force:
         job_status = await find_moved(store.job_space, job_id)
         dead_job = job_status.job if job_status.state is State.DEAD else None
-        if dead_job and dry_run:
-            await check_is_newest(store.client, store.places, job_status.id, dead_job)
         if dead_job and (origin := await find_undone_ancestor(store.job_space, dead_job)):
             raise NotReplayable(
                 f"job {job_status.id} is not retried, unless you force it or use `coord job "
@@ -39,11 +34,4 @@ async def replay_unseen(
                     f"job {job_status.id} is not retried, unless you force it or retry its "
                     f"pipeline: {why}"
                 )
-        elif (
-            dead_job
-            and dry_run
-            and (why := (await find_retry_objection(store.job_space, job_status))[0])
-        ):
-            raise NotReplayable(why)
-    if not dry_run:
-        await store.replay(job_id, by=by, force=force)
+    await store.replay(job_id, by=by, force=force)

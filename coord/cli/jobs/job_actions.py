@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 import click
 
-from coord.cli.jobs.parts.confirmation import FORCE_RETRY, YES, announce, confirm
+from coord.cli.jobs.parts.confirmation import FORCE_RETRY, YES, announce, confirm_for_jobs
 from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
 from coord.cli.jobs.parts.skipped_undos import warn_of_skipped_undos
 from coord.cli.output import Format, print_result, write_out
@@ -56,7 +56,7 @@ async def cancel(
     if queue:
         for state in (State.RUNNING, *WAITING):
             wanted += [status.id async for status in store.every(queue, state)]
-        confirm(f"cancel {len(wanted)} jobs of {queue}", yes)
+        await confirm_for_jobs(store.job_space, wanted, yes, "cancel", skips_undos=now)
 
     async def cancel_one(job_id: JobId) -> None:
         _print_state(job_id, await store.cancel(job_id, reason, now=now), form)
@@ -124,7 +124,7 @@ async def delete(store: JobStore, form: Format, job_ids: Sequence[JobId], yes: b
     await warn_of_skipped_undos(
         store.job_space, [(job_id.queue, job_id.item) for job_id in wanted], [State.DEAD]
     )
-    confirm(f"delete {len(wanted)} dead job{'s' if len(wanted) > 1 else ''}", yes)
+    await confirm_for_jobs(store.job_space, list(wanted), yes, "delete", only_dead=True)
     for job_id in wanted:
         await store.delete(job_id, only_dead=True)
         print_result(form, {"id": str(job_id), "deleted": True}, f"{job_id} deleted")

@@ -13,13 +13,13 @@ import click
 from coord.cli.arguments import typed_value
 from coord.cli.jobs.job_check import silence_output
 from coord.cli.jobs.parts.application import named_app, named_codecs
-from coord.cli.jobs.parts.confirmation import YES, confirm
+from coord.cli.jobs.parts.confirmation import YES, confirm_plan, return_plan
 from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
 from coord.cli.jobs.parts.known_names import known_option, refuse_unknown_signal
 from coord.cli.output import Format, print_result, write_out
 from coord.workers.flows.plaintext import find_if_allowed, refuse_plaintext
-from coord.workers.flows.store import Choice, FlowStore, finished_work
-from coord.workers.formatting.flow_text import describe_repeatable_steps, step_list
+from coord.workers.flows.store import Choice, FlowStore
+from coord.workers.formatting.flow_text import describe_repeatable_steps
 from coord.workers.functions.rounding import rounding_warning
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lifecycle.durable import WITH_NEW_KEYS
@@ -148,13 +148,14 @@ async def redo(store: JobStore, form: Format, job_id: JobId, step: str, by: str,
     Example:
         coord job redo orders:5000000000000012a0000 --from 'ship#1'
     """
-    flows = flows_of(store)
-    view = await flows.view(job_id)
-    names = view.following(step)
-    steps = step_list(finished_work(view, view.records[names[0]].order))
-    what = f"discard {len(names)} records of {job_id}, and run their steps again"
-    confirm(f"{what} ({steps})" if steps else what, yes)
-    count = await flows.redo(job_id, step, by=by)
+    from coord.workers.actions.flows import plan_redo  # slow to import
+
+    count = await confirm_plan(
+        store.job_space,
+        lambda _: plan_redo(store.job_space, job_id, step),
+        lambda job_space, _: flows_of(JobStore(job_space)).redo(job_id, step, by=by),
+        yes,
+    )
     _print(form, job_id, f"continues; {count} records were discarded", forgotten=count)
 
 
@@ -228,7 +229,15 @@ async def _announce_repetition(store: JobStore, job_id: JobId, *, alike: bool, y
         text = f"these completed steps of {job_id} may run again, {WITH_NEW_KEYS}: {steps}"
         others = ". The same applies to the other jobs with this cause" if alike else ""
         click.echo(f"warning: {text}{others}", err=True)
-        confirm("repeat them", yes)
+        from coord.workers.actions.flows import plan_resolution  # slow to import
+
+        foreseen = None if suspension is view.suspension else suspension
+        await confirm_plan(
+            store.job_space,
+            lambda _: plan_resolution(store.job_space, job_id, "new", foreseen),
+            return_plan,
+            yes,
+        )
 
 
 @click.command(name="resolve")

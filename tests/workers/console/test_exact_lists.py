@@ -145,8 +145,9 @@ def test_buttons_act_on_a_search_that_is_typed_but_not_submitted(served, page):
     )
     page.type("[name=text]", "to=test")
     page.click("button", "Delete all")
-    page.wait_for("dialog .facts", "“to=test”")
-    page.click("dialog .danger", "Delete 2 jobs")
+    page.wait_for("dialog", "“to=test”")
+    page.wait_for("dialog", "Delete 2 jobs?")
+    page.click("dialog .danger", "Delete")
     page.wait_for("#message", "Delete: 2 jobs")
     assert served.do(lambda jobs: jobs.counts("mail"))[State.READY] == 20
     page.open(f"{served.address}/schedules")

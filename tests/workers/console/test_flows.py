@@ -1,6 +1,7 @@
 """The console resolves suspensions, and encrypts what it sends to durable functions."""
 
 import base64
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
 from functools import partial
 
@@ -148,3 +149,32 @@ def test_a_journal_is_repaired_only_if_unchanged_since_it_was_shown(browser: Bro
     bodies = {"answer": {"step": "pay"}, "redo": {"step": "pay"}, "resolve": {"choice": "new"}}
     for action, body in bodies.items():
         assert "meanwhile" in str(browser.post(f"{path}/{action}", 409, **body, last_change=seen))
+
+
+def test_an_answer_for_a_named_wait_is_sent_once_and_only_with_its_type(browser: Browser) -> None:
+    wait = "0/@wait.amount#1"
+    job_id = waiting(browser, {}, wait, Record(Kind.SIGNAL, Status.WAITING, awaited_type="int"))
+    path = f"/api/v1/jobs/{job_id}/signals"
+    assert "whole number" in browser.post(path, 409, name="amount", wait=wait)["error"]
+    body = {"name": "amount", "value": 10, "wait": wait}
+    with ThreadPoolExecutor(4) as threads:
+        send = partial(browser.http.post, path, json=body, headers=browser.headers)
+        replies = [threads.submit(send) for _ in range(4)]
+    assert sorted(reply.result().status_code for reply in replies) == [200, 409, 409, 409]
+    journal = browser.get(f"/api/v1/jobs/{job_id}/details")["journal"]
+    assert (journal["signals"], journal["signal_waits"][0]["is_answered"]) == ({"amount": 1}, True)
+    browser.post(path, name="amount", value=20)  # that of a program is kept for a later wait
+
+
+def test_a_wait_whose_time_has_passed_takes_no_answer(browser: Browser) -> None:
+    wait = "0/@wait.approved#1"
+    job_id = waiting(browser, {}, wait, Record(Kind.SIGNAL, Status.WAITING, due_unix_ms=1))
+    failure = browser.post(f"/api/v1/jobs/{job_id}/signals", 409, name="approved", wait=wait)
+    assert "no longer waiting" in failure["error"]
+
+
+@pytest.mark.parametrize("kind", [Kind.SLEEP, Kind.SIGNAL, Kind.STEP])
+def test_a_wake_is_offered_only_for_a_retry(browser: Browser, kind: Kind) -> None:
+    path = "/api/v1/jobs/" + waiting(browser, {}, "0/call#1", Record(kind, Status.WAITING))
+    assert ("wake" in browser.get(f"{path}/details")["can"]) == (kind is Kind.STEP)
+    assert bool(browser.post(f"{path}/wake?preview=true")["refusal"]) == (kind is not Kind.STEP)

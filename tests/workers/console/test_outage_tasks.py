@@ -193,9 +193,9 @@ def test_an_engineer_deletes_the_matches_of_a_typed_search(user):
     assert not user.page.shows("button", "Delete all")
     user.page.type("[name=text]", "customer=testshop")
     user.page.click("button.danger", "Delete all")
-    user.see("dialog", "is “testshop”")
-    assert user.page.shows("dialog .counts", "receipt")
-    user.page.click("dialog button.danger", "Delete 10 jobs")
+    user.see("dialog", "“customer=testshop”")
+    assert user.page.shows("dialog", "10 receipt jobs")
+    user.page.click("dialog button.danger", "Delete")
     user.see("#message", "Delete: 10 jobs")
     assert user.count("ops", State.READY) == 30
 
@@ -218,10 +218,8 @@ def test_an_engineer_finds_when_an_error_began_and_which_messages_it_has(user):
     user.page.click("summary", "KeyError")
     user.see(".error .counts", "vat")
     user.page.click("button", "Delete these 5")
-    user.see("dialog .counts", "vat")
-    assert user.page.run("return document.querySelector('dialog ul').textContent") == (
-        "4 KeyError: 'currency'1 KeyError: 'vat'"
-    )
+    user.see("dialog", "4 jobs failed with KeyError: 'currency'")
+    user.see("dialog", "1 job failed with KeyError: 'vat'")
 
 
 @pytest.mark.parametrize("is_typed", [False, True], ids=["button", "typed"])

@@ -65,7 +65,7 @@ def test_all_matching_jobs_are_retried_after_their_number_is_confirmed(
     page.open(f"{served.address}/jobs?queue=mail&state=dead")
     page.click("button", "Retry all that match")
     page.wait_for("dialog", "Retry 7 jobs?")
-    page.click("dialog button", "Retry 7 jobs")
+    page.click("dialog button", "Retry")
     page.wait_for("#message", "Retry: 7 jobs")
     assert served.do(lambda jobs: jobs.counts("mail"))[State.READY] == 7
 
@@ -211,10 +211,12 @@ def test_a_durable_function_is_signalled_from_its_journal(served: Served, page: 
     page.click(".lane", "charge")
     page.wait_for(".details", "shop.py:7")
     page.click("button", "Redo")
-    page.wait_for("dialog", "Delete charge#1")
+    page.wait_for("dialog", "2 records from charge#1")
     page.click("dialog button", "Go back")
     page.click(".lane", "Wait for packed")
-    page.confirm("button", "Send")
+    page.type(".signal input", "7\n")
+    page.click("dialog button", "Send")
+    page.wait_for(".signal", "was sent")
     until(
         lambda: served.do(lambda jobs: jobs.client.get(jobs.places.signals, prefix=True)).count > 0,
         "the signal was not stored",

@@ -24,10 +24,10 @@ def test_jobs_that_arrive_during_the_confirmation_are_not_deleted(page, served):
     page.open(f"{served.address}/jobs?queue=mail&state=ready")
     page.click("button", "Delete all that match")
     page.wait_for("dialog", "Delete 3 jobs?")
-    page.wait_for("dialog", "skips its undo steps")
+    page.wait_for("dialog", "A waiting job never runs")
     later = enqueue(served, 5)
     served.do(lambda jobs: jobs.cancel(counted[0]))
-    page.click("dialog button", "Delete 3 jobs")
+    page.click("dialog button", "Delete")
     page.wait_for("#message", "Delete: 2 jobs, 1 skipped")
     assert listed(served, State.READY) == later
 
@@ -59,7 +59,7 @@ def test_waiting_retries_run_now_alone_or_by_their_kind(page, served):
     served.do(fail)
     page.open(f"{served.address}/errors")
     page.confirm("button", "Run 2 retrying jobs now")
-    page.wait_for("#message", "done")
+    page.wait_for("#message", "Run now: 2 jobs")
     assert listed(served, State.READY) == ids[:2]
     page.open(f"{served.address}/jobs/{ids[2]}")
     page.confirm("button", "Run now")
@@ -100,9 +100,10 @@ def test_a_dead_job_retried_during_the_confirmation_is_not_deleted(page, served)
     served.do(lambda jobs: bury(jobs, "down"))
     page.open(f"{served.address}/jobs/{job}")
     page.click("button", "Delete")
+    page.wait_for("dialog", "deleted permanently")
     served.do(lambda jobs: jobs.replay(job))
     page.click("dialog button", "Delete")
-    page.wait_for("#message", "Not done")
+    page.wait_for("dialog", "A waiting job never runs")
     assert listed(served, State.READY) == [job]
 
 

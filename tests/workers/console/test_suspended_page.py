@@ -21,7 +21,7 @@ def test_the_overview_leads_to_the_causes_and_one_is_decided(served: Served, pag
     page.wait_for(".need", "2 suspended")
     assert not page.shows("button", "Keep recorded result")
     page.click(".need button", "Use new code")
-    page.wait_for("dialog", "in all queues")
+    page.wait_for("dialog", "2 order jobs in queue default")
     page.wait_for("dialog", "happen a second time")
     page.click("dialog button", "Use new code")
     page.wait_for("#message", "Use new code: 2 order jobs continue")

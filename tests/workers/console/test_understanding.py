@@ -161,7 +161,7 @@ def test_errors_are_retried_and_a_pause_is_undone_with_the_keyboard_alone(served
     page.wait_for(".readout", "from ")
     page.tab_to("button", "Retry these 2")
     page.press("Enter")
-    page.wait_for("dialog", "Retry 2 dead pay jobs?")
+    page.wait_for("dialog", "2 pay jobs")
     page.press("Enter")  # Go back
     assert page.run("return document.activeElement.innerText") == "Retry these 2"
     page.press("Enter")
@@ -264,7 +264,7 @@ def test_pages_tell_what_a_worker_does_and_who_has_approved(endpoints, tmp_path,
         page.open(f"{served.address}/functions/send")
         page.wait_for(".chart", "Running times")
         page.click("summary", "Start a job")
-        page.confirm("button", "Enqueue")
+        page.click("button", "Enqueue")
         page.wait_for("#message", "missing a required argument: 'to'")
         page.type("[name='args.to']", "bob")
         page.type("[name=queue]", "mail")

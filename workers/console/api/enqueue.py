@@ -1,6 +1,7 @@
 """Enqueue jobs, or a copy of one with changed arguments."""
 
 import asyncio
+from collections import Counter
 from collections.abc import Sequence
 from functools import partial
 from typing import Annotated, Any
@@ -10,6 +11,8 @@ from attrs import evolve
 from starlette.requests import Request
 
 from coord.errors import Misuse, Refused
+from coord.workers.actions.jobs import count_text, describe_arguments
+from coord.workers.actions.plan import Change, Plan
 from coord.workers.codecs.chain import run_without_blocking
 from coord.workers.codecs.type_notes import read_argument_notes
 from coord.workers.console.console import console_of
@@ -39,6 +42,7 @@ from coord.workers.jobs.operations.receipts import created_id
 from coord.workers.jobs.queries.lookup import find_surely
 from coord.workers.jobs.queries.queue_patterns import best_match
 from coord.workers.jobs.queries.status import JobStatus
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.reconcile.merge import same
 
 BATCH_JOBS_MAX = 1_000
@@ -92,7 +96,15 @@ class StartBody(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_
     options: dict[str, Any] = {}
 
 
-@operation("POST /jobs")
+async def _plan_job(request: Request, body: NewJob) -> Plan:
+    return await _plan_calls(request, [body])
+
+
+async def _plan_batch(request: Request, body: NewJobs) -> Plan:
+    return await _plan_calls(request, body.jobs)
+
+
+@operation("POST /jobs", plan=_plan_job)
 async def enqueue_job(
     request: Request, body: NewJob, idempotency_key: IdempotencyKey = ""
 ) -> EnqueuedJob:
@@ -104,7 +116,7 @@ async def enqueue_job(
     return EnqueuedJob(enqueued.ids[0], enqueued.warnings)
 
 
-@operation("POST /batches")
+@operation("POST /batches", plan=_plan_batch)
 async def enqueue_batch(
     request: Request, body: NewJobs, idempotency_key: IdempotencyKey = ""
 ) -> EnqueuedJobs:
@@ -116,52 +128,94 @@ async def enqueue_batch(
     return await _enqueue(request, body.jobs, idempotency_key)
 
 
-async def _enqueue(request: Request, calls: Sequence[NewJob], idempotency_key: str) -> EnqueuedJobs:
-    """Check all jobs, and enqueue them with their declared options."""
-    bodies = [
+async def _plan_calls(request: Request, calls: Sequence[NewJob]) -> Plan:
+    """Check jobs as an enqueue does, and describe them."""
+    new_jobs, warnings = await _build_jobs(request, _make_start_bodies(calls))
+    if not calls:
+        return Plan(question="Enqueue jobs?", refusal="the request has no jobs")
+    counts = Counter((job.job.name, job.queue) for job in new_jobs)
+    console = console_of(request)
+    for queue in {job.queue for job in new_jobs}:
+        with if_permitted():
+            if (await console.jobs.view(queue)).shut:
+                warnings.add(f"queue {queue} is paused or closed, so its jobs do not start now")
+    if calls[1:]:
+        return Plan(
+            question=f"Enqueue {count_text(len(calls), 'job')}?",
+            rows=[
+                Change(count_text(count, f"{name} job"), None, f"queue {queue}")
+                for (name, queue), count in counts.items()
+            ],
+            warnings=sorted(warnings),
+        )
+    (call,) = calls
+    catalog = (await console.registry.read()).catalog(request.app.state.application)
+    omitted = {
+        name: value for name, value in catalog.defaults(call.name).items() if name not in call.args
+    }
+    defaults = [
+        Change(row.label, None, f"{row.after} (the default)") for row in describe_arguments(omitted)
+    ]
+    return Plan(
+        question=f"Enqueue {call.name} with these arguments?",
+        rows=[*describe_arguments(call.args), *defaults, Change("Queue", None, new_jobs[0].queue)],
+        effects=["The copy runs in addition to the original job."] if call.like else [],
+        warnings=sorted(warnings),
+    )
+
+
+def _make_start_bodies(calls: Sequence[NewJob]) -> list[StartBody]:
+    return [
         StartBody(job.name, job.args, like=job.like, options=msgspec.to_builtins(job.options))
         for job in calls
     ]
-    console = console_of(request)
-    jobs = console.jobs
+
+
+async def _build_jobs(
+    request: Request, bodies: Sequence[StartBody]
+) -> tuple[list[new_job.NewJob], set[str]]:
+    """Check all jobs, and return them with their declared options, and the warnings."""
+    cache = console_of(request).registry
+    try:
+        return await _build_jobs_for(request, await cache.read(), bodies)
+    except (Misuse, Refused):  # the event of a new worker may still be on its way
+        cache.forget()
+        return await _build_jobs_for(request, await cache.read(), bodies)
+
+
+async def _build_jobs_for(
+    request: Request, registry: Registry, bodies: Sequence[StartBody]
+) -> tuple[list[new_job.NewJob], set[str]]:
+    job_space = console_of(request).jobs.job_space
+    catalog = registry.catalog(request.app.state.application)
+    catalog.add_source(body_text(request))
+    known_functions = [live.known for live in registry.workers if live.worker.given_queues]
+    new_jobs = []
+    for index, body in enumerate(bodies):
+        try:
+            new_jobs.append(await _build_new_job(job_space, catalog, known_functions, body))
+        except Misuse as error:
+            if len(bodies) > 1:
+                error.args = (f"{error} - at `$.jobs[{index}]`",)
+            raise
+        await asyncio.sleep(0)  # a batch must not hold up other requests
+    served_queues = {queue for live in registry.workers for queue in live.worker.given_queues}
+    return new_jobs, catalog.warnings | {
+        f"no known worker serves queue {queue}"
+        for queue in {job.queue for job in new_jobs}
+        if not best_match(served_queues, queue)
+    }
+
+
+async def _enqueue(request: Request, calls: Sequence[NewJob], idempotency_key: str) -> EnqueuedJobs:
+    """Check all jobs, and enqueue them with their declared options."""
+    bodies = _make_start_bodies(calls)
+    jobs = console_of(request).jobs
     warnings = set[str]()
 
     async def build_jobs() -> list[new_job.NewJob]:
-        try:
-            return await check_jobs(await console.registry.read())
-        except (Misuse, Refused):  # the event of a new worker may still be on its way
-            console.registry.forget()
-            return await check_jobs(await console.registry.read())
-
-    async def check_jobs(registry: Registry) -> list[new_job.NewJob]:
-        workers = registry.workers
-        catalog = registry.catalog(request.app.state.application)
-        catalog.add_source(body_text(request))
-        known_functions = [
-            registration.known for registration in workers if registration.worker.given_queues
-        ]
-        new_jobs = []
-        for index, body in enumerate(bodies):
-            try:
-                new_jobs.append(
-                    await _build_new_job(jobs.job_space, catalog, known_functions, body)
-                )
-            except Misuse as error:
-                if len(bodies) > 1:
-                    error.args = (f"{error} - at `$.jobs[{index}]`",)
-                raise
-            await asyncio.sleep(0)  # a batch must not hold up other requests
-        served_queues = {
-            queue for registration in workers for queue in registration.worker.given_queues
-        }
-        unserved_queues = (
-            queue
-            for queue in {job.queue for job in new_jobs}
-            if not best_match(served_queues, queue)
-        )
-        warnings.update(
-            catalog.warnings, (f"no known worker serves queue {queue}" for queue in unserved_queues)
-        )
+        new_jobs, new_warnings = await _build_jobs(request, bodies)
+        warnings.update(new_warnings)
         return new_jobs
 
     async def enqueue_missing(missing_indexes: list[int], lease: int) -> None:

@@ -3,8 +3,10 @@
 import msgspec
 from starlette.requests import Request
 
+from coord.workers.actions.jobs import Action, ErrorGroupJobs, JobAction
+from coord.workers.actions.plan import Plan
 from coord.workers.console.api.job_results import Id
-from coord.workers.console.api.jobs import ACT_JOBS, Action, ChangedJobs, change_jobs
+from coord.workers.console.api.jobs import ChangedJobs, change_jobs
 from coord.workers.console.console import console_of
 from coord.workers.console.operation import Operation, operation
 from coord.workers.doctor.failed_pushes import FailedPushes, find_failed_pushes
@@ -18,11 +20,9 @@ from coord.workers.jobs.queries.error_groups import (
     ErrorGroup,
     checked_groups,
     counts_between,
-    jobs_of,
     with_messages,
 )
 from coord.workers.jobs.queries.lookup import find
-from coord.workers.jobs.states import State
 
 BARS = 24
 _MINUTE_MS = 60_000
@@ -62,12 +62,10 @@ class GroupBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     Attributes:
         until_unix_ms: only those that had failed by then; 0 for all.
         after: the `after` value of the previous response, to continue from there.
-        dry_run: for a retry, change nothing and report the jobs that a schedule or parent blocks.
     """
 
     until_unix_ms: int = 0
     after: str = ""
-    dry_run: bool = False
 
 
 @operation("GET /errors")
@@ -131,22 +129,28 @@ async def show_cause(request: Request, id: Id) -> JobCause:
     )
 
 
-def _define_group_operation(verb: str, action: Action) -> Operation:
-    """Define the route that applies `action` to the jobs of an error group."""
+def _define_group_operation(route_verb: str, verb: Action) -> Operation:
+    """Define the route that applies an action to the jobs of an error group."""
 
-    async def change(request: Request, id: str, body: GroupBody) -> ChangedJobs:
-        """Change the next jobs of a group; return how many, and where to continue."""
+    def select(request: Request, group_id: str, body: GroupBody) -> ErrorGroupJobs:
         console = console_of(request)
-        until_unix_ms = max(body.until_unix_ms, 0)
-        state = State.LATER if action == "wake" else State.DEAD
-        ids, after = await jobs_of(
-            console.jobs.job_space, id, ACT_JOBS, body.after, until_unix_ms, state=state
-        )
-        changed = await change_jobs(console, action, ids, only_dead=True, dry_run=body.dry_run)
-        return msgspec.structs.replace(changed, after=after)
+        action = JobAction(verb, console.user, only_dead=True)
+        return ErrorGroupJobs(console.jobs.job_space, action, group_id, max(body.until_unix_ms, 0))
 
-    route = f"POST /errors/{{id}}/{verb}"
-    return operation(route, name=f"{verb}_group")(change)
+    async def make_plan(request: Request, id: str, body: GroupBody, revision: int) -> Plan:
+        return await select(request, id, body).plan(revision)
+
+    async def change(
+        request: Request, id: str, body: GroupBody, plan: Plan | None = None
+    ) -> ChangedJobs:
+        """Change the next jobs of a group; return how many, and where to continue."""
+        group = select(request, id, body)
+        statuses, after = await group.find_page(body.after, plan.revision if plan else 0)
+        ids = [status.id for status in statuses]
+        return await change_jobs(console_of(request).jobs, group.action, ids, after)
+
+    route = f"POST /errors/{{id}}/{route_verb}"
+    return operation(route, name=f"{route_verb}_group", plan=make_plan)(change)
 
 
 retry_group = _define_group_operation("retry", "retry")

@@ -1,38 +1,51 @@
 """Signal, wake, redo, answer and resolve a durable function."""
 
-from collections import defaultdict
 from typing import Any, Literal
 
 import msgspec
 from starlette.requests import Request
 
 from coord.errors import Refused
+from coord.workers.actions.flows import (
+    plan_answer,
+    plan_redo,
+    plan_resolution,
+    plan_resolution_of_all,
+    plan_signal,
+)
+from coord.workers.actions.jobs import JobAction, plan_for_ids
+from coord.workers.actions.plan import Plan, apply_confirmed
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.sealing import make_sealer
 from coord.workers.console.api.job_results import Id
 from coord.workers.console.console import Console, console_of
 from coord.workers.console.idempotency import IdempotencyKey, receipts_of
-from coord.workers.console.operation import Body, Done, operation
+from coord.workers.console.operation import Body, Done, JsonObject, operation
 from coord.workers.console.responses import rounding_warnings
 from coord.workers.console.step_attempts import read_attempts
-from coord.workers.flows.foreseen_waits import foreseen_waits
 from coord.workers.flows.plaintext import find_if_allowed, refuse_plaintext
-from coord.workers.flows.records import short_name
+from coord.workers.flows.records import Kind, awaited_signal
 from coord.workers.flows.store import FlowStore, FlowView
 from coord.workers.formatting.flow_text import journal_json, wait_lines
 from coord.workers.formatting.redaction import redacted
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.job import JobId
+from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.operations.signals import is_awaited, signal_warning
 from coord.workers.jobs.store import JobStore
 
 
 class JobSignal(Body, frozen=True):
-    """A signal. `plaintext` allows an unencrypted value for an encrypted function."""
+    """A signal. `plaintext` allows an unencrypted value for an encrypted function.
+
+    With `wait`, a `name` from the `signal_waits` of the job's journal, the signal is only sent if
+    it answers that wait.
+    """
 
     name: str
     value: Any = None
     plaintext: bool = False
+    wait: str = ""
 
 
 class StoredSignal(msgspec.Struct):
@@ -102,35 +115,24 @@ async def read_journal_json(
         "state": redacted(journal["state"], full=full),
         "last_change": _find_last_change(view),
         "wait_lines": msgspec.to_builtins(wait_lines(view)),
-        "diverged_step": _find_diverged_step(view),
+        "diverged_step": view.diverged_step,
+        "signal_waits": _list_signal_waits(view),
     }
 
 
-def find_signal_types(request: Request, function: str) -> dict[str, str]:
-    """Return "boolean" or "text" for the signals that a function awaits with only that type.
-
-    The result is empty unless the console has the application.
-    """
-    app = request.app.state.application
-    runnable = app._find(function) if app else None
-    if runnable is None or not runnable.version:
-        return {}
-    body = app.job_type(function).function
-    types = defaultdict[str, set[str]](set)
-    for name, kind, _ in foreseen_waits(body, body.__module__):
-        types[name].add("boolean" if kind is bool else "text" if kind is str else "")
-    return {name: min(kinds) for name, kinds in types.items() if len(kinds) == 1 and all(kinds)}
-
-
-def _find_diverged_step(view: FlowView) -> str:
-    """Return the name of the row that a suspended job's code contradicts; "" if there is none."""
-    suspension = view.suspension
-    if suspension is None:
-        return ""
-    # Records below format level 6 have the name only in their note.
-    names = map(short_name, view.records)
-    noted_names = (name for name in names if f"see {name}, recorded at" in suspension.note)
-    return suspension.diverged_step or next(noted_names, "")
+def _list_signal_waits(view: FlowView) -> list[JsonObject]:
+    """Return the calls that wait for a signal, with the type that each needs, if that is known."""
+    answered = view.answered_waits()
+    return [
+        {
+            "name": name,
+            "signal": awaited_signal(name),
+            "type": record.awaited_type,
+            "is_answered": name in answered,
+        }
+        for name, record in view.waiting()
+        if record.kind is Kind.SIGNAL and view.found.ending is None
+    ]
 
 
 def _find_last_change(view: FlowView) -> int:
@@ -145,9 +147,43 @@ async def _check_unchanged(request: Request, job: str, last_change: int | None) 
         raise Refused(f"job {job} has continued meanwhile; check its journal again")
 
 
-@operation("POST /jobs/{id}/signals")
+async def _plan_signal(request: Request, id: Id, body: JobSignal) -> Plan:
+    await _choose_codecs(request, body)
+    job_space = console_of(request).jobs.job_space
+    return await plan_signal(job_space, JobId.parse(id), body.name, body.value, body.wait)
+
+
+async def _plan_wake(request: Request, id: Id) -> Plan:
+    job_space = console_of(request).jobs.job_space
+    return await plan_for_ids(job_space, JobAction("wake"), [JobId.parse(id)])
+
+
+async def _plan_redo(request: Request, id: Id, body: StepBody) -> Plan:
+    return await plan_redo(console_of(request).jobs.job_space, JobId.parse(id), body.step)
+
+
+async def _plan_answer(request: Request, id: Id, body: StepBody) -> Plan:
+    await _choose_codecs(request, body)
+    job_space = console_of(request).jobs.job_space
+    return await plan_answer(job_space, JobId.parse(id), body.step, body.value)
+
+
+async def _plan_resolve(request: Request, id: Id, body: ChoiceBody) -> Plan:
+    return await plan_resolution(console_of(request).jobs.job_space, JobId.parse(id), body.choice)
+
+
+async def _plan_resolve_all(request: Request, id: Id, body: ChoiceBody, revision: int) -> Plan:
+    job_space = console_of(request).jobs.job_space
+    return await plan_resolution_of_all(job_space, JobId.parse(id), body.choice, revision)
+
+
+@operation("POST /jobs/{id}/signals", plan=_plan_signal)
 async def signal_job(
-    request: Request, id: Id, body: JobSignal, idempotency_key: IdempotencyKey = ""
+    request: Request,
+    id: Id,
+    body: JobSignal,
+    idempotency_key: IdempotencyKey = "",
+    plan: Plan | None = None,
 ) -> StoredSignal:
     """Send a signal to a durable function, even if it is not waiting for the signal yet."""
     jobs = console_of(request).jobs
@@ -156,7 +192,17 @@ async def signal_job(
 
     async def send(client: JobClient) -> None:
         nonlocal stored_signal
-        stored_signal = await _send_signal(request, id, body, client)
+        job_space = jobs.job_space.through(client)
+        if plan or not body.wait:
+            stored_signal = await _send_signal(request, id, body, job_space)
+            return
+        # The plan's conditions let the signal's own transaction check that the wait is open.
+        stored_signal = await apply_confirmed(
+            job_space,
+            (await _plan_signal(request, id, body)).token,
+            lambda _: _plan_signal(request, id, body),
+            lambda checked_space, _: _send_signal(request, id, body, checked_space),
+        )
 
     if idempotency_key:
         receipt_prefix = jobs.places.receipts + f"{queue}:/".encode()
@@ -169,28 +215,25 @@ async def signal_job(
 
 
 async def _send_signal(
-    request: Request, job: str, body: JobSignal, client: JobClient
+    request: Request, job: str, body: JobSignal, job_space: JobSpace
 ) -> StoredSignal:
-    """Store a signal through `client`, and report whether the job was waiting for it."""
+    """Store a signal in `job_space`, and report whether the job was waiting for it."""
     console = console_of(request)
-    job_space = console.jobs.job_space
     seal = make_sealer(await _choose_codecs(request, body))
     status = await find_if_allowed(job_space, JobId.parse(job))
-    await JobStore(job_space.through(client), seal=seal).signal(
-        job, body.name, body.value, by=console.person
-    )
+    await JobStore(job_space, seal=seal).signal(job, body.name, body.value, by=console.person)
     warnings = (signal_warning(status, body.name), *rounding_warnings(request))
     return StoredSignal(is_awaited(status, body.name), list(filter(None, warnings)))
 
 
-@operation("POST /jobs/{id}/wake", name="wake_job")
+@operation("POST /jobs/{id}/wake", name="wake_job", plan=_plan_wake)
 async def wake(request: Request, id: Id) -> WokenJob:
     """Run a delayed job now."""
     console = console_of(request)
     return WokenJob(state=(await console.jobs.wake(JobId.parse(id), by=console.user)).value)
 
 
-@operation("POST /jobs/{id}/redo", name="redo_step")
+@operation("POST /jobs/{id}/redo", name="redo_step", plan=_plan_redo)
 async def redo(request: Request, id: Id, body: StepBody) -> RedoneSteps:
     """Delete the journal records from a step onwards, so that those steps run again."""
     console = console_of(request)
@@ -200,7 +243,7 @@ async def redo(request: Request, id: Id, body: StepBody) -> RedoneSteps:
     )
 
 
-@operation("POST /jobs/{id}/answer", name="answer_step")
+@operation("POST /jobs/{id}/answer", name="answer_step", plan=_plan_answer)
 async def answer(request: Request, id: Id, body: StepBody) -> AnsweredStep:
     """Set the result of a step."""
     console = console_of(request)
@@ -210,7 +253,7 @@ async def answer(request: Request, id: Id, body: StepBody) -> AnsweredStep:
     return AnsweredStep(step, rounding_warnings(request))
 
 
-@operation("POST /jobs/{id}/resolve", name="resolve_job")
+@operation("POST /jobs/{id}/resolve", name="resolve_job", plan=_plan_resolve)
 async def resolve(request: Request, id: Id, body: ChoiceBody) -> Done:
     """Resolve a suspended job by choosing how it continues."""
     console = console_of(request)
@@ -219,13 +262,17 @@ async def resolve(request: Request, id: Id, body: ChoiceBody) -> Done:
     return Done()
 
 
-@operation("POST /jobs/{id}/resolve/all")
-async def resolve_all(request: Request, id: Id, body: ChoiceBody) -> ResolvedJobs:
+@operation("POST /jobs/{id}/resolve/all", plan=_plan_resolve_all)
+async def resolve_all(
+    request: Request, id: Id, body: ChoiceBody, plan: Plan | None = None
+) -> ResolvedJobs:
     """Resolve all jobs that are suspended for the same cause as this one."""
     console = console_of(request)
     await _check_unchanged(request, id, body.last_change)
     return ResolvedJobs(
-        done=await _make_flow_store(console).resolve_all(id, body.choice, by=console.user)
+        done=await _make_flow_store(console).resolve_all(
+            id, body.choice, by=console.user, until_revision=plan.revision if plan else 0
+        )
     )
 
 
@@ -249,5 +296,4 @@ async def _choose_codecs(request: Request, body: JobSignal | StepBody) -> Codecs
 
 
 def _make_flow_store(console: Console, codecs: Codecs | None = None) -> FlowStore:
-    jobs = console.jobs
-    return FlowStore(jobs.job_space, codecs=codecs)
+    return FlowStore(console.jobs.job_space, codecs=codecs)

@@ -6,43 +6,52 @@ from contextlib import aclosing, suppress
 from typing import Annotated, Any, Literal, NotRequired, cast, get_args
 
 import msgspec
+from attrs import evolve
 from starlette.requests import Request
 from starlette.responses import Response
 
-from coord.errors import CoordError, Misuse, Refused
+from coord.errors import CoordError, Misuse
 from coord.recipes.parts.paging import read_keys
+from coord.workers.actions.jobs import (
+    APPLIES,
+    Action,
+    JobAction,
+    find_wake_obstacle,
+    plan_for_ids,
+    plan_for_search,
+)
+from coord.workers.actions.plan import Change, Plan
 from coord.workers.child_protocol import SNOOZE_LOG_CHARS_MAX
-from coord.workers.console.api.flows import find_signal_types, read_journal_json
+from coord.workers.console.api.flows import read_journal_json
 from coord.workers.console.api.job_results import Id, JobState
 from coord.workers.console.console import Console, console_of
 from coord.workers.console.match import JobFilter, Match
 from coord.workers.console.operation import After, Body, JsonObject, Operation, operation
 from coord.workers.console.responses import (
-    ACCESS_STATUS,
     event_stream,
     server_event,
 )
 from coord.workers.doctor.failed_pushes import read_push_time
 from coord.workers.formatting.job_rows import JobRow, job_row
-from coord.workers.formatting.job_text import attempts_of
+from coord.workers.formatting.job_text import attempts_of, when
 from coord.workers.formatting.pipeline_text import explanation_json
 from coord.workers.formatting.redaction import redacted, redacted_pipeline
 from coord.workers.functions.handle import AsyncJobHandle
 from coord.workers.functions.job_progress import read_shown_progress
 from coord.workers.functions.json_form import as_json
-from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.errors import UnknownJob
 from coord.workers.jobs.fields.headers import RUN
 from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import Attempt, JobId
+from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.lifecycle.error_kinds import last_failure
 from coord.workers.jobs.log_text import CUT
 from coord.workers.jobs.logs import follow_log
 from coord.workers.jobs.operations.cancellation import WAITING
 from coord.workers.jobs.operations.ids import resolved
-from coord.workers.jobs.operations.purge import CHUNK_JOBS, end_each, must_end_newest_first
+from coord.workers.jobs.operations.purge import CHUNK_JOBS, must_end_newest_first
 from coord.workers.jobs.queries.listing import Page
 from coord.workers.jobs.queries.lookup import find, find_all, find_surely
 from coord.workers.jobs.queries.newest import SearchPage, search_newest
@@ -51,8 +60,8 @@ from coord.workers.jobs.queries.status import JobDescription, JobStatus, describ
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.job_explanation import explain_job
-from coord.workers.recovery.bulk_retry import replay_unseen
 from coord.workers.schedules.edits.retries import find_retry_objection
 from coord.workers.worker_registry import current_job, read_entry
 
@@ -62,14 +71,6 @@ COUNT_JOBS = 2_000  # searched in one request to count jobs
 ACT_JOBS = 256  # matching jobs that one request changes
 IDS_MAX = 1_000
 ERROR_LINE_CHARS_MAX = 500
-Action = Literal["retry", "cancel", "delete", "wake"]
-APPLIES: dict[Action, frozenset[State]] = {
-    "retry": frozenset({State.DEAD}),
-    "cancel": frozenset({State.RUNNING, *WAITING}),
-    "delete": frozenset(State) - {State.RUNNING},
-    "wake": frozenset({State.LATER}),
-}
-"""The states of jobs that each action applies to."""
 _NOT_FILTERS = ("after", "limit", "order", "by_function")
 _REPEATED = ("queue", "state", "argument")
 _ACTIONS_THAT_END_JOBS = ("cancel", "delete")
@@ -81,6 +82,7 @@ class ListedJob(JobRow):
     """A job in the console's list."""
 
     is_suspended: NotRequired[bool]
+    cancel_reason: NotRequired[str]
 
 
 class JobPage(msgspec.Struct):
@@ -129,7 +131,6 @@ class JobDetails(JobDescription):
     progressed_unix_ms: int
     waits_for: list[JsonObject]
     journal: JsonObject | None
-    signal_types: dict[str, str]
     is_cut: bool
     stage: str
     pipeline: JsonObject | None
@@ -190,7 +191,7 @@ class JobsToChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         reason: why they are cancelled.
         only_dead: refuse to delete a job that is no longer dead.
         force: also retry jobs whose schedule is paused, removed or corrected, and expired ones.
-        dry_run: for a retry, change nothing and report the jobs that a schedule or parent blocks.
+        dry_run: for a retry, change nothing and return the counts of its plan.
     """
 
     ids: tuple[str, ...] = ()
@@ -268,6 +269,9 @@ async def show_job(request: Request, id: Id, full: bool = False) -> JobDetails:
     progress = await read_shown_progress(AsyncJobHandle[object](console.jobs, job_id), status)
     waits = await explain_job(console.pipelines, job_id)
     is_dead = status.state is State.DEAD
+    can = [action for action, states in APPLIES.items() if status.state in states]
+    if "wake" in can and await find_wake_obstacle(console.jobs.job_space, status):
+        can.remove("wake")
     return {
         **details,
         "run": redacted(status.job and run_of(status.job)),
@@ -278,7 +282,6 @@ async def show_job(request: Request, id: Id, full: bool = False) -> JobDetails:
         "progressed_unix_ms": running_job.progressed_unix_ms if running_job else 0,
         "waits_for": as_json(waits.reasons),
         "journal": await read_journal_json(console, job_id, full=full),
-        "signal_types": find_signal_types(request, status.name),
         "is_cut": is_cut,
         "stage": waits.stage,
         "pipeline": redacted_pipeline(explanation_json(waits.pipeline)) if waits.pipeline else None,
@@ -288,7 +291,7 @@ async def show_job(request: Request, id: Id, full: bool = False) -> JobDetails:
         "failed_push_unix_ms": await read_push_time(console.jobs.job_space, status)
         if is_dead
         else None,
-        "can": [action for action, states in APPLIES.items() if status.state in states],
+        "can": can,
     }
 
 
@@ -332,7 +335,12 @@ async def follow_output(request: Request, id: Id) -> Response:
     return event_stream(events())
 
 
-@operation("POST /jobs/{id}/cancel")
+async def _plan_cancel(request: Request, id: Id) -> Plan:
+    job_space = console_of(request).jobs.job_space
+    return await plan_for_ids(job_space, JobAction("cancel"), [JobId.parse(id)])
+
+
+@operation("POST /jobs/{id}/cancel", plan=_plan_cancel)
 async def cancel_job(request: Request, id: Id, body: CancelJob) -> CancelledJob:
     """Cancel a job."""
     console = console_of(request)
@@ -340,39 +348,85 @@ async def cancel_job(request: Request, id: Id, body: CancelJob) -> CancelledJob:
     return CancelledJob(state.label)
 
 
-def _define_bulk_operation(action: Action) -> Operation:
-    """Define the route that applies `action` to a list of jobs, or to all that match."""
+def _define_bulk_operation(verb: Action) -> Operation:
+    """Define the route that applies an action to a list of jobs, or to all that match."""
 
-    async def change(request: Request, body: JobsToChange) -> ChangedJobs:
-        """Change many jobs; return how many, the refused ones, and where to continue."""
-        console = console_of(request)
+    async def parse(request: Request, body: JobsToChange) -> tuple[JobAction, list[JobId]]:
         if bool(body.ids) == (body.match is not None) or len(body.ids) > IDS_MAX:
             raise Misuse(f"the body must have either `ids` (at most {IDS_MAX}) or `match`")
+        if body.dry_run and verb != "retry":
+            raise Misuse("dry_run is only for a retry; use ?preview=true")
+        console = console_of(request)
+        ids = [await resolved(console.jobs.job_space, raw_id) for raw_id in body.ids]
+        return JobAction(verb, console.user, body.reason, body.force, body.only_dead), ids
+
+    async def make_plan(request: Request, body: JobsToChange, revision: int) -> Plan:
+        action, ids = await parse(request, body)
+        if body.match is None:
+            return await plan_for_ids(console_of(request).jobs.job_space, action, ids)
+        return await _plan_for_match(request, action, body.match, revision)
+
+    async def change(request: Request, body: JobsToChange, plan: Plan | None = None) -> ChangedJobs:
+        """Change many jobs; return how many, the refused ones, and where to continue."""
+        console = console_of(request)
+        action, ids = await parse(request, body)
         after = ""
-        ids: Sequence[JobId] = [
-            await resolved(console.jobs.job_space, raw_id) for raw_id in body.ids
-        ]
         if body.match is not None:
-            wanted = await make_filter(request, body.match)
-            page = await _find_jobs_to_change(console, wanted, action, body.after)
+            match = _limit_to_revision(body.match, plan.revision) if plan else body.match
+            wanted = await make_filter(request, match)
+            page = await _find_jobs_to_change(console, wanted, verb, body.after)
             ids = [status.id for status in page.jobs]
             after = page.after
-        changed = await change_jobs(
-            console,
-            action,
-            ids,
-            body.reason,
-            only_dead=body.only_dead,
-            force=body.force,
-            dry_run=body.dry_run,
-        )
-        return msgspec.structs.replace(changed, after=after)
+        elif plan:
+            ids = plan.prepared.ids
+        if body.dry_run:
+            return await _rehearse_changes(console.jobs.job_space, action, ids, after)
+        return await change_jobs(console.jobs, action, ids, after)
 
-    route = f"POST /bulk/jobs/{action}"
-    return operation(route, name=f"{action}_jobs")(change)
+    return operation(f"POST /bulk/jobs/{verb}", name=f"{verb}_jobs", plan=make_plan)(change)
 
 
 retry_jobs, cancel_jobs, delete_jobs, wake_jobs = map(_define_bulk_operation, get_args(Action))
+
+
+async def _rehearse_changes(
+    job_space: JobSpace, action: JobAction, ids: Sequence[JobId], after: str
+) -> ChangedJobs:
+    """Return what `change_jobs` would return, according to the plan."""
+    plan = await plan_for_ids(job_space, action, ids)
+    refused = [RefusedJob(str(job_id), error) for job_id, error in plan.prepared.obstacles.items()]
+    return ChangedJobs(len(plan.prepared.ids), refused, [], after)
+
+
+async def _plan_for_match(request: Request, action: JobAction, match: Match, revision: int) -> Plan:
+    """Plan an action on all jobs that match. Its first rows show the filters."""
+    console = console_of(request)
+
+    async def find_page(after: str, until_revision: int) -> tuple[Sequence[JobStatus], str]:
+        wanted = await make_filter(request, _limit_to_revision(match, until_revision))
+        page = await _search(console, wanted, APPLIES[action.verb], COUNT_JOBS, after)
+        return page.jobs, page.after
+
+    plan = await plan_for_search(console.jobs.job_space, action, find_page, match, revision)
+    filters = {
+        "Search": f"“{match.search or match.text}”" if match.search or match.text else "",
+        "Argument": ", ".join(match.argument),
+        "Queue": ", ".join(match.queue) or "all queues",
+        "Function": match.name,
+        "Tag": match.tag,
+        "Worker": match.worker,
+        "Error": match.error and "the selected kind",
+        "Enqueued since": when(match.since_unix_ms) if match.since_unix_ms else "",
+        "Enqueued until": when(match.until_unix_ms) if match.until_unix_ms else "",
+    }
+    rows = [Change(label, None, text) for label, text in filters.items() if text]
+    return evolve(plan, rows=[*rows, *plan.rows])
+
+
+def _limit_to_revision(match: Match, revision: int) -> Match:
+    return msgspec.structs.replace(
+        match, until_revision=min(match.until_revision or revision, revision)
+    )
 
 
 async def _find_jobs_to_change(
@@ -410,65 +464,14 @@ async def _find_jobs_to_change(
 
 
 async def change_jobs(
-    console: Console,
-    action: Action,
-    ids: Sequence[JobId],
-    reason: str = "",
-    *,
-    only_dead: bool = False,
-    force: bool = False,
-    dry_run: bool = False,
+    jobs: JobStore, action: JobAction, ids: Sequence[JobId], after: str = ""
 ) -> ChangedJobs:
-    """Change jobs; return how many are `done`, the `refused` ones with reasons, and `warnings`.
-
-    Raises:
-        Refused: no job was changed, and a login or a permission is missing.
-    """
-    if dry_run and action != "retry":
-        raise Misuse("dry_run is only for a retry")
+    """Change jobs, and describe the outcome; raise like `JobAction.apply_to_all`."""
     warnings: list[str] = []
-
-    async def change_one(job_id: JobId) -> Refused | None:
-        try:
-            if action == "delete":
-                await console.jobs.delete(job_id, only_dead=only_dead, warn=warnings.append)
-            elif action == "retry":
-                await replay_unseen(
-                    console.jobs, job_id, by=console.user, force=force, dry_run=dry_run
-                )
-            else:
-                await _cancel_or_wake(console, action, job_id, reason)
-        except Refused as error:
-            return error
-        return None
-
-    if action in _ACTIONS_THAT_END_JOBS:
-        results = await end_each(console.jobs.job_space, ids, change_one)
-    else:
-        results = await with_each(ids, change_one)
-    errors = dict(zip(map(str, ids), results, strict=True))
-    refused = [RefusedJob(job_id, str(refusal)) for job_id, refusal in errors.items() if refusal]
-    access_errors = [
-        refusal for refusal in errors.values() if refusal and refusal.code in ACCESS_STATUS
-    ]
-    if access_errors and len(refused) == len(errors):
-        raise access_errors[0]
-    return ChangedJobs(len(errors) - len(refused), refused, sorted(warnings), "")
-
-
-async def _cancel_or_wake(
-    console: Console, action: Literal["cancel", "wake"], job_id: JobId, reason: str
-) -> None:
-    """Cancel or wake one job. Raises Refused if the job's state does not allow that."""
-    jobs = console.jobs
-    if action == "wake":
-        state = await jobs.wake(job_id, by=console.user)
-        if state not in (State.READY, State.RUNNING):
-            raise Refused(f"the job is not delayed: it is {state.label}")
-    else:
-        state = await jobs.cancel(job_id, reason or f"by {console.user}", by=console.user)
-        if state not in (State.CANCELLED, State.RUNNING):
-            raise Refused(f"the job has already ended: {state.value}")
+    unique_ids = list(dict.fromkeys(ids))
+    errors = await action.apply_to_all(jobs, unique_ids, warnings.append)
+    refused = [RefusedJob(str(job_id), error) for job_id, error in errors.items()]
+    return ChangedJobs(len(unique_ids) - len(refused), refused, sorted(warnings), after)
 
 
 async def _search_newest_first(
@@ -523,7 +526,7 @@ async def _search(
 
 async def _build_rows(console: Console, page: Page) -> list[ListedJob]:
     """Convert a page of jobs to list rows, and flag the suspended durable functions."""
-    jobs = await _load_failure_causes(console, page)
+    jobs = await _load_full_statuses(console, page)
     places = console.jobs.places
     delayed_ids = [
         status.id
@@ -542,6 +545,8 @@ async def _build_rows(console: Console, page: Page) -> list[ListedJob]:
             row["is_suspended"] = True
         if status.state is State.RUNNING:
             row["duration_ms"] = running_ms.get(status.id)
+            if status.cancel_reason is not None:
+                row["cancel_reason"] = status.cancel_reason
         rows.append(row)
     return rows
 
@@ -562,14 +567,14 @@ async def _read_running_times(console: Console, jobs: Sequence[JobStatus]) -> di
     return {}
 
 
-async def _load_failure_causes(console: Console, page: Page) -> list[JobStatus]:
-    """Return the jobs of a page; for dead ones, the cause is read from its own key."""
-    dead_ids_by_queue: dict[str, list[JobId]] = {}
+async def _load_full_statuses(console: Console, page: Page) -> list[JobStatus]:
+    """Return the jobs of a page, with the causes and cancellations that have their own keys."""
+    ids_by_queue: dict[str, list[JobId]] = {}
     for status in page.jobs:
-        if status.state is State.DEAD:
-            dead_ids_by_queue.setdefault(status.id.queue, []).append(status.id)
+        if status.state in (State.DEAD, State.RUNNING):
+            ids_by_queue.setdefault(status.id.queue, []).append(status.id)
     full_statuses: dict[JobId, JobStatus] = {}
-    for ids in dead_ids_by_queue.values():
+    for ids in ids_by_queue.values():
         for start in range(0, len(ids), CHUNK_JOBS):
             statuses = await find_all(console.jobs.job_space, ids[start : start + CHUNK_JOBS])
             full_statuses.update((status.id, status) for status in statuses if status is not None)
@@ -581,12 +586,7 @@ async def make_filter(request: Request, match: Match) -> JobFilter:
     if not match.argument and "=" not in match.search:
         return JobFilter(match)
     catalog = (await console_of(request).registry.read()).catalog(request.app.state.application)
-
-    def find_defaults(function: str) -> JsonObject:
-        schemas = (catalog.schema(function) or {}).get("properties", {})
-        return {name: schema["default"] for name, schema in schemas.items() if "default" in schema}
-
-    return JobFilter(match, find_defaults)
+    return JobFilter(match, catalog.defaults)
 
 
 def _parse_match(request: Request) -> Match:

@@ -3,13 +3,16 @@
 import { get } from "./api.js";
 import { h } from "./dom.js";
 import { countChart } from "./charts.js";
-import { actionButton, emptyText, foldedLine, link, notify, pageHeader, relativeTime, table } from "./components.js";
+import { emptyText, foldedLine, link, notify, pageHeader, relativeTime, table } from "./components.js";
 import { formatNumber, plural } from "./format.js";
 import { icon } from "./icons.js";
 import { coloured } from "./terminal_text.js";
-import { decisionChange, decisionLabel, checkedJobChange, countList, jobChange } from "./questions.js";
+import { searchReport } from "./bulk_jobs.js";
+import { DECISIONS } from "./journal.js";
+import { planButton } from "./plan_dialog.js";
 import { unsentLink } from "./schedule_parts.js";
 
+const MESSAGES_SHOWN = 8;
 const causes = new Map(); // the tracebacks and messages of the opened groups
 
 export const topic = "jobs";
@@ -60,38 +63,15 @@ export const hasVariants = (group) => group.message !== group.text && group.dead
 
 function suspendedLine(group, { refresh }) {
   const decide = (choice) =>
-    actionButton(
-      decisionLabel(choice),
+    planButton(
+      DECISIONS[choice],
       `/api/v1/jobs/${group.sample}/resolve/all`,
       { choice },
       {
-        question: `${decisionLabel(choice)} for all ${group.name} jobs with this cause, in all queues?`,
-        details: async () => {
-          const { journal } = await get(`/api/v1/jobs/${group.sample}/details`);
-          const { suspended } = await get(`/api/v1/errors?${new URLSearchParams({ name: group.name })}`);
-          const alike = suspended.filter(({ cause }) => cause === group.cause);
-          const subject = plural(
-            alike.reduce((sum, { count }) => sum + count, 0),
-            "job",
-          );
-          return [
-            h("p", { class: "quiet" }, group.cause),
-            countList(alike.map(({ name, queue, count }) => [`${name} in queue ${queue}`, count])),
-            decisionChange(
-              choice,
-              subject,
-              journal,
-              "These values are from one example job. Other jobs may have different values.",
-            ),
-          ];
-        },
         subject: group.name,
-        onDone: ({ done }) => {
-          notify(
-            `${decisionLabel(choice)}: ${plural(done, `${group.name} job`)} ${done === 1 ? "continues" : "continue"}`,
-          );
-          return refresh();
-        },
+        done: ({ done }) =>
+          notify(`${DECISIONS[choice]}: ${plural(done, `${group.name} job`)} ${done === 1 ? "continues" : "continue"}`),
+        onDone: refresh,
         rights: "/api/v1/jobs/resolve",
       },
     );
@@ -119,41 +99,15 @@ function errorLine(group, times, unsent, { refresh, draw }) {
     link(`/jobs?${new URLSearchParams({ queue: group.queue, state, error: group.id })}`, text);
   const readMessages = () => get(`/api/v1/errors/${group.id}/messages?until_unix_ms=${group.last_unix_ms}`);
   const these = group.dead === 1 ? "this one" : `these ${formatNumber(group.dead)}`;
-  const act = (verb, action, rights) =>
-    actionButton(
-      `${verb} ${these}`,
+  const button = (label, verb, action, rights) =>
+    planButton(
+      label,
       `/api/v1/errors/${group.id}/${action}`,
-      { until_unix_ms: group.last_unix_ms },
-      {
-        subject: group.name,
-        question: `${verb} ${plural(group.dead, `dead ${group.name} job`)}?`,
-        details: async () => [
-          messageList(await readMessages(), group.dead),
-          await checkedJobChange(
-            action === "discard" ? "delete" : "retry",
-            `/api/v1/errors/${group.id}/retry`,
-            { until_unix_ms: group.last_unix_ms },
-            plural(group.dead, "job"),
-            "dead",
-          ),
-        ],
-        onDone: refresh,
-        queue: group.queue,
-        rights,
-      },
+      {},
+      { subject: group.name, done: searchReport(verb), onDone: refresh, queue: group.queue, rights },
     );
-  const wake = actionButton(
-    `Run ${plural(group.retrying, "retrying job")} now`,
-    `/api/v1/errors/${group.id}/wake`,
-    { until_unix_ms: group.last_unix_ms },
-    {
-      question: `Run ${plural(group.retrying, `retrying ${group.name} job`)} now?`,
-      details: jobChange("wake", plural(group.retrying, "job"), "waiting for a retry"),
-      onDone: refresh,
-      rights: "/api/v1/jobs/wake",
-      subject: group.name,
-    },
-  );
+  const act = (verb, action, rights) => button(`${verb} ${these}`, verb, action, rights);
+  const wake = button(`Run ${plural(group.retrying, "retrying job")} now`, "Run now", "wake", "/api/v1/jobs/wake");
   const ontoggle = async (event) => {
     if (!event.currentTarget.open) return;
     const [found, messages] = await Promise.all([
@@ -196,12 +150,12 @@ function errorLine(group, times, unsent, { refresh, draw }) {
         { class: "part" },
         placeOf(group),
         group.origin && h("p", { class: "quiet" }, group.origin),
+        h("h3", null, "Traceback of the latest failure ", h("small", null, relativeTime(group.last_unix_ms))),
+        sample ? h("pre", { tabindex: 0 }, coloured(sample.cause)) : h("p", { class: "quiet" }, "Loading…"),
         hasVariants(group) && [
           h("p", { class: "quiet" }, "Numbers, paths and quoted names can differ between these jobs."),
           sample && messageList(sample.messages, group.dead),
         ],
-        h("h3", null, "Traceback of the latest failure ", h("small", null, relativeTime(group.last_unix_ms))),
-        sample ? h("pre", { tabindex: 0 }, coloured(sample.cause)) : h("p", { class: "quiet" }, "Loading…"),
       ),
       countChart("Jobs by the time of their last failure", times, group.counts),
     ),
@@ -219,11 +173,12 @@ function errorLine(group, times, unsent, { refresh, draw }) {
 
 /** The messages of `total` dead jobs, from the counts for some or all of them. */
 function messageList(messages, total) {
-  const counts = Object.entries(messages);
-  return countList(
-    counts,
-    counts.reduce((rest, [, count]) => rest - count, total),
-  );
+  const counts = Object.entries(messages)
+    .sort((a, b) => b[1] - a[1])
+    .slice(0, MESSAGES_SHOWN);
+  const rest = counts.reduce((left, [, count]) => left - count, total);
+  const item = ([text, count]) => h("li", null, h("strong", null, formatNumber(count)), " ", h("bdi", null, text));
+  return h("ul", { class: "counts" }, counts.map(item), rest > 0 && item(["others", rest]));
 }
 
 /** The groups in short, for the page of a function or a queue. */

@@ -6,7 +6,6 @@ import { attemptLog, logText, searchableLog } from "./log.js";
 import { coloured } from "./terminal_text.js";
 import {
   absoluteTime,
-  actionButton,
   badge,
   elapsedTime,
   emptyText,
@@ -17,10 +16,10 @@ import {
   progressText,
   relativeTime,
   section,
-  stateLabel,
 } from "./components.js";
 import { attemptLabel, formatDuration, formatShortDuration, pipelineTitle } from "./format.js";
-import { argumentRows, giveUpButton, jobChange } from "./questions.js";
+import { argumentRows, giveUpButton } from "./questions.js";
+import { planButton } from "./plan_dialog.js";
 import { resumeButton } from "./queues.js";
 import { unsentLink } from "./schedule_parts.js";
 import { startDraft, startForm } from "./start_form.js";
@@ -48,31 +47,25 @@ export function view(job, { query }, { refresh, go, draw }) {
   const args = (job.job ?? ending)?.args;
   const state = job.journal?.is_suspended && job.state === "later" ? "suspended" : job.state;
   const actionFor = (action) =>
-    actionButton(
+    planButton(
       LABELS[action],
       `/api/v1/bulk/jobs/${action}`,
-      { ids: [job.id], only_dead: job.state === "dead", force: Boolean(job.objection) },
+      { ids: [job.id], force: Boolean(job.objection) },
       {
         style: action === "retry" ? "strong" : "",
         queue: job.queue,
-        question: action === "wake" ? "Run this job now, before it is due?" : `${LABELS[action]} this job?`,
-        details: jobChange(action, job.name, stateLabel(state), {
-          rows: argumentRows(args),
-          mayBeDurable: Boolean(job.journal) && job.state !== "done",
-          objection: job.objection,
-        }),
         onDone: (response) => (action === "delete" && !response.refused.length ? go("/jobs") : refresh()),
       },
     );
   const schedule = job.tags.find((tag) => tag.startsWith(SCHEDULE_TAG))?.slice(SCHEDULE_TAG.length);
-  const actions = job.can.filter((action) => action !== "wake" || !job.journal); // a journal has its own button
   const due = job.failed_push_unix_ms;
   const unsent = due && { first_unix_ms: due, last_unix_ms: Math.max(due, ending?.ended_unix_ms ?? 0) };
-  const cause = job.state === "done" ? "" : ending?.cause || job.job?.history?.at(-1)?.cause || "";
+  const isCancelled = isCleanlyCancelled(job);
+  const cause = job.state === "done" || isCancelled ? "" : ending?.cause || job.job?.history?.at(-1)?.cause || "";
   return [
     pageHeader(
       [job.name || "(unknown function)", " ", badge(state)],
-      actions.map((action) => (action === "retry" && unsent ? unsentLink([unsent]) : actionFor(action))),
+      job.can.map((action) => (action === "retry" && unsent ? unsentLink([unsent]) : actionFor(action))),
       job.pipeline &&
         job.state === "dead" &&
         giveUpButton(job.id, argumentRows(args), () => go(`/pipelines/${job.pipeline.id}`)),
@@ -91,6 +84,7 @@ export function view(job, { query }, { refresh, go, draw }) {
           link(`/pipelines/${job.pipeline.id}?${new URLSearchParams({ stage: job.stage, job: job.id })}`, job.stage),
       ],
       ["Enqueued", absoluteTime(job.created_unix_ms)],
+      ["Reason for cancelling", isCancelled && ending?.cause],
       ["Tags", job.tags.filter((tag) => tag !== SCHEDULE_TAG + schedule).join(", ")],
       ["ID", h("code", null, job.id)],
     ),
@@ -139,6 +133,9 @@ export function view(job, { query }, { refresh, go, draw }) {
         : null,
   ];
 }
+
+/** Whether a job was cancelled, and its cause is only the reason, without a traceback. */
+const isCleanlyCancelled = ({ state, ending }) => state === "cancelled" && !ending?.cause.trim().includes("\n");
 
 /** Keeps the journal in its place when the state changes, and so also what is typed into it. */
 const blank = () => h("span", { hidden: true });
@@ -253,7 +250,8 @@ function attemptGroup(job, group, shownCause) {
 }
 
 function attempt(job, each, at, shownCause, hasResult) {
-  const failed = Boolean(each.cause);
+  const wasCancelled = isCleanlyCancelled(job) && each.cause === job.ending?.cause;
+  const failed = Boolean(each.cause) && !wasCancelled;
   return h(
     "li",
     { "data-key": `${at} ${each.number}` },
@@ -262,7 +260,7 @@ function attempt(job, each, at, shownCause, hasResult) {
       null,
       `Attempt ${attemptLabel(job.attempts, at)}`,
       " ",
-      failed ? badge("failed") : hasResult && badge("done"),
+      failed ? badge("failed") : wasCancelled ? badge("cancelled") : hasResult && badge("done"),
       " ",
       h("small", null, each.worker, each.started_unix_ms > 0 && [" ", absoluteTime(each.started_unix_ms)]),
     ),

@@ -17,6 +17,16 @@ export function apiQuery(query) {
   return wanted;
 }
 
+/** The filters of an API query as the `match` of a request body. */
+export function matchOf(wanted) {
+  const match = {};
+  for (const name of new Set(wanted.keys()))
+    if (["state", "queue", "argument"].includes(name)) match[name] = wanted.getAll(name);
+    else if (name.endsWith("_unix_ms")) match[name] = Number(wanted.get(name));
+    else if (name !== "after") match[name] = wanted.get(name);
+  return match;
+}
+
 /** The filters of an API query as [label, text]. */
 export function filterRows(wanted) {
   const values = (name) => wanted.getAll(name).map((value) => (name === "state" ? stateLabel(value) : value));

@@ -1,12 +1,13 @@
 // Searches jobs by the query in the URL, and changes one, several or all of them.
 
 import { get, isAllowed } from "./api.js";
-import { ACTIONS, actOnAll, COUNTED, STATES, statesText, verbOf } from "./bulk_jobs.js";
+import { ACTIONS, COUNTED, searchReport, STATES, verbOf } from "./bulk_jobs.js";
 import { h } from "./dom.js";
 import {
-  actionButton,
   badge,
   dangerClass,
+  isSecondClick,
+  keepFocus,
   emptyText,
   link,
   notify,
@@ -18,8 +19,8 @@ import {
   tabs,
 } from "./components.js";
 import { formatNumber, formatRelative, formatShortDuration, plural } from "./format.js";
-import { apiQuery, filterRows } from "./job_search.js";
-import { checkedJobChange, functionList, RETRY } from "./questions.js";
+import { apiQuery, filterRows, matchOf } from "./job_search.js";
+import { confirmPlan, planButton } from "./plan_dialog.js";
 import { savedFilters } from "./saved_filters.js";
 
 const FIELDS = [
@@ -87,7 +88,12 @@ export function view(data, { query }, tools) {
     h(
       "div",
       { class: "acts" },
-      back === undefined ? null : h("button", { type: "button", onclick: () => turn(query, tools, back) }, "← Back"),
+      query.get("after") &&
+        h(
+          "button",
+          { type: "button", onclick: () => turn(query, tools, back) },
+          back === undefined ? "← Newest" : "← Back",
+        ),
       data.after && !data.searching
         ? h(
             "button",
@@ -230,7 +236,6 @@ function actionBar(data, query, states, tools) {
   const possible = /** @type {(keyof typeof ACTIONS)[]} */ (Object.keys(ACTIONS))
     .filter((act) => isAllowed(`/api/v1/bulk/jobs/${act}`, query.get("queue")))
     .filter((act) => !states.length || states.some((state) => ACTIONS[act].includes(state)));
-  const areDead = data.jobs.every((job) => job.state === "dead" || !selected.has(job.id));
   const all = data.jobs.length > 0 && data.jobs.every((job) => selected.has(job.id));
   const selectAll = () => {
     for (const job of data.jobs)
@@ -238,36 +243,30 @@ function actionBar(data, query, states, tools) {
       else selected.add(job.id);
     tools.draw();
   };
-  const chosen = data.jobs.filter((job) => selected.has(job.id));
-  const ofSelected = (act) => {
-    const ids = chosen.map((job) => job.id);
-    const subject = plural(ids.length, "job");
-    const functions = new Map();
-    for (const { name } of chosen) functions.set(name, (functions.get(name) ?? 0) + 1);
-    return actionButton(
-      `${verbOf(act)} ${ids.length}`,
-      `/api/v1/bulk/jobs/${act}`,
-      { ids, only_dead: areDead },
-      {
-        question: `${verbOf(act)} ${subject}?`,
-        details: async () => [
-          functionList(functions),
-          await checkedJobChange(act, RETRY, { ids }, subject, statesText(chosen.map(stateOf))),
-        ],
-        onDone: () => {
-          selected.clear();
-          return tools.refresh();
-        },
-      },
-    );
+  const ids = data.jobs.filter((job) => selected.has(job.id)).map((job) => job.id);
+  const clearSelection = () => {
+    selected.clear();
+    return tools.refresh();
   };
+  const ofSelected = (act) =>
+    planButton(`${verbOf(act)} ${ids.length}`, `/api/v1/bulk/jobs/${act}`, { ids }, { onDone: clearSelection });
   const wanted = apiQuery(query);
   const isFiltered = filterRows(wanted).length > 0;
   const ofMatching = (act) => {
-    const onclick = ({ currentTarget }) =>
-      act !== "delete" || isFiltered
-        ? actOnAll(currentTarget, act, wanted, tools.refresh)
-        : notify("Choose a filter first. The console does not delete all jobs at once.", "bad");
+    const onclick = async (event) => {
+      if (isSecondClick(event)) return;
+      if (act === "delete" && !isFiltered) {
+        notify("Choose a filter first. The console does not delete all jobs at once.", "bad");
+        return;
+      }
+      const pressed = event.currentTarget;
+      const verb = verbOf(act);
+      pressed.busy = pressed.disabled = true;
+      await confirmPlan(verb, `/api/v1/bulk/jobs/${act}`, { match: matchOf(wanted) }, { done: searchReport(verb) });
+      pressed.busy = pressed.disabled = false;
+      keepFocus(pressed);
+      tools.refresh();
+    };
     const label = `${verbOf(act)} all that match…`;
     return h("button", { type: "button", class: dangerClass(label), onclick, "data-key": act }, label);
   };
@@ -287,14 +286,11 @@ function actionBar(data, query, states, tools) {
   );
 }
 
-const stateOf = (job) => (job.is_suspended ? "suspended" : job.state);
-const ofOne = (action, job) =>
-  checkedJobChange(action, RETRY, { ids: [job.id] }, job.name, stateLabel(stateOf(job)), {
-    rows: [job.args && ["Arguments", job.args]],
-  });
+const stateOf = (job) => (job.is_suspended ? "suspended" : job.signals.length ? "waiting" : job.state);
 
 /** What a job is doing, or its last error. */
 function remarkOf(job) {
+  if (job.cancel_reason !== undefined) return `cancellation requested: ${job.cancel_reason}`;
   if (job.state === "held") return `on ${job.worker}`;
   if (job.signals.length) return `waiting for signal ${job.signals.join(" or ")}`;
   if (job.due_unix_ms && !job.is_suspended) return `due ${formatRelative(job.due_unix_ms)}`;
@@ -329,22 +325,11 @@ function list(jobs, { draw, refresh }) {
     });
   const answerLink = (job) =>
     isAllowed("/api/v1/jobs/signal") && h("a", { class: "button", href: `/jobs/${job.id}` }, "Answer…");
-  const act = (job) =>
-    job.state === "dead"
-      ? actionButton(
-          "Retry",
-          "/api/v1/bulk/jobs/retry",
-          { ids: [job.id] },
-          { onDone: refresh, queue: job.queue, question: `Retry ${job.name}?`, details: () => ofOne("retry", job) },
-        )
-      : ACTIONS.cancel.includes(job.state)
-        ? actionButton(
-            "Cancel",
-            "/api/v1/bulk/jobs/cancel",
-            { ids: [job.id] },
-            { onDone: refresh, queue: job.queue, question: `Cancel ${job.name}?`, details: () => ofOne("cancel", job) },
-          )
-        : null;
+  const act = (job) => {
+    const action = ["retry", "cancel"].find((name) => ACTIONS[name].includes(job.state));
+    const options = { onDone: refresh, queue: job.queue };
+    return action && planButton(verbOf(action), `/api/v1/bulk/jobs/${action}`, { ids: [job.id] }, options);
+  };
   return table(
     `${plural(jobs.length, "job")} shown`,
     [

@@ -1,11 +1,11 @@
 // The calls of a durable function on a time axis, with what a person can do about each.
 
-import { absoluteTime, actionButton, badge, beforeAndAfter, facts, jsonText, link, section } from "./components.js";
+import { absoluteTime, badge, facts, jsonText, link, section } from "./components.js";
 import { h } from "./dom.js";
 import { formatTime } from "./format.js";
 import { logText, searchableLog } from "./log.js";
-import { argumentRows, decisionChange, decisionLabel } from "./questions.js";
-import { signalForm, typedText, valueField } from "./signal_form.js";
+import { planButton } from "./plan_dialog.js";
+import { signalForm, valueField } from "./signal_form.js";
 import { detail, timeAxis } from "./time_axis.js";
 
 const WAITS = {
@@ -20,30 +20,31 @@ const WORDS = {
   ...WAITS,
   enqueue: "Start",
   undo: "Undo:",
+  undoing: "Begin to undo",
   state: "Publish",
   patch: "Patch:",
   now: "Read the time",
   saved: "Loop position",
 };
+export const DECISIONS = {
+  same: "Keep recorded result",
+  new: "Use new code",
+  again: "Run the step again",
+  drop: "Drop the signal",
+};
+const UNDO_CAUSES = { cancelled: "was cancelled", failed: "failed" };
 const JOB_ID = /^[\w.@-]+:[0-9a-f]{21}$/;
 
 /** The journal of a job; `query` names the selected call. */
 export function journal(job, query, refresh) {
-  const { rows, wait_lines: waits, choices, state, last_change, is_cut: isCut } = job.journal;
+  const { rows, wait_lines: waits, signal_waits: signalWaits, choices, state, is_cut: isCut } = job.journal;
   const page = `/jobs/${encodeURIComponent(job.id)}`;
   const keyOf = (row) => `${row.name} ${row.started_unix_ms}`;
   const selected =
     rows.find((row) => keyOf(row) === query.get("step")) ?? rows.findLast((row) => row.can_answer) ?? rows.at(-1);
-  const act = (label, action, body, question, details, done = undefined) =>
-    actionButton(label, `/api/v1${page}/${action}`, body, { question, details, done, onDone: refresh });
-  const resolve = (choice) =>
-    act(
-      decisionLabel(choice),
-      "resolve",
-      { choice, last_change },
-      `${decisionLabel(choice)} for this job?`,
-      decisionChange(choice, job.name, job.journal),
-    );
+  const act = (label, action, body, options = {}) =>
+    planButton(label, `/api/v1${page}/${action}`, body, { ...options, onDone: refresh });
+  const resolve = (choice) => act(DECISIONS[choice], "resolve", { choice });
   const waitItem = ({ text, due_unix_ms: due, signal, command }) => {
     const hasButton = rows.some((row) => row.signal === signal);
     return h("li", null, text, due > 0 && ` until ${formatTime(due)}`, command && !hasButton && `: ${command}`);
@@ -54,7 +55,7 @@ export function journal(job, query, refresh) {
     label: callOf(row).label,
     note: [
       row.attempts > 1 && `${row.attempts} attempts`,
-      row.status !== "done" && row.status,
+      row.status !== "done" && (row.name === "@undoing" ? `because the job ${UNDO_CAUSES[row.status]}` : row.status),
       row.by && `by ${row.by}`,
     ]
       .filter(Boolean)
@@ -65,31 +66,12 @@ export function journal(job, query, refresh) {
   });
   return section(
     "Journal",
-    rows
-      .filter((row) => row.signal)
-      .map((row) =>
-        signalForm(row, Object.hasOwn(job.signal_types, row.signal) ? job.signal_types[row.signal] : "", act),
-      ),
+    signalWaits.map((wait) => signalForm(wait, act)),
     h(
       "div",
       { class: "head" },
       h("ul", { class: "reasons" }, waits.map(waitItem)),
-      h(
-        "div",
-        { class: "acts" },
-        choices.map(resolve),
-        job.state === "later" &&
-          act(
-            "Wake now",
-            "wake",
-            {},
-            "Continue this function now?",
-            beforeAndAfter(
-              [[job.name, "waiting", "continues now"]],
-              "Finished steps are not repeated. A sleep, or the wait for a retry, ends early.",
-            ),
-          ),
-      ),
+      h("div", { class: "acts" }, choices.map(resolve)),
     ),
     rows.length > 0 && timeAxis(rows.map(axisRow)),
     isCut && h("p", null, `These are the last ${rows.length} calls. `, link(`${page}?full`, "Show the whole history")),
@@ -181,50 +163,21 @@ function details(job, row, act) {
       : detail("Result", row.value !== null && jsonText(row.value)),
     failures.length
       ? failures.map(({ last, error }) => detail(`Error of attempt ${last}`, logText(error)))
-      : detail("Last error", row.error && logText(row.error)),
+      : detail(row.status === "cancelled" ? "Reason" : "Last error", row.error && logText(row.error)),
     detail("Log", row.log && searchableLog(row.log, `${job.id} ${row.name}`)),
   ];
 }
 
 function actions(job, row, act) {
-  const step = { step: row.name, last_change: job.journal.last_change };
+  const step = { step: row.name };
   const isIdle = ["later", "dead"].includes(job.state);
   const { field, read } = valueField(row.name);
   const answer =
-    !row.signal &&
-    isIdle &&
-    row.can_answer &&
-    act(
-      "Set result",
-      "answer",
-      () => ({ ...step, value: read() }),
-      `Set the result of ${row.name}?`,
-      () =>
-        beforeAndAfter(
-          [[row.name, row.status, typedText(read())]],
-          "The step does not run. The function continues with this result.",
-        ),
-    );
+    !row.signal && isIdle && row.can_answer && act("Set result", "answer", () => ({ ...step, value: read() }));
   return h(
     "div",
     { class: "acts" },
     answer && [field, answer],
-    (isIdle || job.state === "done") &&
-      row.source &&
-      act("Redo", "redo", step, `Delete ${row.name} and all later records, and run those steps again?`, () =>
-        redone(job, row),
-      ),
-  );
-}
-
-/** The steps that run again from one on. */
-function redone({ journal }, row) {
-  const steps = journal.rows.slice(journal.rows.indexOf(row)).filter((each) => each.source && !callOf(each).kind);
-  return beforeAndAfter(
-    steps.flatMap((step) => [
-      [step.name, step.status, "runs again"],
-      ...(step === row && typeof row.arguments === "object" ? argumentRows(row.arguments) : []),
-    ]),
-    "Side effects of these steps, such as payments or messages, happen a second time. Nothing is undone.",
+    (isIdle || job.state === "done") && row.source && act("Redo", "redo", step),
   );
 }

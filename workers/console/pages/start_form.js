@@ -1,12 +1,12 @@
 // The form that enqueues a job, or a copy of one.
 
 import { isAllowed } from "./api.js";
-import { argumentFields, defaultsLeft, withModels } from "./argument_fields.js";
+import { argumentFields, withModels } from "./argument_fields.js";
 import { formValues, h } from "./dom.js";
-import { askToConfirm, beforeAndAfter, change, errorText, notify } from "./components.js";
+import { errorText, notify } from "./components.js";
 import { draftPlace } from "./drafts.js";
 import { toJson, parseObject } from "./json.js";
-import { argumentRows } from "./questions.js";
+import { confirmPlan } from "./plan_dialog.js";
 import { mayHaveSecrets } from "./schedule_draft.js";
 
 /** What `startForm` needs for a function, or for a copy of the job `like`. An empty queue is the declared one. */
@@ -37,24 +37,11 @@ export function startForm(title, { name, like, signature, place, draft: own, giv
     try {
       for (const { fault } of draft.typed.args.values()) if (fault) throw new Error(fault);
       const args = withModels(signature?.schema, parseObject(draft.fields.args.trim()));
-      const details = beforeAndAfter(
-        [
-          ...argumentRows(args),
-          ...defaultsLeft(signature?.schema, args),
-          ["Queue", queue || signature?.queue || "the function's default"],
-        ],
-        like
-          ? "The copy runs once, in addition to the original job."
-          : "The job runs once, as soon as a worker is free.",
-      );
-      if (!(await askToConfirm(`Enqueue ${name} with these arguments?`, "Enqueue", details))) return;
+      const body = { name, like, args, options: queue ? { queue } : {} };
       pressed.busy = pressed.disabled = true;
-      const { id, warnings } = await change(name, "/api/v1/jobs", {
-        name,
-        like,
-        args,
-        options: queue ? { queue } : {},
-      });
+      const enqueued = await confirmPlan("Enqueue", "/api/v1/jobs", body, { subject: name, done: () => {} });
+      if (!enqueued) return;
+      const { id, warnings } = enqueued;
       place.discard();
       notify([`${name} is enqueued`, ...warnings].join("; "), warnings.length ? "bad" : "good");
       go(`/jobs/${id}`);

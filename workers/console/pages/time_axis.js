@@ -49,7 +49,8 @@ export function timeAxis(rows) {
       row.children?.map(group),
       row.footer && h("p", { class: "more" }, row.footer),
     );
-  const tick = (share) => h("small", null, share ? formatShortDuration(scale.timeOf(share) - scale.start) : "0");
+  const labels = TICKS.map((share) => (share ? formatShortDuration(scale.timeOf(share) - scale.start) : "0"));
+  const tick = (label, index) => h("small", null, labels.indexOf(label) === index && label);
   const sample = (style, state, text) => h("li", null, h("span", { class: style, "data-state": state }), text);
   return h(
     "div",
@@ -58,7 +59,7 @@ export function timeAxis(rows) {
       "div",
       { class: "lane ruler" },
       h("small", null, `From ${formatTime(scale.start)}`),
-      h("span", { class: "track" }, TICKS.map(tick)),
+      h("span", { class: "track" }, labels.map(tick)),
       h("small", null, "Duration"),
     ),
     rows.map(group),

@@ -117,6 +117,10 @@ class First:
             ]
         timer_name = min(choices.times, key=choices.times.__getitem__, default="")
         record = replace(record, winner=record.winner or timer_name)
+        if call.kind is Kind.SIGNAL and not record.is_final:  # for the console's form
+            kind = choices.signals[""].kind
+            is_simple = any(kind is simple for simple in (bool, str, int, float))
+            record = replace(record, awaited_type=kind.__name__ if is_simple else "")
         while not record.is_final:
             yield from run.begin(call, is_lazy=True)
             record = run.pending(call, record, choices.times.get(timer_name, 0))

@@ -1,28 +1,26 @@
 """`coord errors`: dead and retrying jobs by their kind of error."""
 
-from collections.abc import Awaitable, Callable
-from functools import partial
-
 import click
 
-from coord.cli.jobs.parts.confirmation import YES, confirm, for_all_possible
+from coord.cli.jobs.parts.confirmation import (
+    YES,
+    announce,
+    confirm_plan,
+    return_plan,
+)
 from coord.cli.jobs.parts.job_store import with_job_store
 from coord.cli.output import Format, Table, print_result, write_out
 from coord.errors import NotDone, Refused
 from coord.workers.flows.suspensions import as_error_group, suspended_groups
 from coord.workers.formatting.job_text import when
-from coord.workers.jobs.job import JobId
 from coord.workers.jobs.queries.error_details import find_first_failures
 from coord.workers.jobs.queries.error_groups import (
     checked_groups,
     group_json,
-    jobs_of,
     with_messages,
 )
-from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 
-PAGE_JOBS = 1_000
 COLUMNS = ("id", "dead", "retrying", "suspended", "function", "error", "first", "last", "sample")
 
 
@@ -76,8 +74,8 @@ async def errors(
         print_result(form, map(group_json, groups), Table(COLUMNS, rows))
         return
     group = next((group for group in groups if group.id == chosen), None)
-    state, adjective = (State.LATER, "retrying") if wake else (State.DEAD, "dead")
-    if group is None or not (total := group.retrying if wake else group.dead):
+    adjective = "retrying" if wake else "dead"
+    if group is None or not (group.retrying if wake else group.dead):
         is_retrying = group is not None and group.retrying
         hint = (
             "use --wake to run the jobs that are waiting for a retry"
@@ -85,29 +83,23 @@ async def errors(
             else "`coord errors` lists the ids"
         )
         raise NotDone(f"no job is {adjective} with the error {chosen}; {hint}")
-    change: Callable[[JobId], Awaitable[object]]
-    if discard:
-        verb = "delete"
-        past = "deleted"
-        change = partial(store.delete, only_dead=True)
-    else:
-        verb = "retry"
-        past = "retried"
-        from coord.workers.recovery.bulk_retry import replay_unseen  # slow to import
+    from coord.workers.actions.jobs import ErrorGroupJobs, JobAction  # slow to import
 
-        change = store.wake if wake else partial(replay_unseen, store)
-    confirm(f"{verb} {total} {adjective} jobs of {group.name}", yes)
+    action = JobAction("delete" if discard else "wake" if wake else "retry", only_dead=True)
+    past = "deleted" if discard else "retried"
+    selected = ErrorGroupJobs(store.job_space, action, chosen)
+    plan = await confirm_plan(store.job_space, selected.plan, return_plan, yes)
     count = 0
     left = 0
     after = ""
-    while after or not count:
-        ids, after = await jobs_of(
-            store.job_space, chosen, PAGE_JOBS, after, group.last_unix_ms, state=state
-        )
-        if not ids:
+    while True:
+        statuses, after = await selected.find_page(after, plan.revision)
+        refusals = await action.apply_to_all(store, [job.id for job in statuses])
+        announce(refusals.values())
+        left += len(refusals)
+        count += len(statuses)
+        if not after:
             break
-        left += await for_all_possible(ids, change)
-        count += len(ids)
     click.echo(f"{past} {count - left} jobs")
     if left:
         advice = "see `coord job retry --help`"

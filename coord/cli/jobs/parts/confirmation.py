@@ -3,7 +3,7 @@
 import sys
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from pathlib import Path
-from typing import TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
@@ -13,6 +13,9 @@ from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
+
+if TYPE_CHECKING:
+    from coord.workers.actions.jobs import Action
 
 T = TypeVar("T")
 REASON = click.option("--reason", required=True, help="Reason to record with your name.")
@@ -66,6 +69,23 @@ async def confirm_plan(
             announce(["Something has changed, and nothing was done."])
             plan = stale.plan
     raise Refused(plan.refusal)
+
+
+async def confirm_for_jobs(
+    job_space: JobSpace, ids: Sequence[JobId], yes: bool, verb: "Action", **options: Any
+) -> None:
+    """Return once the plan of an action on these jobs is confirmed; see `JobAction`."""
+    if yes:  # the plan would read every job again
+        return
+    from coord.workers.actions.jobs import JobAction, plan_for_ids  # slow to import
+
+    action = JobAction(verb, **options)
+    await confirm_plan(job_space, lambda _: plan_for_ids(job_space, action, ids), return_plan, yes)
+
+
+async def return_plan(job_space: JobSpace, plan: Plan) -> Plan:
+    """The `apply` of a command that makes its changes itself, after the confirmation."""
+    return plan
 
 
 def announce(lines: Iterable[str]) -> None:

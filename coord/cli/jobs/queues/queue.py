@@ -6,7 +6,13 @@ from typing import Any
 
 import click
 
-from coord.cli.jobs.parts.confirmation import FORCE_RETRY, YES, confirm, for_all_possible
+from coord.cli.jobs.parts.confirmation import (
+    FORCE_RETRY,
+    YES,
+    confirm,
+    confirm_for_jobs,
+    for_all_possible,
+)
 from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
 from coord.cli.jobs.parts.known_names import known_option, known_queues, warn_unknown
 from coord.cli.jobs.parts.redraw import shown, watch_option
@@ -245,7 +251,7 @@ async def replay(
     wanted = list(job_ids)
     if all_:
         wanted = [status.id async for status in store.every(name, State.DEAD)]
-        confirm(f"replay {len(wanted)} dead jobs of {name}", yes)
+        await confirm_for_jobs(store.job_space, wanted, yes, "retry", force=force)
     from coord.workers.recovery.bulk_retry import replay_unseen  # slow to import
 
     left = await for_all_possible(wanted, partial(replay_unseen, store, force=force))

@@ -257,7 +257,7 @@ def test_cancelling_a_whole_queue_counts_jobs_and_asks_for_confirmation(coord_co
     for _ in range(3):
         submitted(coord_command, "send", "--queue", "mail")
     asked = coord_command("job", "cancel", "--all-of", "mail")
-    assert (asked.exit_code, "cancel 3 jobs of mail; confirm with --yes" in asked.stderr) == (
+    assert (asked.exit_code, "cancel 3 jobs; confirm with --yes" in asked.stderr) == (
         2,
         True,
     )

@@ -22,6 +22,7 @@ RECORDS = (
     Schedule("hourly", PATIENT, Cron("0 * * * *"), overlap=Overlap.MERGE),
     Interval(7_200_000, Cause.DUE, previous_unix_ms=0, merged_from_unix_ms=3_600_000),
     Record(Kind.STEP, Status.FAILED, is_unintended=True),
+    Record(Kind.SIGNAL, Status.WAITING, awaited_type="int"),
     mark_key(b"date/2026-03-02/north/00000000000001ae0003").decode(),
     Job("pay", _applies_job_options=True),
 )

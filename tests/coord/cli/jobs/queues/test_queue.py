@@ -131,7 +131,7 @@ def test_dead_jobs_are_replayed_by_id_or_all_of_them(coord_command: Any) -> None
     one = coord_command("queue", "replay", "mail", str(first))
     assert one.stdout == "replayed 1 jobs of mail\n"
     asked = coord_command("queue", "replay", "mail", "--all")
-    assert (asked.exit_code, "replay 2 dead jobs of mail; confirm with --yes" in asked.stderr) == (
+    assert (asked.exit_code, "retry 2 jobs; confirm with --yes" in asked.stderr) == (
         2,
         True,
     )

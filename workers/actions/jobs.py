@@ -1,0 +1,444 @@
+"""Retries, wakes, cancels and deletes jobs, and plans that for named jobs and for searches."""
+
+from collections import Counter, defaultdict
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from typing import Literal
+
+import msgspec
+from attrs import Factory, define, evolve, frozen
+
+from coord.errors import ErrorCode, Refused
+from coord.workers.actions.plan import Change, Plan
+from coord.workers.actions.rehearsal import rehearse
+from coord.workers.flows.records import Kind
+from coord.workers.flows.store import FlowStore, FlowView
+from coord.workers.formatting.redaction import redacted
+from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.errors import UnknownJob
+from coord.workers.jobs.fields.encoded import describe_encoded_args
+from coord.workers.jobs.fields.secret_patterns import hide_secrets
+from coord.workers.jobs.fields.tracebacks import short_headline
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.job_space import JobSpace
+from coord.workers.jobs.lifecycle.error_kinds import last_failure
+from coord.workers.jobs.operations.cancellation import WAITING
+from coord.workers.jobs.operations.purge import end_each, find_readable
+from coord.workers.jobs.queries.error_groups import jobs_of
+from coord.workers.jobs.queries.lookup import find_moved
+from coord.workers.jobs.queries.status import JobStatus
+from coord.workers.jobs.queries.undos import skipped_by_removal
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
+from coord.workers.pipelines.job_repair import plan_job_retry
+from coord.workers.recovery.bulk_retry import replay_unseen
+from coord.workers.schedules.edits.retries import find_retry_objection
+
+Action = Literal["retry", "cancel", "delete", "wake"]
+APPLIES: dict[Action, frozenset[State]] = {
+    "retry": frozenset({State.DEAD}),
+    "cancel": frozenset({State.RUNNING, *WAITING}),
+    "delete": frozenset(State) - {State.RUNNING},
+    "wake": frozenset({State.LATER}),
+}
+"""The states in which a search finds the jobs for each action."""
+CHECKED_MAX = 1_000  # jobs of a plan that are examined one by one; the others are only counted
+COUNTED_MAX = 100_000  # so that the plan of a search arrives within seconds
+JOURNALS_MAX = 100  # read for the undo steps of a cancellation
+LINES_MAX = 8  # of one kind in a plan
+GROUP_PAGE_JOBS = 256
+ERROR_CHARS_MAX = 200
+_STATE_AFTER = {"retry": "ready", "wake": "ready", "cancel": "cancelled", "delete": "deleted"}
+_PARTICIPLE = {"retry": "retried", "wake": "woken", "cancel": "cancelled", "delete": "deleted"}
+_ACCESS_ERRORS = (ErrorCode.PERMISSION_DENIED, ErrorCode.LOG_IN_NEEDED, ErrorCode.LOG_IN_FAILED)
+
+
+@frozen
+class JobAction:
+    """An action on jobs, with its options.
+
+    Attributes:
+        verb: what is done.
+        by: the user to record.
+        reason: why the jobs are cancelled.
+        force: also retry jobs whose schedule or parent objects.
+        only_dead: delete only jobs that are dead.
+        skips_undos: cancel durable functions like other jobs.
+    """
+
+    verb: Action
+    by: str = ""
+    reason: str = ""
+    force: bool = False
+    only_dead: bool = False
+    skips_undos: bool = False
+
+    async def apply(
+        self, jobs: JobStore, job_id: JobId, warn: Callable[[str], object] | None = None
+    ) -> None:
+        """Change one job. Raises Refused if its state does not allow that."""
+        match self.verb:
+            case "delete":
+                await jobs.delete(job_id, only_dead=self.only_dead, warn=warn)
+            case "retry":
+                await replay_unseen(jobs, job_id, by=self.by, force=self.force)
+            case "wake":
+                state = await jobs.wake(job_id, by=self.by)
+                if state not in (State.READY, State.RUNNING):
+                    raise Refused(f"the job is not delayed: it is {state.label}")
+            case "cancel":
+                reason = self.reason or f"by {self.by}"
+                state = await jobs.cancel(job_id, reason, now=self.skips_undos, by=self.by)
+                if state not in (State.CANCELLED, State.RUNNING):
+                    raise Refused(f"the job has already ended: {state.value}")
+
+    async def apply_to_all(
+        self, jobs: JobStore, ids: Sequence[JobId], warn: Callable[[str], object] | None = None
+    ) -> dict[JobId, str]:
+        """Change jobs, and return why some of them were refused.
+
+        Raises:
+            Refused: no job was changed, and a login or a permission is missing.
+        """
+
+        async def try_one(job_id: JobId) -> Refused | None:
+            try:
+                await self.apply(jobs, job_id, warn)
+            except Refused as error:
+                return error
+            return None
+
+        if self.verb in ("cancel", "delete"):
+            errors = await end_each(jobs.job_space, ids, try_one)
+        else:
+            errors = await with_each(ids, try_one)
+        access_errors = [error for error in errors if error and error.code in _ACCESS_ERRORS]
+        if access_errors and all(errors):
+            raise access_errors[0]
+        return {job_id: str(error) for job_id, error in zip(ids, errors, strict=True) if error}
+
+    async def find_obstacle(self, job_space: JobSpace, status: JobStatus) -> str:
+        """Return why the action would be refused for a job, or have no effect; "" if neither."""
+        if self.verb == "cancel":
+            is_unfinished = status.state in APPLIES["cancel"]
+            return "" if is_unfinished else f"job {status.id} has ended: it is {status.state.label}"
+        try:
+            if self.verb == "wake":
+                return await find_wake_obstacle(job_space, status)
+            await rehearse(job_space, lambda space: self.apply(JobStore(space), status.id))
+        except Refused as error:
+            if error.code in _ACCESS_ERRORS:
+                raise
+            return str(error)
+        return ""
+
+
+@frozen
+class CheckedJobs:
+    """The jobs that an action would change, and the reason for each of the others."""
+
+    ids: Sequence[JobId]
+    obstacles: Mapping[JobId, str]
+
+
+async def find_wake_obstacle(job_space: JobSpace, status: JobStatus) -> str:
+    """Return why waking a job would have no effect; "" if it would have one."""
+    if status.state is not State.LATER or status.job is None:
+        return f"job {status.id} is not delayed: it is {status.state.label}"
+    if status.job.is_durable:
+        view = await FlowStore(job_space).view(status.id)
+        kinds = {record.kind for _, record in view.waiting()}
+        if kinds and kinds.isdisjoint((Kind.STEP, Kind.UNDO)) and not view.suspension:
+            return f"job {status.id} is not waiting for a retry, and a wake ends no other wait"
+    return ""
+
+
+async def plan_for_ids(job_space: JobSpace, action: JobAction, ids: Sequence[JobId]) -> Plan:
+    """Plan an action on named jobs. The plan's `prepared` is a `CheckedJobs`."""
+    selection = _Selection(job_space, action)
+    unknown_ids = set(ids)
+    revisions = {}
+    async for status in find_readable(job_space, set(ids)):
+        unknown_ids.discard(status.id)
+        is_moved = status.ending and status.ending.moved_to and action.verb != "delete"
+        current = await find_moved(job_space, status.id) if is_moved else status
+        revisions[current.id] = current.kv.mod_revision
+        selection.add(current)
+    selection.obstacles.update((job_id, str(UnknownJob(job_id))) for job_id in sorted(unknown_ids))
+    plan = await selection.plan()
+    changed_ids = [job_id for job_id in revisions if job_id not in selection.obstacles]
+    return evolve(
+        plan,
+        targets=([(str(job_id), revisions[job_id]) for job_id in changed_ids], plan.warnings),
+        only_stops=action.verb == "cancel",
+        prepared=CheckedJobs(changed_ids, selection.obstacles),
+    )
+
+
+async def plan_for_search(
+    job_space: JobSpace,
+    action: JobAction,
+    find_page: Callable[[str, int], Awaitable[tuple[Sequence[JobStatus], str]]],
+    filters: object,
+    revision: int,
+) -> Plan:
+    """Plan an action on all jobs that a search finds. `details` has their number.
+
+    Args:
+        job_space: the space.
+        action: the action.
+        find_page: takes a cursor and a revision. It returns the next matching jobs that have not
+            changed since that revision, and the next cursor, which is "" at the end.
+        filters: JSON data that identifies the search.
+        revision: that of the plan to confirm, or 0 for a preview.
+    """
+    targets = (action.verb, action.force, action.only_dead, filters)
+    if revision:
+        return Plan(revision=revision, targets=targets)
+    revision = (await job_space.client.txn()).revision
+    selection = _Selection(job_space, action)
+    after = ""
+    while True:
+        statuses, after = await find_page(after, revision)
+        for status in statuses:
+            selection.add(status)
+        if not after or selection.count >= COUNTED_MAX:
+            break
+    plan = await selection.plan(is_cut=bool(after))
+    return evolve(plan, revision=revision, targets=targets, details={"count": selection.count})
+
+
+@frozen
+class ErrorGroupJobs:
+    """The jobs of an error group to which an action applies; with a time, those failed by then."""
+
+    job_space: JobSpace
+    action: JobAction
+    group_id: str
+    until_unix_ms: int = 0
+
+    async def find_page(self, after: str, revision: int) -> tuple[Sequence[JobStatus], str]:
+        """Return the next jobs and cursor. With a `revision`, skip jobs that have changed since."""
+        state = State.LATER if self.action.verb == "wake" else State.DEAD
+        ids, after = await jobs_of(
+            self.job_space, self.group_id, GROUP_PAGE_JOBS, after, self.until_unix_ms, state=state
+        )
+        return [
+            status
+            async for status in find_readable(self.job_space, ids)
+            if not 0 < revision < status.kv.mod_revision
+        ], after
+
+    async def plan(self, revision: int) -> Plan:
+        """Plan the action; see `plan_for_search`."""
+        filters = (self.group_id, self.until_unix_ms)
+        return await plan_for_search(self.job_space, self.action, self.find_page, filters, revision)
+
+
+def count_text(count: int, noun: str) -> str:
+    """Return "1 job" or "2,000 jobs"."""
+    return f"{count:,} {noun}{'' if count == 1 else 's'}"
+
+
+def describe_arguments(args: Mapping[str, object]) -> list[Change]:
+    """Return a row for each argument, without secrets."""
+    return [
+        Change(label_of(name), None, value_text(value))
+        for name, value in redacted(describe_encoded_args(args)).items()
+    ]
+
+
+def label_of(name: str) -> str:
+    """Return the name of an argument as forms show it."""
+    words = name.replace("_", " ")
+    return words[:1].upper() + words[1:]
+
+
+def value_text(value: object) -> str:
+    """Return a JSON value as forms show it."""
+    if isinstance(value, str):
+        return value or "empty"
+    text = msgspec.json.encode(value).decode()
+    return {"null": "none", "true": "yes", "false": "no"}.get(text, text)
+
+
+@define
+class _Selection:
+    """Counts the jobs of a plan by function, and keeps the first ones to examine them."""
+
+    _job_space: JobSpace
+    _action: JobAction
+    count: int = 0
+    obstacles: dict[JobId, str] = Factory(dict)
+    _first: list[JobStatus] = Factory(list)
+    _states: defaultdict[str, Counter[State]] = Factory(lambda: defaultdict(Counter))
+
+    def add(self, status: JobStatus) -> None:
+        self.count += 1
+        self._states[status.name][status.state] += 1
+        if len(self._first) < CHECKED_MAX:
+            self._first.append(status)
+
+    async def plan(self, *, is_cut: bool = False) -> Plan:
+        """Examine the first jobs, and describe the action on those that it would change."""
+        verb = self._action.verb
+        jobs = await self._drop_unchangeable()
+        reasons = list(self.obstacles.values())
+        if not self.count:
+            refusal = reasons[0] if reasons else f"there are no jobs to {verb}"
+            if reasons[1:]:
+                refusal = (
+                    f"none of these {len(reasons):,} jobs can be {_PARTICIPLE[verb]}: {refusal}"
+                )
+            return Plan(question=f"{verb.title()} jobs?", refusal=refusal)
+        notes = _count_errors(jobs)
+        if self.count == len(jobs) == 1 and not is_cut:
+            (job,) = jobs
+            subject = f"the job {job.name}".strip()
+            rows = [Change(job.name, job.state.label, _STATE_AFTER[verb])]
+            rows += describe_arguments(job.args or {})
+            if verb == "retry" and (repair := await plan_job_retry(self._job_space, job.id)):
+                notes += repair.lines
+        else:
+            subject = f"{'more than ' if is_cut else ''}{count_text(self.count, 'job')}"
+            rows = self._build_function_rows()
+        if self.count > len(jobs):
+            notes.append(f"Only the first {CHECKED_MAX:,} jobs were examined.")
+        warnings = await self._list_overridden_objections(jobs)
+        if reasons:
+            warnings.append(f"{count_text(len(reasons), 'job')} will not be {_PARTICIPLE[verb]}:")
+        return Plan(
+            question=f"{verb.title()} {subject}?",
+            rows=rows,
+            effects=[
+                effect async for effect in _EFFECTS[verb](self._job_space, self._action, jobs)
+            ],
+            warnings=[*warnings, *reasons[:3]],
+            notes=notes,
+        )
+
+    async def _drop_unchangeable(self) -> list[JobStatus]:
+        """Record the obstacles of the first jobs, and return the jobs that have none."""
+        obstacles = await with_each(
+            self._first, lambda status: self._action.find_obstacle(self._job_space, status)
+        )
+        for status, obstacle in zip(self._first, obstacles, strict=True):
+            if obstacle:
+                self.obstacles[status.id] = obstacle
+                self._states[status.name][status.state] -= 1
+                self.count -= 1
+        return [status for status in self._first if status.id not in self.obstacles]
+
+    async def _list_overridden_objections(self, jobs: Sequence[JobStatus]) -> list[str]:
+        if self._action.verb != "retry" or not self._action.force:
+            return []
+        objections = await with_each(jobs, lambda job: find_retry_objection(self._job_space, job))
+        texts = sorted({text for text, _ in objections if text})
+        return [f"The job will run even though {text}." for text in texts[:LINES_MAX]]
+
+    def _build_function_rows(self) -> list[Change]:
+        """Return a row for each of the most frequent functions, and one for all others."""
+        groups = sorted(self._states.items(), key=lambda group: (-group[1].total(), group[0]))
+        others = sum((states for _, states in groups[LINES_MAX:]), Counter[State]())
+        return [
+            Change(
+                count_text(states.total(), f"{name} job"),
+                ", ".join(state.label for state in State if states[state]),
+                _STATE_AFTER[self._action.verb],
+            )
+            for name, states in (*groups[:LINES_MAX], ("other", others))
+            if states.total()
+        ]
+
+
+def _count_errors(jobs: Iterable[JobStatus]) -> list[str]:
+    """Return a line for each of the most frequent errors of the dead jobs."""
+    errors = Counter(
+        hide_secrets(short_headline(last_failure(status.job).cause, ERROR_CHARS_MAX))
+        for status in jobs
+        if status.state is State.DEAD and status.job
+    )
+    return [
+        f"{count_text(count, 'job')} failed with {error}"
+        for error, count in errors.most_common(LINES_MAX)
+        if error
+    ]
+
+
+def _list_durable(jobs: Iterable[JobStatus]) -> list[JobStatus]:
+    return [status for status in jobs if status.job and status.job.is_durable]
+
+
+async def _describe_retry(
+    job_space: JobSpace, action: JobAction, jobs: Sequence[JobStatus]
+) -> AsyncIterator[str]:
+    yield "Each job runs again and repeats what it did before it failed."
+    if _list_durable(jobs):
+        yield "Finished steps of durable functions are not repeated."
+
+
+async def _describe_wake(
+    job_space: JobSpace, action: JobAction, jobs: Sequence[JobStatus]
+) -> AsyncIterator[str]:
+    yield "Each job becomes ready now, instead of at its scheduled time or after its retry delay."
+
+
+async def _describe_cancellation(
+    job_space: JobSpace, action: JobAction, jobs: Sequence[JobStatus]
+) -> AsyncIterator[str]:
+    yield (
+        "Waiting jobs will not run. Running jobs are asked to stop, but may already have had side "
+        "effects."
+    )
+    if not (durable_jobs := _list_durable(jobs)):
+        return
+    if action.skips_undos:
+        yield "Durable functions do not run their undo steps."
+        return
+    undos = Counter[str]()
+    for status in durable_jobs[:JOURNALS_MAX]:
+        try:
+            undos.update(_list_undo_functions(await FlowStore(job_space).view(status.id)))
+        except UnknownJob:
+            continue  # it has ended meanwhile
+    if undos:
+        names = (f"{name} ({count} times)" if count > 1 else name for name, count in undos.items())
+        scope = f" of the first {JOURNALS_MAX} jobs" if durable_jobs[JOURNALS_MAX:] else ""
+        yield f"These undo steps{scope} run first: {', '.join(names)}."
+    yield "If a durable function registers an undo step before it stops, that step runs too."
+
+
+def _list_undo_functions(view: FlowView) -> list[str]:
+    """Return the functions of the undo steps that have not run, in the order in which they will."""
+    return [
+        name.rpartition("@undo.")[2].rpartition("#")[0]
+        for name, record in reversed(view.records.items())
+        if record.is_pending_undo
+    ]
+
+
+async def _describe_deletion(
+    job_space: JobSpace, action: JobAction, jobs: Sequence[JobStatus]
+) -> AsyncIterator[str]:
+    if any(status.state not in WAITING for status in jobs):
+        yield "A job that has ended is deleted permanently, with its arguments, result and logs."
+    if any(status.state in WAITING for status in jobs):
+        yield "A waiting job never runs, and is then listed as cancelled."
+    if count := sum(1 for status in jobs if status.job and status.job.is_staged):
+        yield (
+            f"A pipeline needs {count_text(count, 'job')} of these, and fails without a result. To "
+            "let it continue without a failed job, skip that job instead."
+        )
+    if with_undos := sorted(await skipped_by_removal(job_space, jobs)):
+        more = f" and {len(with_undos) - 3} more" if with_undos[3:] else ""
+        yield (
+            f"This skips the undo steps of {', '.join(with_undos[:3])}{more}. To run them, cancel "
+            "a waiting job, or use `coord job retry --undo ID` for a dead one."
+        )
+
+
+_EFFECTS = {
+    "retry": _describe_retry,
+    "wake": _describe_wake,
+    "cancel": _describe_cancellation,
+    "delete": _describe_deletion,
+}
