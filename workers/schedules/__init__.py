@@ -3,7 +3,8 @@
 schedule, checks, keys   a schedule, its validation, and its keys
 settings, setting_types  a schedule as the flat settings that people give
 job_settings, message    the job of a schedule, and the text by which people know it
-argument_types, job_keys the classes of that job's arguments, and its unique key
+argument_types           the classes of that job's arguments
+job_keys                 that job's unique key, if workers cannot compute it
 store                    `ScheduleStore`, the entry point to the packages below
 store_methods/           the methods of that store, by subject
 pauses/                  pauses and skips (no I/O)
