@@ -20,6 +20,7 @@ The data that pages show:
   match, job_times           the filters of a job search; how long jobs wait and run
   chart_marks                the changes that concern a chart
   schedule_answers           schedules, their runs and their upcoming times
+  schedule_plans             what a change of schedules would do
   run_grid                   the outcomes of a schedule's runs, day by day
   step_attempts              the attempts of durable steps, from the history of their records
   coordination/              reads keys, their changes, and locks

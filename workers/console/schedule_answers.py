@@ -1,6 +1,6 @@
 """The schedules, runs and upcoming times that the API's responses contain."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from datetime import datetime
 from itertools import islice
 from typing import Any, Self
@@ -153,7 +153,7 @@ def upcoming_times(rule: Rule, now_unix_ms: int) -> list[UpcomingTime]:
 
 
 def diff_settings(
-    old: Schedule | None, new: Schedule, given: dict[str, Any]
+    old: Schedule | None, new: Schedule, given: Collection[str]
 ) -> list[ChangedSetting]:
     """Return the settings that differ between two schedules, with secrets hidden.
 

@@ -13,18 +13,25 @@ so that a person can continue the run; see `scheduler.spawned_jobs`.
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 
-from coord.errors import CoordError, MaybeDone
+from coord.errors import CoordError, MaybeDone, Refused
+from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import only
 from coord.workers.errors import NoBackfill, UnknownSchedule
 from coord.workers.jobs.activity import is_person
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job import JobId
+from coord.workers.jobs.job_space import TRIES_MAX
 from coord.workers.jobs.operations.purge import newest_first, read_order_limits
 from coord.workers.jobs.queries.run_progress import read_progress
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.schedules.edits.edits import EditAuthor, EditContext
 from coord.workers.schedules.manual_runs.backfills import set_backfill_paused
+from coord.workers.schedules.manual_runs.lookup import known_schedule
+from coord.workers.schedules.manual_runs.single_run import try_replace
+from coord.workers.schedules.schedule import Cause
+from coord.workers.schedules.scheduler.replaced_runs import NotWaiting
 from coord.workers.schedules.scheduler.requested_runs import request_stop
+from coord.workers.schedules.scheduler.runs import RunRecord, read_firings
 from coord.workers.schedules.scheduler.spawned_jobs import SpawnedBy
 from coord.workers.schedules.scheduler.stored_form import decode_backfill, decode_state
 from coord.workers.schedules.scheduler.unfinished_runs import (
@@ -38,6 +45,7 @@ from coord.workers.schedules.scheduler.unfinished_runs import (
     sample_started,
     stop_one,
 )
+from coord.workers.timetable.intervals import StartedId
 
 IDS_LISTED = 3  # how many run IDs a warning lists
 
@@ -97,6 +105,28 @@ async def stop_runs(context: EditContext, wanted: Wanted, by: str) -> dict[str, 
             counts = StoppedRuns(done=progress.done, stopped=progress.stopped)
             stopped[name] = stopped.get(name, StoppedRuns()) + counts
     return stopped
+
+
+async def resend(
+    context: EditContext, name: str, run_id: str, revision: int | None, by: str
+) -> StartedId | None:
+    """Replace a schedule's only unfinished run, or else stop it; see `ScheduleStore.resend`."""
+    for _attempt in range(TRIES_MAX):
+        snapshot = await known_schedule(context, name)
+        runs = await read_unfinished_runs(context.job_space, name)
+        if [run.id for run in runs] != [run_id]:
+            raise Refused(f"run {run_id} is not the only unfinished run; nothing was stopped")
+        if revision not in (None, snapshot.revision):
+            raise Refused("the schedule has been edited again; nothing was stopped")
+        number = runs[0].number
+        old, *_ = await read_firings(context.client, context.places, name, number - 1)
+        try:
+            if new_id := await try_replace(context, snapshot, old):
+                return new_id
+        except NotWaiting:
+            await stop_runs(context, {name: number}, by)
+            return None
+    raise Contended
 
 
 def _order_stop_requests(
@@ -168,10 +198,18 @@ async def _describe_unfinished_work(
 ) -> list[str]:
     """Return warnings about a schedule's runs, spawned `jobs` and backfill that continue."""
     warnings = []
-    if runs := await read_unfinished_runs(context.job_space, name):
-        ids = ", ".join(run.id for run in runs[-IDS_LISTED:])
-        subject = "1 run has" if len(runs) == 1 else f"{len(runs)} runs have"
-        warnings.append(f"{subject} not ended, and will continue unless you stop its runs: {ids}")
+    runs = await read_unfinished_runs(context.job_space, name)
+    if retries := [run for run in runs if _is_scheduled_retry(run)]:
+        subject = "1 run is" if len(retries) == 1 else f"{len(retries)} runs are"
+        warnings.append(
+            f"{subject} retrying, but no further attempt starts while the schedule is paused or "
+            f"removed: {_list_ids(retries)}"
+        )
+    if others := [run for run in runs if not _is_scheduled_retry(run)]:
+        subject = "1 run has" if len(others) == 1 else f"{len(others)} runs have"
+        warnings.append(
+            f"{subject} not ended, and will continue unless you stop its runs: {_list_ids(others)}"
+        )
     if other_count := len({*jobs} - {run.id for run in runs}):
         warnings.append(
             f"other jobs of its runs continue unless you stop its runs: at least {other_count}"
@@ -179,6 +217,15 @@ async def _describe_unfinished_work(
     if await _is_backfilling(context, name):
         warnings.append("its backfill continues unless you stop its runs")
     return warnings
+
+
+def _is_scheduled_retry(run: RunRecord) -> bool:
+    """Tell whether a pause stops the next attempt of a run; see `claiming.scheduled_retries`."""
+    return run.is_retrying and run.cause in (Cause.DUE, Cause.BUFFERED)
+
+
+def _list_ids(runs: Sequence[RunRecord]) -> str:
+    return ", ".join(run.id for run in runs[-IDS_LISTED:])
 
 
 async def _is_backfilling(context: EditContext, name: str) -> bool:

@@ -138,7 +138,7 @@ def test_the_runs_that_are_sent_match_each_preview(served, page, axe, size, coun
     assert not page.shows(".bulk button", "Skip")
     check_page()
     page.click(".bulk button", "Send now")
-    resent = confirm("started")
+    resent = confirm("queued")
 
     page.open(f"{served.address}/schedules?view=day&zone=UTC&day={campaign.day(2)}")
     if size == "phone":
@@ -146,7 +146,7 @@ def test_the_runs_that_are_sent_match_each_preview(served, page, axe, size, coun
     page.choose("[name=last_day]", str(campaign.day(5)))
     page.click("button", f"Select all {count // 2 + 4:,}")
     page.click(".bulk button:enabled", "Skip")
-    page.wait_for("dialog > p:first-child", f"Skip {count // 2:,} push jobs and 4 pipelines")
+    page.wait_for("dialog .effect", f"affects {count // 2:,} push jobs and 4 pipelines")
     page.click("dialog button", "Go back")
     page.click(".bulk button:enabled", "Deselect pipelines")
     page.click(".bulk button:enabled", "Skip")

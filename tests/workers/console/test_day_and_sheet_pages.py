@@ -172,7 +172,7 @@ def test_an_import_offers_a_template_and_asks_only_what_the_file_leaves_open(ser
     assert not page.shows("button", "Remove")
     page.open(f"{served.address}/schedules/b")
     page.click("aside button", "Skip")
-    page.click("dialog button", "Skip 1 run")
+    page.click("dialog button", "Skip")
     page.wait_for("button", "Undo skips")
     assert not page.shows(".run-grid")
 

@@ -70,7 +70,7 @@ def schedules(served, work):
     return served.do(lambda jobs: work(ScheduleStore(jobs.client, jobs.places)))
 
 
-def test_an_edit_during_the_confirmation_is_not_undone_removed_or_run(page, served):
+def test_an_edit_during_the_confirmation_is_not_undone_resumed_or_run(page, served):
     def edit(to):
         schedule = Schedule("push", Job("send", {"to": to}), Cron(far_cron()), "mail", paused=True)
         schedules(served, lambda store: store.set(schedule))
@@ -81,7 +81,7 @@ def test_an_edit_during_the_confirmation_is_not_undone_removed_or_run(page, serv
     questions = {
         "Undo the last edit": "staff", "Restore version 1": "staff",
         "Run now": "Run schedule push now?",
-        "Resume": "Resume schedule push?", "Remove": "Remove schedule push?",
+        "Resume": "Resume schedule push?",
     }  # fmt: skip
     for number, (label, question) in enumerate(questions.items(), 3):
         page.click("button", label)
@@ -89,8 +89,8 @@ def test_an_edit_during_the_confirmation_is_not_undone_removed_or_run(page, serv
         edit(label)
         page.wait_for(".history", f"{number}. edited")
         page.click("dialog button", label)
-        page.wait_for("#message", "was edited meanwhile")
-        page.click("#message button")
+        page.wait_for("dialog", "Something has changed")
+        page.click("dialog button", "Go back")
     history = schedules(served, lambda store: store.history("push"))
     assert ({each.edit.what for each in history}, listed(served, State.READY)) == ({"set"}, [])
 

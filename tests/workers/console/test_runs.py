@@ -165,12 +165,13 @@ def test_run_again_starts_from_the_beginning_only_if_selected(
     page.open(f"{served.address}/schedules/nightly")
     page.run("""const real = fetch;
         window.fetch = (path, options) => {
-            if (path.endsWith("/run")) window.sent = JSON.parse(options.body);
+            if (path.includes("/run?expect")) window.sent = JSON.parse(options.body);
             return real(path, options);
         };""")
     page.click("button", "Run again")
     page.click("dialog summary", "More options")
     page.click("dialog label", "Start from the beginning")
+    page.wait_for("dialog", "A new run starts")
     if not anew:
         page.click("dialog button", "Go back")
         page.click("button", "Run again")
@@ -190,8 +191,9 @@ def test_the_page_repeats_the_steps_of_a_good_day_only_on_request(
     done = '{"state": "done"}'
     served.do(lambda jobs: jobs.client.put(jobs.places.run_outcome("nightly", 1), done))
     page.open(f"{served.address}/schedules/nightly")
-    page.confirm("button", "Run again")
-    page.wait_for("body", "would repeat steps")
+    page.click("button", "Run again")
+    page.wait_for("dialog", "would repeat steps")
+    page.click("dialog button", "Go back")
     page.click("summary", "Run past days again")
     page.choose("[name=first]", "2020-01-01")
     page.click("button", "Backfill these days")
@@ -225,7 +227,7 @@ def test_the_page_runs_a_day_again_and_steers_a_backfill(served: Served, page: P
     page.click("button", "Backfill these days")
     page.wait_for("dialog", "Thu 1 Jul 2021, 00:30 CEST\nFri 1 Jul 2022")
     page.click("dialog button", "Start the backfill")
-    page.click("button", "Pause the backfill")
+    page.confirm("button", "Pause the backfill")
     page.confirm("button", "Resume the backfill")
     page.confirm("button", "Cancel the backfill")
     page.wait_for("summary", "Run past days again")

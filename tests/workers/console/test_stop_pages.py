@@ -47,12 +47,31 @@ def test_a_wrong_push_is_stopped_and_corrected_and_stays_paused(served, page):
     page.wait_for(".changes", "Text: Everything for 1 euro → Everything for 10 euros")
     page.click("button", "Resume later")
     page.choose("[name=at]", "2100-01-01T01:00")
+    page.wait_for("dialog td.after", "paused until")
     page.click("dialog button", "Resume later")
     page.wait_for("h1", "until")
     assert do(served, lambda it: it.find("tea")).paused_until_unix_ms == 4_102_444_800_000
     page.click("a", "Duplicate")
     page.until("document.querySelector('[name=title]')?.value === 'Copy of Offer tea'")
     assert page.complaints() == []
+
+
+def test_an_undo_replaces_the_run_with_the_wrong_text(served, page):
+    add(served, "tea")
+    do(served, lambda it: it.edit("tea", args={"text": "Everything for 1 euro"}))
+    do(served, lambda it: it.run("tea"))
+    page.open(f"{served.address}/schedules/tea")
+    page.click("button", "Undo the last edit")
+    page.wait_for("dialog", "1 run has not finished, and will continue unchanged")
+    assert page.run("return document.querySelector('dialog').innerText").count("not finished") == 1
+    page.click("dialog [name=resend]")
+    page.wait_for("dialog .effect", "is stopped")
+    assert not page.shows("dialog", "continue unchanged")
+    page.click("dialog button", "Undo the last edit")
+    page.wait_for("#message", "its run is queued again")
+    assert [run.state for run in do(served, lambda it: it.runs("tea"))] == ["cancelled", "waiting"]
+    page.open(f"{served.address}/activity")
+    page.wait_for(".changes", "Text: Everything for 1 euro → Everything for 10 euros")
 
 
 def test_a_stopped_run_shows_its_progress_and_is_continued(served, page):

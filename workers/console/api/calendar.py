@@ -6,8 +6,10 @@ from typing import Annotated
 import msgspec
 from starlette.requests import Request
 
+from coord.workers.actions.plan import Plan
+from coord.workers.actions.schedule_runs import apply_to_occurrences, plan_occurrences
 from coord.workers.console.console import console_of, schedules_with_app
-from coord.workers.console.operation import After, Body, operation
+from coord.workers.console.operation import After, Body, JsonObject, operation
 from coord.workers.schedules.bulk_actions.occurrence_actions import (
     OCCURRENCES_MAX,
     OccurrenceAction,
@@ -77,15 +79,24 @@ class MonthCalendar(msgspec.Struct):
     days: dict[str, list[DayTimes]]
 
 
-@operation("POST /bulk/occurrences")
-async def change_occurrences(request: Request, body: SelectedOccurrences) -> OccurrenceResult:
+async def _plan_occurrences(request: Request, body: SelectedOccurrences) -> Plan:
+    return await plan_occurrences(schedules_with_app(request), **msgspec.structs.asdict(body))
+
+
+@operation("POST /bulk/occurrences", plan=_plan_occurrences)
+async def change_occurrences(
+    request: Request, body: SelectedOccurrences, plan: Plan | None = None
+) -> OccurrenceResult:
     """Send, skip, move or restore occurrences; one that is rejected does not stop the others."""
-    return await schedules_with_app(request).act_on_occurrences(
-        **msgspec.structs.asdict(body), by=console_of(request).user
-    )
+    store = schedules_with_app(request)
+    options: JsonObject = msgspec.structs.asdict(body) | {"by": console_of(request).user}
+    if plan is None:
+        return await store.act_on_occurrences(**options)
+    del options["occurrences"]
+    return await apply_to_occurrences(store, plan, **options)
 
 
-@operation("POST /bulk/occurrences/preview")
+@operation("POST /bulk/occurrences/preview", only_reads=True)
 async def preview_occurrences(request: Request, body: SelectedOccurrences) -> OccurrenceResult:
     """Return what an action on occurrences would do, and which of them it would reject."""
     return await schedules_with_app(request).act_on_occurrences(

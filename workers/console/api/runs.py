@@ -8,6 +8,8 @@ import msgspec
 from starlette.requests import Request
 
 from coord.errors import Refused
+from coord.workers.actions import schedule_runs
+from coord.workers.actions.plan import Plan
 from coord.workers.console.api.schedules import Name
 from coord.workers.console.console import console_of, schedules_with_app
 from coord.workers.console.idempotency import IdempotencyKey, receipts_of
@@ -191,7 +193,11 @@ async def show_grid(
     return await read_grid(console, schedule, days_from(first, days, zone))
 
 
-@operation("POST /schedules/{name}/signals")
+async def _plan_signal(request: Request, name: str, body: DaySignal) -> Plan:
+    return await schedule_runs.plan_signal(console_of(request).schedules, name, body.name, body.due)
+
+
+@operation("POST /schedules/{name}/signals", plan=_plan_signal)
 async def signal_day(request: Request, name: Name, body: DaySignal) -> ChangedSchedule:
     """Send a signal to the runs of one day, whether they have started or not."""
     console = console_of(request)
@@ -207,16 +213,30 @@ async def signal_day(request: Request, name: Name, body: DaySignal) -> ChangedSc
     return ChangedSchedule(name)
 
 
-@operation("POST /schedules/{name}/mark-done")
-async def mark_days_done(request: Request, name: Name, body: DoneDays) -> BackfillPlan:
+async def _plan_mark_done(request: Request, name: str, body: DoneDays) -> Plan:
+    store = console_of(request).schedules
+    return await schedule_runs.plan_mark_done(store, name, body.first, body.last)
+
+
+@operation("POST /schedules/{name}/mark-done", plan=_plan_mark_done)
+async def mark_days_done(
+    request: Request, name: Name, body: DoneDays, plan: Plan | None = None
+) -> BackfillPlan:
     """Mark failed and missing occurrences as done, and return their scheduled times."""
     store = console_of(request).schedules
     user = console_of(request).user
-    due_times = await store.mark_done(name, body.first, body.last, reason=body.reason, by=user)
+    due_times = await store.mark_done(
+        name,
+        body.first,
+        body.last,
+        reason=body.reason,
+        by=user,
+        _only=plan.prepared.dues if plan else None,
+    )
     return BackfillPlan(due_times, ", ".join(due_lines(due_times)))
 
 
-@operation("POST /schedules/{name}/backfill/plan")
+@operation("POST /schedules/{name}/backfill/plan", only_reads=True)
 async def plan_backfill(request: Request, name: Name, body: Period) -> BackfillPlan:
     """Return the scheduled times of a backfill without starting it."""
     period = {field: getattr(body, field) for field in Period.__struct_fields__}
@@ -227,17 +247,26 @@ async def plan_backfill(request: Request, name: Name, body: Period) -> BackfillP
     return BackfillPlan(due_times, ", ".join(due_lines(due_times)), warnings)
 
 
-@operation("POST /schedules/{name}/backfill")
+async def _plan_backfill(request: Request, name: str, body: NewBackfill, revision: int) -> Plan:
+    period = {field: getattr(body, field) for field in Period.__struct_fields__}
+    return await schedule_runs.plan_backfill(schedules_with_app(request), name, revision, **period)
+
+
+@operation("POST /schedules/{name}/backfill", plan=_plan_backfill)
 async def start_backfill(
-    request: Request, name: Name, body: NewBackfill, idempotency_key: IdempotencyKey = ""
+    request: Request,
+    name: Name,
+    body: NewBackfill,
+    idempotency_key: IdempotencyKey = "",
+    plan: Plan | None = None,
 ) -> StartedBackfill:
     """Run a schedule for each occurrence in a past period, oldest first."""
     warnings = rounding_warnings(request)
     if not idempotency_key:
-        return StartedBackfill(len(await _start(request, name, body, warnings)), warnings)
+        return StartedBackfill(len(await _start(request, name, body, plan, warnings)), warnings)
     store = console_of(request).schedules
     receipts = receipts_of(request, idempotency_key, body, store.places.receipts_of(name))
-    start = partial(_start, request, name, body, warnings)
+    start = partial(_start, request, name, body, plan, warnings)
     receipt = await receipts.once(store.places.backfill(name), start, _encode_run_count)
     return StartedBackfill(int(receipt.value) if receipt else 0, warnings)
 
@@ -246,11 +275,17 @@ async def _start(
     request: Request,
     name: str,
     body: NewBackfill,
+    plan: Plan | None,
     warnings: list[str],
     client: JobClient | None = None,
 ) -> tuple[datetime, ...]:
     """Start the requested backfill, append to `warnings`, and return the scheduled times."""
     options = {field: getattr(body, field) for field in NewBackfill.__struct_fields__}
+    if plan is not None:
+        options |= {
+            "revision": body.revision or plan.prepared.revision,
+            "_only": plan.prepared.dues,
+        }
     store = schedules_with_app(request, client)
     user = console_of(request).user
     return await store.start_backfill(name, **options, by=user, warn=warnings.append)
@@ -263,8 +298,15 @@ def _encode_run_count(backfill: bytes) -> bytes:
     return b"%d" % decoded_backfill.total
 
 
-@operation("POST /schedules/{name}/backfill/outdated")
-async def backfill_outdated(request: Request, name: Name, body: OutdatedBackfill) -> BackfillChain:
+async def _plan_outdated(request: Request, name: str, body: OutdatedBackfill) -> Plan:
+    store = schedules_with_app(request)
+    return await schedule_runs.plan_recomputation(store, name, body.first, again=body.again)
+
+
+@operation("POST /schedules/{name}/backfill/outdated", plan=_plan_outdated)
+async def backfill_outdated(
+    request: Request, name: Name, body: OutdatedBackfill, plan: Plan | None = None
+) -> BackfillChain:
     """Rerun the outdated runs of a schedule and of all schedules that depend on it."""
     warnings: list[str] = []
     due_times = await schedules_with_app(request).backfill_outdated(
@@ -274,18 +316,27 @@ async def backfill_outdated(request: Request, name: Name, body: OutdatedBackfill
         dry_run=body.dry_run,
         by=console_of(request).user,
         warn=warnings.append,
+        _only=plan.prepared if plan else None,
     )
     return BackfillChain(due_times, warnings)
 
 
-@operation("POST /schedules/{name}/backfill/pause")
+async def _plan_pause(request: Request, name: str) -> Plan:
+    return await schedule_runs.plan_backfill_pause(console_of(request).schedules, name)
+
+
+@operation("POST /schedules/{name}/backfill/pause", plan=_plan_pause)
 async def pause_backfill(request: Request, name: Name) -> ChangedSchedule:
     """Pause a backfill, so that it starts no more runs."""
     await console_of(request).schedules.pause_backfill(name)
     return ChangedSchedule(name)
 
 
-@operation("POST /schedules/{name}/backfill/resume")
+async def _plan_resume(request: Request, name: str) -> Plan:
+    return await schedule_runs.plan_backfill_resume(console_of(request).schedules, name)
+
+
+@operation("POST /schedules/{name}/backfill/resume", plan=_plan_resume)
 async def resume_backfill(request: Request, name: Name, body: ShownBackfill) -> ChangedSchedule:
     """Resume a paused backfill."""
     await _check_backfill_unchanged(request, name, body.period)
@@ -293,7 +344,11 @@ async def resume_backfill(request: Request, name: Name, body: ShownBackfill) -> 
     return ChangedSchedule(name)
 
 
-@operation("POST /schedules/{name}/backfill/cancel")
+async def _plan_cancel(request: Request, name: str) -> Plan:
+    return await schedule_runs.plan_backfill_cancel(console_of(request).schedules, name)
+
+
+@operation("POST /schedules/{name}/backfill/cancel", plan=_plan_cancel)
 async def cancel_backfill(request: Request, name: Name, body: ShownBackfill) -> CancelledBackfill:
     """Cancel a backfill and its unfinished runs. Return the number of cancelled runs."""
     await _check_backfill_unchanged(request, name, body.period)

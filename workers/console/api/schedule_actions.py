@@ -1,39 +1,33 @@
 """Act on many schedules, undo that, preview any action or undo, and list removed schedules."""
 
-from collections import Counter
-from collections.abc import Sequence
 from typing import Annotated
 
 import msgspec
+from attrs import evolve
 from starlette.requests import Request
 
-from coord.errors import CoordError, NotDone, Refused
-from coord.workers.console.api.schedules import Name, StartedRun
-from coord.workers.console.console import Console, console_of, schedules_with_app
+from coord.errors import CoordError
+from coord.workers.actions import schedule_runs
+from coord.workers.actions.plan import Plan
+from coord.workers.console.api.schedules import ONLY_STOPPED, Name, StartedRun
+from coord.workers.console.console import console_of, schedules_with_app
 from coord.workers.console.idempotency import IdempotencyKey
 from coord.workers.console.operation import After, Body, JsonObject, operation
 from coord.workers.console.responses import Failure
-from coord.workers.console.schedule_answers import (
-    ChangedSetting,
-    ScheduleRun,
-    UpcomingTime,
-    diff_settings,
-    upcoming_times,
+from coord.workers.console.schedule_plans import (
+    ActionPreview,
+    ask_for_time,
+    build_preview,
+    plan_changes,
 )
 from coord.workers.formatting.schedule_text import rule_words
-from coord.workers.jobs.concurrently import with_each
-from coord.workers.schedules.bulk_actions.action_plans import ManyAction, Planned
-from coord.workers.schedules.bulk_actions.action_records import position_of
+from coord.workers.schedules.bulk_actions.action_plans import ManyAction
+from coord.workers.schedules.bulk_actions.action_records import position_of, read_action
 from coord.workers.schedules.bulk_actions.actions import SCHEDULES_MAX, ActionResult
-from coord.workers.schedules.message import details_of, text_of
-from coord.workers.schedules.occurrences.rescheduling import OccurrenceChange
-from coord.workers.schedules.pauses.gaps import paused_until, skipped_due_times
+from coord.workers.schedules.message import text_of
 from coord.workers.schedules.queries.listing import PAGE_SCHEDULES
-from coord.workers.schedules.schedule import Schedule
-from coord.workers.schedules.scheduler.unfinished_runs import StoppedRuns
-from coord.workers.timetable.intervals import Cause
+from coord.workers.schedules.scheduler.unfinished_runs import ALL_RUNS, StoppedRuns
 
-SHOWN_MAX = 5  # entries per list in a preview
 PAGE_ACTIONS = 50
 ActionId = Annotated[
     str, msgspec.Meta(description="The id of an action.", examples=["00000000000004d20000"])
@@ -88,63 +82,6 @@ class ManyOutcomes(msgspec.Struct):
     action: str
 
 
-class ScheduleSide(msgspec.Struct):
-    """A schedule before or after a change."""
-
-    text: str
-    details: dict[str, str]
-    runs: str
-    rule_words: str
-    zone: str
-    paused: bool
-    paused_until_unix_ms: int | None
-    skips_unix_ms: list[int]
-    next: list[UpcomingTime]
-
-
-class ScheduleComparison(msgspec.Struct):
-    """What an action changes in one schedule. A side is null if the schedule does not exist."""
-
-    name: str
-    title: str
-    what: str
-    before: ScheduleSide | None
-    after: ScheduleSide | None
-    changes: list[ChangedSetting]
-    occurrences: Sequence[OccurrenceChange]
-
-
-class UnchangedSchedule(msgspec.Struct):
-    """Why an action leaves a schedule unchanged."""
-
-    name: str
-    title: str
-    why: str
-
-
-class UnfinishedRun(ScheduleRun):
-    """A run that waits or runs, with the name and title of its schedule."""
-
-    name: str
-    title: str
-
-
-class ActionPreview(msgspec.Struct):
-    """What an action would do. Each list has its first five entries, and a count of all."""
-
-    schedules: list[ScheduleComparison]
-    count: int
-    runs: dict[str, int]
-    left: list[UnchangedSchedule]
-    left_count: int
-    unended: list[UnfinishedRun]
-    unended_count: int
-    warnings: list[str]
-    warning_count: int
-    repeats: bool
-    stops: bool
-
-
 class ActionRow(msgspec.Struct):
     """The record of a bulk action. `names` has the first of its `count` schedules."""
 
@@ -189,9 +126,24 @@ class RemovedRows(msgspec.Struct):
     after: str
 
 
-@operation("POST /bulk/schedules")
+async def _plan_action(request: Request, body: ManySchedules) -> Plan:
+    store = console_of(request).schedules
+    verb = "Skip the next run of" if body.action == "skip" else body.action.title()
+    question = f"{verb} {_count_schedules(len({*body.names}))}?"
+    if body.until == "":
+        return ask_for_time(question)
+    plans = await store.plan_action(body.action, body.names, until=body.until)
+    plan = await plan_changes(store, question, plans)
+    is_stop = body.action in ("pause", "remove")
+    return evolve(plan, only_stops=True, prepared=None) if is_stop else plan
+
+
+@operation("POST /bulk/schedules", plan=_plan_action)
 async def change_schedules(
-    request: Request, body: ManySchedules, idempotency_key: IdempotencyKey = ""
+    request: Request,
+    body: ManySchedules,
+    idempotency_key: IdempotencyKey = "",
+    plan: Plan | None = None,
 ) -> ManyOutcomes:
     """Pause, resume, skip, remove or run many schedules; one that fails does not stop the others.
 
@@ -202,11 +154,12 @@ async def change_schedules(
         **msgspec.structs.asdict(body),
         by=console_of(request).user,
         idempotency_key=idempotency_key or None,
+        _confirmed=plan.prepared if plan else None,
     )
     return _to_outcomes(action_result)
 
 
-@operation("POST /bulk/schedules/preview")
+@operation("POST /bulk/schedules/preview", only_reads=True)
 async def preview_action(request: Request, body: ManySchedules) -> ActionPreview:
     """Preview a bulk action: the changed and unchanged schedules, and their unfinished runs.
 
@@ -214,7 +167,7 @@ async def preview_action(request: Request, body: ManySchedules) -> ActionPreview
     """
     console = console_of(request)
     plans = await console.schedules.plan_action(body.action, body.names, until=body.until)
-    return await _build_preview(console, plans)
+    return await build_preview(console.schedules, plans)
 
 
 @operation("GET /schedule-actions")
@@ -229,23 +182,35 @@ async def list_actions(request: Request, after: After = "") -> ActionRows:
     return ActionRows(rows, "")
 
 
-@operation("POST /schedule-actions/{action}/undo")
-async def undo_action(request: Request, action: ActionId, body: UndoAction) -> ManyOutcomes:
+async def _plan_undo(request: Request, action: str, body: UndoAction) -> Plan:
+    store = schedules_with_app(request)
+    plans = await store.plan_undo(action, next_period=body.next_period)
+    record = await read_action(store.client, store.places, action)
+    what = {"remove": "removal", "resume": "resumption"}.get(record.what, record.what)
+    question = f"Undo the {what} of {_count_schedules(record.count)} by {record.by or record.user}?"
+    return evolve(await plan_changes(store, question, plans), only_stops=record.what == "run")
+
+
+@operation("POST /schedule-actions/{action}/undo", plan=_plan_undo)
+async def undo_action(
+    request: Request, action: ActionId, body: UndoAction, plan: Plan | None = None
+) -> ManyOutcomes:
     """Undo a bulk action. Later changes to the schedules are kept."""
     options: JsonObject = msgspec.structs.asdict(body) | {"by": console_of(request).user}
+    options["_confirmed"] = plan.prepared if plan else None
     return _to_outcomes(await schedules_with_app(request).undo_action(action, **options))
 
 
-@operation("POST /schedule-actions/{action}/undo/preview")
+@operation("POST /schedule-actions/{action}/undo/preview", only_reads=True)
 async def preview_undo_action(
     request: Request, action: ActionId, next_period: bool | None = None
 ) -> ActionPreview:
     """Preview which schedules would change if a bulk action were undone, and which would not."""
     plans = await schedules_with_app(request).plan_undo(action, next_period=next_period)
-    return await _build_preview(console_of(request), plans)
+    return await build_preview(console_of(request).schedules, plans)
 
 
-@operation("POST /schedules/{name}/undo/preview")
+@operation("POST /schedules/{name}/undo/preview", only_reads=True)
 async def preview_undo_edit(
     request: Request, name: Name, body: PreviewedUndo, next_period: bool | None = None
 ) -> ActionPreview:
@@ -254,7 +219,7 @@ async def preview_undo_edit(
     plan = await console.schedules.plan_restore(name, to=body.to, next_period=next_period)
     if plan.error is not None:
         raise plan.error
-    return await _build_preview(console, [plan])
+    return await build_preview(console.schedules, [plan])
 
 
 class Resend(Body, frozen=True):
@@ -264,31 +229,23 @@ class Resend(Body, frozen=True):
     revision: int | None = None
 
 
-@operation("POST /schedules/{name}/resend")
-async def resend(request: Request, name: Name, body: Resend) -> StartedRun:
-    """Stop a run, and send its occurrence again with the current settings.
+async def _plan_resend(request: Request, name: str, body: Resend) -> Plan:
+    return await schedule_runs.plan_resend(console_of(request).schedules, name, body.run)
 
-    Both happen in one request, so a client that loses its connection cannot leave the run only
-    stopped. If it was stopped but nothing was sent, `id` is empty, and `warnings` says why.
+
+@operation("POST /schedules/{name}/resend", plan=_plan_resend)
+async def resend(
+    request: Request, name: Name, body: Resend, plan: Plan | None = None
+) -> StartedRun:
+    """Cancel a run's waiting job and send it again with the current settings, in one transaction.
+
+    A running job or a durable function is only asked to stop. Then `id` is empty.
     """
-    store = schedules_with_app(request)
-    unfinished = await store.unended(name)
-    if [str(record.id) for record in unfinished] != [body.run]:
-        raise Refused(f"run {body.run} is not the only unfinished run; nothing was stopped")
-    if body.revision not in (None, (await store.find(name)).revision):
-        raise Refused("the schedule has been edited again; nothing was stopped")
-    (record,) = unfinished
-    await store.stop_runs(name, by=console_of(request).user)
-    if record.cause is Cause.RUN and record.due_unix_ms == record.fired_unix_ms:
-        return StartedRun(name, "", ["it was an additional run, not a scheduled one"])
-    warnings: list[str] = []
-    try:
-        run_id = await store.run(
-            name, due=record.due, repair=True, revision=body.revision, warn=warnings.append
-        )
-    except NotDone as error:  # as an error, it would claim that the request has had no effect
-        return StartedRun(name, "", [str(error)])
-    return StartedRun(name, str(run_id), warnings)
+    revision = body.revision or (plan.prepared if plan else None)
+    run_id = await schedules_with_app(request).resend(
+        name, body.run, revision=revision, by=console_of(request).user
+    )
+    return StartedRun(name, str(run_id or ""), [] if run_id else [ONLY_STOPPED])
 
 
 class Continuation(Body, frozen=True):
@@ -298,20 +255,33 @@ class Continuation(Body, frozen=True):
     failed: bool = False
 
 
-@operation("POST /schedules/{name}/continue-run")
-async def continue_run(request: Request, name: Name, body: Continuation) -> StartedRun:
+async def _plan_continue(request: Request, name: str, body: Continuation) -> Plan:
+    store = console_of(request).schedules
+    return await schedule_runs.plan_continue(store, name, body.run, failed=body.failed)
+
+
+@operation("POST /schedules/{name}/continue-run", plan=_plan_continue)
+async def continue_run(
+    request: Request, name: Name, body: Continuation, plan: Plan | None = None
+) -> StartedRun:
     """Start the spawned jobs that a stop has held back, or retry a run's failed jobs."""
     console = console_of(request)
     run_id = await console.schedules.continue_run(
-        name, body.run, failed=body.failed, by=console.user
+        name, plan.prepared if plan else body.run, failed=body.failed, by=console.user
     )
     return StartedRun(name, str(run_id), [])
 
 
-@operation("POST /schedules/{name}/stop-runs")
-async def stop_runs(request: Request, name: Name) -> StoppedRuns:
+async def _plan_stop_runs(request: Request, name: str, revision: int) -> Plan:
+    return await schedule_runs.plan_stop_runs(console_of(request).schedules, name, revision)
+
+
+@operation("POST /schedules/{name}/stop-runs", plan=_plan_stop_runs)
+async def stop_runs(request: Request, name: Name, plan: Plan | None = None) -> StoppedRuns:
     """Cancel a schedule's unfinished runs and the jobs they spawned, and pause its backfill."""
-    return await console_of(request).schedules.stop_runs(name, by=console_of(request).user)
+    console = console_of(request)
+    runs = plan.prepared if plan else ALL_RUNS
+    return await console.schedules.stop_runs(name, by=console.user, _runs=runs)
 
 
 @operation("GET /removed-schedules")
@@ -344,72 +314,5 @@ def _to_outcomes(result: ActionResult) -> ManyOutcomes:
     return ManyOutcomes([*result.done], failed, {**result.left}, [*result.warnings], result.id)
 
 
-async def _build_preview(console: Console, plans: Sequence[Planned]) -> ActionPreview:
-    """Summarize a planned action: changed and unchanged schedules, and unfinished runs."""
-    unchanged_rows = [
-        UnchangedSchedule(plan.name, _title_of(plan), plan.left or str(plan.error))
-        for plan in plans
-        if plan.left or plan.error
-    ]
-    changing_plans = [plan for plan in plans if not (plan.left or plan.error)]
-    warnings = [
-        text if len(plans) == 1 else f"{plan.name}: {text}"
-        for plan in changing_plans
-        for text in plan.warnings
-    ]
-    existing = [plan for plan in changing_plans if plan.before]
-    runs = await with_each(existing, lambda plan: console.schedules.unended(plan.name))
-    unfinished_runs = [
-        (plan, run) for plan, plan_runs in zip(existing, runs, strict=True) for run in plan_runs
-    ]
-    now_unix_ms = console.schedules.timer.now_unix_ms()
-    return ActionPreview(
-        schedules=[_compare(plan, now_unix_ms) for plan in changing_plans[:SHOWN_MAX]],
-        count=len(changing_plans),
-        runs=Counter(side.runs for plan in changing_plans if (side := plan.before or plan.after)),
-        left=unchanged_rows[:SHOWN_MAX],
-        left_count=len(unchanged_rows),
-        unended=[
-            UnfinishedRun.of(run, name=plan.name, title=_title_of(plan))
-            for plan, run in unfinished_runs[:SHOWN_MAX]
-        ],
-        unended_count=len(unfinished_runs),
-        warnings=warnings[:SHOWN_MAX],
-        warning_count=len(warnings),
-        repeats=any(plan.repeats for plan in changing_plans),
-        stops=any(plan.stops_it(now_unix_ms) for plan in changing_plans),
-    )
-
-
-def _title_of(plan: Planned) -> str:
-    schedule = plan.before or plan.after
-    return schedule.title if schedule else ""
-
-
-def _compare(plan: Planned, now_unix_ms: int) -> ScheduleComparison:
-    before = plan.before
-    after = plan.after
-    return ScheduleComparison(
-        name=plan.name,
-        title=_title_of(plan),
-        what=plan.what,
-        before=_to_side(before, now_unix_ms) if before else None,
-        after=_to_side(after, now_unix_ms) if after else None,
-        changes=diff_settings(before, after, {}) if before and after else [],
-        occurrences=plan.occurrences,
-    )
-
-
-def _to_side(schedule: Schedule, now_unix_ms: int) -> ScheduleSide:
-    rule = schedule.rule
-    return ScheduleSide(
-        text=text_of(schedule),
-        details=details_of(schedule),
-        runs=schedule.runs,
-        rule_words=rule_words(rule),
-        zone=rule.zone,
-        paused=schedule.paused,
-        paused_until_unix_ms=paused_until(rule, now_unix_ms),
-        skips_unix_ms=skipped_due_times(rule, now_unix_ms),
-        next=[] if schedule.paused else upcoming_times(rule, now_unix_ms),
-    )
+def _count_schedules(count: int) -> str:
+    return "1 schedule" if count == 1 else f"{count:,} schedules"

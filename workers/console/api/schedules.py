@@ -5,11 +5,16 @@ from contextlib import suppress
 from typing import Annotated, Any
 
 import msgspec
+from attrs import evolve
 from msgspec import UNSET, UnsetType
 from msgspec.structs import asdict, replace
 from starlette.requests import Request
 
-from coord.errors import Misuse, Refused
+from coord.client import ops
+from coord.errors import CoordError, Misuse, Refused
+from coord.workers.actions import schedule_runs
+from coord.workers.actions.plan import Plan
+from coord.workers.actions.schedule_runs import describe_schedule, describe_sending
 from coord.workers.console.console import console_of, schedules_with_app
 from coord.workers.console.idempotency import IdempotencyKey, receipts_of
 from coord.workers.console.job_options import Settings
@@ -33,6 +38,7 @@ from coord.workers.console.schedule_answers import (
     diff_settings,
     upcoming_times,
 )
+from coord.workers.console.schedule_plans import ask_for_time, find_outdated_run, plan_changes
 from coord.workers.errors import NothingToUndo, ScheduleChanged, UnknownSchedule
 from coord.workers.formatting.change_text import declared_json
 from coord.workers.formatting.redaction import redacted, restored
@@ -50,6 +56,7 @@ from coord.workers.functions.shapes import shape_of
 from coord.workers.jobs.fields.encoded import marks_of, split_encoded
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.job import Job
+from coord.workers.schedules.bulk_actions.action_plans import Planned
 from coord.workers.schedules.checks import as_meant, check_schedule
 from coord.workers.schedules.edits.edits import there
 from coord.workers.schedules.edits.history import (
@@ -80,10 +87,17 @@ from coord.workers.schedules.settings import (
 )
 from coord.workers.schedules.store import Listed, ScheduleStore, Summary
 from coord.workers.timetable.days import due_days, month_of
+from coord.workers.timetable.times import iso
 
 PAGE_SCHEDULES_MAX = 100
 Name = Annotated[str, msgspec.Meta(description="The name of a schedule.", examples=["nightly"])]
-_COPIED = dict.fromkeys(("job", "args", "params"))  # named in the preview of a copy
+_COPIED = ("job", "args", "params")  # named in the preview of a copy
+NOW_MS = 5_000  # "now" is so far ahead that it has not passed when it is stored
+ONLY_STOPPED = "its run was only asked to stop. If it ends as cancelled, send it again yourself"
+Resend = Annotated[
+    bool,
+    msgspec.Meta(description="Replace the only unfinished run if it has the old arguments."),
+]
 
 
 class Reason(Body, frozen=True):
@@ -131,6 +145,7 @@ class NewSchedule(Body, frozen=True):
     """A schedule. It needs a `job` or a `pipeline`, and one of `cron`, `every` and `at`.
 
     With `like`, it is a copy of that schedule, and `settings` and `unset` change it as in an edit.
+    `send_now` sets `at` to a few seconds from now.
     """
 
     name: Name
@@ -138,6 +153,7 @@ class NewSchedule(Body, frozen=True):
     why: str = ""
     like: str = ""
     unset: tuple[str, ...] = ()
+    send_now: bool = False
 
 
 class ScheduleEdit(ReasonAndRevision, frozen=True):
@@ -153,6 +169,7 @@ class ScheduleEdit(ReasonAndRevision, frozen=True):
     settings: Settings = msgspec.field(default_factory=dict)
     unset: tuple[str, ...] = ()
     next_period: bool | None = None
+    resend: Resend = False
 
 
 class PreviewedEdit(ScheduleEdit, frozen=True):
@@ -169,6 +186,7 @@ class UndoEdit(ReasonAndRevision, frozen=True):
 
     to: int | None = None
     next_period: bool | None = None
+    resend: Resend = False
 
 
 class NewRun(Body, frozen=True):
@@ -397,7 +415,7 @@ async def _read_with_history(
         listed = relisted
 
 
-@operation("POST /rules/preview")
+@operation("POST /rules/preview", only_reads=True)
 async def try_rule(request: Request, body: TryBody, month: str = "") -> TriedRule:
     """Preview the upcoming runs of a rule, and its runs in a `month`. Nothing is saved."""
     if body.rule is not UNSET and body.settings is UNSET:
@@ -417,42 +435,70 @@ async def try_rule(request: Request, body: TryBody, month: str = "") -> TriedRul
     )
 
 
-@operation("POST /schedules")
+async def _plan_create(request: Request, body: NewSchedule) -> Plan:
+    catalog = await read_request_catalog(request)
+    change = await _build_creation(request, body, catalog)
+    planned = await schedules_with_app(request).plan_update(body.name, change)
+    given = [*body.settings, *(_COPIED if body.like else ())]
+    verb = "Send" if body.send_now else "Create"
+    question = f"{verb} {{}} with these settings?"
+    plan = await _plan_one(request, question, _with_warnings(planned, catalog), given=given)
+    if body.send_now and planned.after:  # its time differs in each request
+        effect = f"The schedule {describe_sending(planned.after)} once, in a few seconds."
+        return evolve(plan, effects=[effect])
+    return plan
+
+
+@operation("POST /schedules", plan=_plan_create)
 async def create_schedule(
     request: Request, body: NewSchedule, idempotency_key: IdempotencyKey = ""
 ) -> Edited:
     """Create a schedule. The request fails if the name is already in use."""
-    template = await _read_copy(request, body.like)
-    edit = ScheduleEdit(settings=body.settings, unset=body.unset)
+    catalog = await read_request_catalog(request)
+    change = await _build_creation(request, body, catalog)
+    options = _build_edit_options(request, body, warn=catalog.warnings.add)
+    edited = await _edit_once(
+        request,
+        body.name,
+        body,
+        idempotency_key,
+        lambda store: store.update(body.name, change, **options),
+    )
+    return replace(edited, warnings=sorted(catalog.warnings))
 
-    def change(existing: Schedule | None, catalog: Catalog) -> Schedule:
-        if existing is not None:
-            raise Refused(f"there is already a schedule {body.name!r}")
-        return _apply_edit(body.name, template, catalog, edit)
 
-    return await _update_schedule(request, body.name, body, idempotency_key, change)
+async def _plan_edit(request: Request, name: str, body: ScheduleEdit) -> Plan:
+    catalog = await read_request_catalog(request)
+    planned = await schedules_with_app(request).plan_update(
+        name, _build_edit(name, body, catalog), next_period=body.next_period
+    )
+    planned = _with_warnings(planned, catalog)
+    return await _plan_one(
+        request, "Save {} with these settings?", planned, body.revision, resend=body.resend
+    )
 
 
-@operation("POST /schedules/{name}/edit")
+@operation("POST /schedules/{name}/edit", plan=_plan_edit)
 async def edit_schedule(
     request: Request, name: Name, body: ScheduleEdit, idempotency_key: IdempotencyKey = ""
 ) -> Edited:
     """Change some settings of a schedule, and keep all others."""
-
-    def change(existing: Schedule | None, catalog: Catalog) -> Schedule:
-        return _apply_edit(name, there(existing, name), catalog, body)
-
-    return await _update_schedule(
-        request=request,
-        name=name,
-        body=body,
-        idempotency_key=idempotency_key,
-        change=change,
+    catalog = await read_request_catalog(request)
+    change = _build_edit(name, body, catalog)
+    options = _build_edit_options(
+        request,
+        body,
         revision=body.revision,
+        next_period=body.next_period,
+        warn=catalog.warnings.add,
     )
+    edited = await _correct(
+        request, name, body, idempotency_key, lambda store: store.update(name, change, **options)
+    )
+    return replace(edited, warnings=[*edited.warnings, *sorted(catalog.warnings)])
 
 
-@operation("POST /schedules/{name}/preview")
+@operation("POST /schedules/{name}/preview", only_reads=True)
 async def preview_schedule(
     request: Request, name: Name, body: PreviewedEdit, month: str = ""
 ) -> EditPreview:
@@ -460,7 +506,14 @@ async def preview_schedule(
     return await _build_preview(request, name, body, month, await _read_copy(request, body.like))
 
 
-@operation("POST /schedules/{name}/pause")
+async def _plan_pause(request: Request, name: str, body: Pause) -> Plan:
+    if body.until == "":
+        return ask_for_time(f"Pause schedule {name} until when?")
+    planned = await console_of(request).schedules.plan_stop("pause", name, body.until)
+    return evolve(await _plan_one(request, "Pause {}?", planned), only_stops=True)
+
+
+@operation("POST /schedules/{name}/pause", plan=_plan_pause)
 async def pause_schedule(
     request: Request, name: Name, body: Pause, idempotency_key: IdempotencyKey = ""
 ) -> Stopped:
@@ -470,21 +523,38 @@ async def pause_schedule(
     )
 
 
-@operation("POST /schedules/{name}/skip")
+async def _plan_skip(request: Request, name: str, body: Skip) -> Plan:
+    planned = await console_of(request).schedules.plan_stop("skip", name, body.due)
+    plan = await _plan_one(
+        request, "Skip a run of {}?" if body.due else "Skip the next run of {}?", planned
+    )
+    return evolve(plan, prepared=iso(planned.skipped_unix_ms))
+
+
+@operation("POST /schedules/{name}/skip", plan=_plan_skip)
 async def skip_due_time(
-    request: Request, name: Name, body: Skip, idempotency_key: IdempotencyKey = ""
+    request: Request,
+    name: Name,
+    body: Skip,
+    idempotency_key: IdempotencyKey = "",
+    plan: Plan | None = None,
 ) -> Edited:
     """Skip one occurrence.
 
     Without `due` or an Idempotency-Key, repeating the request skips another occurrence.
     """
-    options = _build_edit_options(request, body, due=body.due)
+    options = _build_edit_options(request, body, due=plan.prepared if plan else body.due)
     return await _edit_once(
         request, name, body, idempotency_key, lambda store: store.skip(name, **options)
     )
 
 
-@operation("POST /schedules/{name}/unskip")
+async def _plan_unskip(request: Request, name: str) -> Plan:
+    planned = await console_of(request).schedules.plan_stop("unskip", name)
+    return await _plan_one(request, "Restore the skipped runs of {}?", planned)
+
+
+@operation("POST /schedules/{name}/unskip", plan=_plan_unskip)
 async def take_back_skips(
     request: Request, name: Name, body: Reason, idempotency_key: IdempotencyKey = ""
 ) -> Edited:
@@ -495,7 +565,16 @@ async def take_back_skips(
     )
 
 
-@operation("POST /schedules/{name}/resume")
+async def _plan_resume(request: Request, name: str, body: Resume) -> Plan:
+    if body.at == "":
+        return ask_for_time(f"When should schedule {name} resume?")
+    planned = await console_of(request).schedules.plan_stop("resume", name, body.at)
+    return await _plan_one(
+        request, "Resume {} later?" if body.at else "Resume {}?", planned, body.revision
+    )
+
+
+@operation("POST /schedules/{name}/resume", plan=_plan_resume)
 async def resume_schedule(
     request: Request, name: Name, body: Resume, idempotency_key: IdempotencyKey = ""
 ) -> Edited:
@@ -510,7 +589,12 @@ async def resume_schedule(
     return replace(edited, warnings=warnings)
 
 
-@operation("POST /schedules/{name}/remove")
+async def _plan_remove(request: Request, name: str, body: Removal) -> Plan:
+    planned = await console_of(request).schedules.plan_stop("remove", name)
+    return evolve(await _plan_one(request, "Remove {}?", planned, body.revision), only_stops=True)
+
+
+@operation("POST /schedules/{name}/remove", plan=_plan_remove)
 async def remove_schedule(
     request: Request, name: Name, body: Removal, idempotency_key: IdempotencyKey = ""
 ) -> Stopped:
@@ -521,7 +605,16 @@ async def remove_schedule(
     )
 
 
-@operation("POST /schedules/{name}/undo", name="undo_edit")
+async def _plan_undo(request: Request, name: str, body: UndoEdit) -> Plan:
+    store = schedules_with_app(request)
+    planned = await store.plan_restore(name, to=body.to, next_period=body.next_period)
+    version = f"version {planned.restores} of " if planned.before and planned.restores else ""
+    return await _plan_one(
+        request, f"Restore {version}{{}}?", planned, body.revision, resend=body.resend
+    )
+
+
+@operation("POST /schedules/{name}/undo", plan=_plan_undo, name="undo_edit")
 async def undo(
     request: Request, name: Name, body: UndoEdit, idempotency_key: IdempotencyKey = ""
 ) -> Edited:
@@ -531,24 +624,34 @@ async def undo(
         request, body, revision=body.revision, to=body.to, warn=warnings.append
     )
     options["next_period"] = body.next_period
-    edited = await _edit_once(
+    edited = await _correct(
         request, name, body, idempotency_key, lambda store: store.undo(name, **options)
     )
-    return replace(edited, warnings=warnings)
+    return replace(edited, warnings=[*edited.warnings, *warnings])
 
 
-@operation("POST /schedules/{name}/run")
+async def _plan_run(request: Request, name: str, body: NewRun) -> Plan:
+    options = asdict(body)
+    del options["dry_run"]
+    return await schedule_runs.plan_run(schedules_with_app(request), name, **options)
+
+
+@operation("POST /schedules/{name}/run", plan=_plan_run)
 async def run_schedule(
-    request: Request, name: Name, body: NewRun, idempotency_key: IdempotencyKey = ""
+    request: Request,
+    name: Name,
+    body: NewRun,
+    idempotency_key: IdempotencyKey = "",
+    plan: Plan | None = None,
 ) -> StartedRun:
     """Start the job or pipeline of a schedule now, even if it is paused."""
     store = schedules_with_app(request)
     warnings = rounding_warnings(request)
-    options = msgspec.structs.asdict(body)
+    options: JsonObject = asdict(body) | {"due": plan.prepared if plan else body.due}
     if options.pop("dry_run"):
-        plan = await store.plan_run(name, **options)
-        due = plan[0].due if isinstance(plan[0], RepairLine) else ""
-        return StartedRun(name, "", warnings, tuple(map(str, plan)), due)
+        lines = await store.plan_run(name, **options)
+        due = lines[0].due if isinstance(lines[0], RepairLine) else ""
+        return StartedRun(name, "", warnings, tuple(map(str, lines)), due)
     key = idempotency_key or None
     run_id = await store.run(name, **options, idempotency_key=key, warn=warnings.append)
     return StartedRun(name, str(run_id), warnings)
@@ -640,33 +743,79 @@ async def _pause_or_remove(
     return Stopped(name, edited.revision, warnings, [str(run.id) for run in unfinished_runs])
 
 
-async def _update_schedule(
+async def _plan_one(
+    request: Request, question: str, planned: Planned, revision: int | None = None, **options: Any
+) -> Plan:
+    """Return the plan for one schedule, which `question` names as "{}"; see `plan_changes`."""
+    store = console_of(request).schedules
+    if planned.error is not None:
+        raise planned.error
+    if revision not in (None, planned.revision):
+        raise ScheduleChanged(planned.name, planned.revision)
+    schedule = planned.after or planned.before
+    subject = describe_schedule(schedule) if schedule else f"schedule {planned.name}"
+    plan = await plan_changes(store, question.format(subject), [planned], **options)
+    unchanged = ops.modified(store.places.spec(planned.name), "==", planned.revision)
+    return evolve(plan, conditions=[unchanged])
+
+
+def _with_warnings(planned: Planned, catalog: Catalog) -> Planned:
+    return evolve(planned, warnings=(*planned.warnings, *sorted(catalog.warnings)))
+
+
+async def _build_creation(
+    request: Request, body: NewSchedule, catalog: Catalog
+) -> Callable[[Schedule | None], Schedule]:
+    """Return the change that creates a schedule, and refuses to replace one."""
+    template = await _read_copy(request, body.like)
+    now_unix_ms = console_of(request).schedules.timer.now_unix_ms()
+    settings = body.settings | ({"at": iso(now_unix_ms + NOW_MS)} if body.send_now else {})
+    edit = ScheduleEdit(settings=settings, unset=body.unset)
+
+    def change(existing: Schedule | None) -> Schedule:
+        if existing is not None:
+            raise Refused(f"there is already a schedule {body.name!r}")
+        return _apply_edit(body.name, template, catalog, edit)
+
+    return change
+
+
+def _build_edit(
+    name: str, edit: ScheduleEdit, catalog: Catalog
+) -> Callable[[Schedule | None], Schedule]:
+    return lambda existing: _apply_edit(name, there(existing, name), catalog, edit)
+
+
+async def _correct(
     request: Request,
     name: str,
-    body: ScheduleEdit | NewSchedule,
+    body: ScheduleEdit | UndoEdit,
     idempotency_key: str,
-    change: Callable[[Schedule | None, Catalog], Schedule],
-    revision: int | None = None,
+    edit: Callable[[ScheduleStore], Awaitable[int]],
 ) -> Edited:
-    """Store the schedule that `change` returns, and report its revision and warnings."""
-    catalog = await read_request_catalog(request)
-    options = _build_edit_options(request, body, revision=revision)
-
-    next_period = body.next_period if isinstance(body, ScheduleEdit) else None
-
-    def update(store: ScheduleStore) -> Awaitable[int]:
-        return store.update(
-            name,
-            lambda existing: change(existing, catalog),
-            next_period=next_period,
-            warn=catalog.warnings.add,
-            **options,
+    """Like `_edit_once`. With `resend`, also replace the run that has the old arguments."""
+    if not body.resend:
+        return await _edit_once(request, name, body, idempotency_key, edit)
+    store = schedules_with_app(request)
+    before = await store.get(name)
+    old_ids = {run.id for run in await store.unended(name)}
+    edited = await _edit_once(request, name, body, idempotency_key, edit)
+    try:
+        after = await store.get(name)
+        run = await find_outdated_run(
+            store, before.schedule if before else None, after.schedule if after else None
         )
-
-    return replace(
-        await _edit_once(request, name, body, idempotency_key, update),
-        warnings=sorted(catalog.warnings),
-    )
+        if run is None or run.id not in old_ids:
+            edited.warnings.append(
+                "no unfinished run has the old arguments, so none was sent again"
+            )
+        elif not await store.resend(
+            name, run.id, revision=edited.revision, by=console_of(request).user
+        ):
+            edited.warnings.append(ONLY_STOPPED)
+    except CoordError as error:  # as an error, it would claim that the edit was not saved
+        edited.warnings.append(f"sending its run again has failed: {error}")
+    return edited
 
 
 async def _build_preview(
@@ -692,7 +841,7 @@ async def _build_preview(
     return EditPreview(
         before=_times_of(stored.rule, now_unix_ms) if stored else None,
         after=_times_of(edited.rule, now_unix_ms),
-        changes=diff_settings(stored, edited, (_COPIED if template else {}) | edit.settings),
+        changes=diff_settings(stored, edited, [*edit.settings, *(_COPIED if template else ())]),
         occurrences=preview.occurrences,
         warnings=[*preview.warnings, *sorted(catalog.warnings)],
         repeats_in=preview.repeats_in,

@@ -20,4 +20,8 @@ export async function addApprovals(runs) {
 }
 
 /** The state to show for a run, after `addApprovals`. */
-export const runState = (run) => (run.approvals ? "approval" : run.is_rejected ? "rejected" : stateOf(run));
+export function runState(run) {
+  if (run.approvals) return "approval";
+  if (stateOf(run) === "running" && (run.error || run.note) && run.id?.includes(":")) return "retrying";
+  return run.is_rejected ? "rejected" : stateOf(run);
+}

@@ -130,3 +130,15 @@ export function limitText(rule) {
     .filter(Boolean)
     .join(", ");
 }
+
+const QUOTE_OR_TIME = /\B'[^']*'|"[^"]*"|(\d{4}-\d\d-\d\d)T(\d\d:\d\d)[\d:.]*(Z|[+-]\d\d:\d\d)/g;
+
+/** A message with a capital letter and readable ISO times. Quoted text and names such as `push-1` are not changed. */
+export const sentence = (text) =>
+  text
+    .replace(/^[a-z](?=[a-z']*,?(\s|$))/, (letter) => letter.toUpperCase())
+    .replace(QUOTE_OR_TIME, (found, date, time, offset) => {
+      if (!date || Number.isNaN(Date.parse(found))) return found;
+      const isLocal = new Date(found).toLocaleString("sv-SE", { timeZone: zone }).startsWith(`${date} ${time}`);
+      return `${formatDate(date)}, ${time}${isLocal ? "" : ` UTC${offset.replace("Z", "")}`}`;
+    });

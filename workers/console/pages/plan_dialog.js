@@ -13,7 +13,7 @@ import {
   subjectOf,
 } from "./components.js";
 import { h, morph } from "./dom.js";
-import { plural } from "./format.js";
+import { plural, sentence } from "./format.js";
 
 const CHANGED = "Something has changed, and nothing was done. Check the new plan before you confirm it.";
 
@@ -89,14 +89,14 @@ function report(label, subject, { done = 0, refused = [], warnings = [] }, text)
 /** The parts of a plan that every dialog shows. */
 const planParts = ({ rows, effects, notes, warnings, refusal }) =>
   refusal
-    ? h("p", { class: "bad", "data-no-effect": true }, refusal)
+    ? h("p", { class: "bad", "data-no-effect": true }, sentence(refusal))
     : [
         beforeAndAfter(
           rows.map(({ label, before, after }) => (before === null ? [label, after] : [label, before, after])),
           ...effects,
         ),
         notes.map((note) => h("p", null, note)),
-        warnings.map((warning) => h("p", { class: "bad" }, warning)),
+        warnings.map((warning) => h("p", { class: "bad" }, sentence(warning))),
       ];
 
 const inputsOf = (box) => [...box.querySelectorAll("input, select, textarea")];

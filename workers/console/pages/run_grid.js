@@ -1,12 +1,13 @@
 // The runs of a schedule as a grid of days by stages, and the form that runs some of the days again.
 
-import { isAllowed, post, withoutEffect } from "./api.js";
+import { isAllowed } from "./api.js";
 import { runState } from "./approvals.js";
-import { actionButton, askToConfirm, beforeAndAfter, change, subjectOf, errorText, notify } from "./components.js";
+import { notify, subjectOf } from "./components.js";
 import { addDays, formatDay, pager, todayIn, weekdayOf } from "./dates.js";
 import { formValues, h } from "./dom.js";
 import { formatDue, formatShortDuration, plural } from "./format.js";
-import { offerButton, reasonField } from "./questions.js";
+import { confirmPlan, planButton } from "./plan_dialog.js";
+import { reasonField } from "./questions.js";
 import { pageOf } from "./runs.js";
 import { sendWarning } from "./schedule_readiness.js";
 
@@ -138,7 +139,7 @@ export function runGrid(schedule, { stages, days, offers }, backfill, { draw, re
     inputProblems(days, offers, refresh),
     backfill
       ? progress(path, backfill, refresh)
-      : mayChoose && onRequest(schedule, backfillForm(path, schedule, today, choose, refresh)),
+      : mayChoose && onRequest(schedule, backfillForm(path, today, choose, refresh)),
   );
 }
 
@@ -174,7 +175,7 @@ function inputProblems(days, offers, refresh) {
       "div",
       { class: "backfill acts" },
       h("ul", { class: "about" }, lines),
-      offers.map((offer) => offerButton(offer, refresh)),
+      offers.map(({ label, path, body }) => planButton(label, path, body, { onDone: refresh })),
     )
   );
 }
@@ -217,28 +218,20 @@ function stageCell({ day, stages }, name) {
 
 function progress(path, backfill, refresh) {
   const reloads = { onDone: refresh };
-  const shown = { period: [backfill.after_unix_ms, backfill.until_unix_ms] };
-  const question = "Cancel the backfill, including its unfinished runs?";
-  const left = plural(backfill.total - backfill.started, "more run");
-  const details = beforeAndAfter([["Backfill", `${left} to start`, "cancelled"]], "Finished runs are not affected.");
   return h(
     "div",
     { class: "backfill acts" },
     h("progress", { value: backfill.started, max: backfill.total, "aria-hidden": "true" }),
     h("p", null, `Currently, ${backfill.text}.`),
     backfill.paused
-      ? actionButton("Resume the backfill", `${path}/resume`, shown, {
-          question: "Start the remaining runs of the backfill?",
-          details: beforeAndAfter([["Backfill", "paused", "running"]], `The backfill will start ${left}.`),
-          ...reloads,
-        })
-      : actionButton("Pause the backfill", `${path}/pause`, {}, reloads),
-    actionButton("Cancel the backfill", `${path}/cancel`, shown, { question, details, ...reloads }),
+      ? planButton("Resume the backfill", `${path}/resume`, {}, reloads)
+      : planButton("Pause the backfill", `${path}/pause`, {}, reloads),
+    planButton("Cancel the backfill", `${path}/cancel`, {}, reloads),
   );
 }
 
 /** Scheduled times in ISO 8601 as a list, without the middle of a long one. */
-function dueList(dues, zone) {
+function dueList({ dues, zone }) {
   const item = (due) => h("li", null, formatDue({ due_unix_ms: Date.parse(due), zone }));
   const omitted = dues.length - 2 * DUES_AT_EACH_END;
   const items =
@@ -252,7 +245,7 @@ function dueList(dues, zone) {
   return h("ol", { class: "due" }, items);
 }
 
-function backfillForm(path, { revision, runs, queue, rule: { zone } }, today, choose, refresh) {
+function backfillForm(path, today, choose, refresh) {
   const subject = subjectOf(path, {});
   const start = async (event) => {
     event.preventDefault();
@@ -261,68 +254,26 @@ function backfillForm(path, { revision, runs, queue, rule: { zone } }, today, ch
     const kinds = { failed: only.includes("failed"), missing: only.includes("missing"), outdated: only === "outdated" };
     const period = { first, last: last || null, ...kinds, again: steps === "repeat" };
     const body = { ...period, max_running: max_running ? Number(max_running) : null };
-    try {
-      const { dues, warnings: foreseen } = await post(`${path}/plan`, period).catch(withoutEffect);
-      if (!dues.length) notify("This period has no matching occurrences.", "bad");
-      else if (
-        await askToConfirm(
-          `Start ${plural(dues.length, "run")}?`,
-          "Start the backfill",
-          await sendWarning([{ runs, queue }]),
-          beforeAndAfter(
-            [
-              [
-                dueList(dues, zone),
-                only !== "all" ? only : period.again ? "in any state" : "not successful",
-                "run now",
-              ],
-            ],
-            only === "all" &&
-              period.again &&
-              "Occurrences that have already run will run again, so their messages are sent a second time.",
-            period.again && "Finished jobs and the steps of durable functions are repeated.",
-            ...foreseen,
-          ),
-        )
-      ) {
-        const { warnings } = await change(subject, path, { ...body, revision, last: dues.at(-1) }); // not what has become due while the question was open
-        notify([`The backfill of ${subject} has started`, ...warnings].join("; "), warnings.length ? "bad" : "good");
-        form.steps.value = how.steps = USUAL.steps; // it was meant for these days
-        choose("", "");
-        await refresh();
-      }
-    } catch (error) {
-      notify(errorText(error, subject), "bad");
-    }
+    const details = async (plan) => plan.details && [dueList(plan.details), await sendWarning([plan.details])];
+    const done = ({ warnings }) =>
+      notify([`The backfill of ${subject} has started`, ...warnings].join("; "), warnings.length ? "bad" : "good");
+    if (!(await confirmPlan("Start the backfill", path, body, { details, done }))) return;
+    form.steps.value = how.steps = USUAL.steps; // it was meant for these days
+    choose("", "");
+    await refresh();
   };
   const markDone = async ({ currentTarget: { form } }) => {
     if (!form.reportValidity()) return;
     const { first, last } = formValues(form);
-    try {
-      const holes = { first, last: last || null, failed: true, missing: true, again: true }; // also what cannot continue
-      const { dues } = await post(`${path}/plan`, holes).catch(withoutEffect);
-      if (!dues.length) return notify("Nothing has failed or is missing in this period.", "bad");
-      const answers = await askToConfirm(
-        `Mark ${plural(dues.length, "occurrence")} as done?`,
-        "Mark as done",
-        beforeAndAfter(
-          [[dueList(dues, zone), "failed or missing", "done"]],
-          "No jobs run for these occurrences. Work that is waiting for them continues.",
-        ),
-        reasonField(),
-      );
-      if (!answers) return;
-      const marked = await change(subject, path.replace(/backfill$/, "mark-done"), {
-        first,
-        last: dues.at(-1),
-        ...answers,
-      });
-      notify(`Marked as done for ${subject}: ${plural(marked.dues.length, "occurrence")}`);
-      choose("", "");
-      await refresh();
-    } catch (error) {
-      notify(errorText(error, subject), "bad");
-    }
+    const options = {
+      fields: reasonField,
+      details: (plan) => plan.details && dueList(plan.details),
+      done: ({ dues }) => notify(`Marked as done for ${subject}: ${plural(dues.length, "occurrence")}`),
+    };
+    const body = { first, last: last || today };
+    if (!(await confirmPlan("Mark as done", path.replace(/backfill$/, "mark-done"), body, options))) return;
+    choose("", "");
+    await refresh();
   };
   const monday = addDays(today, -weekdayOf(today));
   const oninput = ({ target: { form } }) => choose(form.first.value, form.last.value);

@@ -1,9 +1,9 @@
 // The progress of the jobs that a schedule's run has spawned, and the buttons that stop and continue them.
 
-import { actionButton, beforeAndAfter } from "./components.js";
 import { h } from "./dom.js";
-import { formatDue, formatDuration, formatNumber, plural } from "./format.js";
-import { apiPath, nameOf } from "./schedule_actions.js";
+import { formatDuration, formatNumber } from "./format.js";
+import { planButton } from "./plan_dialog.js";
+import { apiPath, nameOf, stopRunsButton } from "./schedule_actions.js";
 
 /** A bar with the counts, the time left and the last error; nothing for a run that has spawned no jobs. */
 export function runProgress(progress) {
@@ -28,41 +28,11 @@ export function runProgress(progress) {
 export function progressButtons(schedule, run, refresh) {
   if (!run.progress) return [];
   const { waiting, stopped, failed } = run.progress;
-  const button = (label, action, body, question, row, effect) =>
-    actionButton(label, `${apiPath(schedule)}/${action}`, body, {
-      question,
-      details: beforeAndAfter([row], effect),
-      subject: nameOf(schedule),
-      style: "small",
-      onDone: refresh,
-    });
+  const options = { subject: nameOf(schedule), style: "small", onDone: refresh };
+  const path = `${apiPath(schedule)}/continue-run`;
   return [
-    waiting > 0 &&
-      button(
-        "Stop runs",
-        "stop-runs",
-        {},
-        `Stop the runs of ${nameOf(schedule)}?`,
-        [plural(waiting, "job"), "waiting", "stopped"],
-        "No further job of this schedule's runs starts. You can continue this run later.",
-      ),
-    stopped > 0 &&
-      button(
-        "Continue",
-        "continue-run",
-        { run: run.id },
-        `Continue the run of ${formatDue(run)}?`,
-        [plural(stopped, "job"), "stopped", "waiting"],
-        "They run with their original message, even if you have edited it since. Finished jobs do not run again.",
-      ),
-    failed > 0 &&
-      button(
-        "Retry failed",
-        "continue-run",
-        { run: run.id, failed: true },
-        `Retry the failed jobs of ${formatDue(run)}?`,
-        [plural(failed, "job"), "failed", "waiting"],
-        "They run with their original message. A job that was interrupted may already have sent it.",
-      ),
+    waiting > 0 && stopRunsButton(schedule, refresh),
+    stopped > 0 && planButton("Continue", path, { run: run.id }, options),
+    failed > 0 && planButton("Retry failed", path, { run: run.id, failed: true }, options),
   ];
 }

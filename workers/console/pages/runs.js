@@ -2,12 +2,13 @@
 
 import { runState } from "./approvals.js";
 import { h } from "./dom.js";
-import { actionButton, badge, beforeAndAfter, emptyText, link, section, table } from "./components.js";
+import { badge, emptyText, link, section, table } from "./components.js";
 import { formatShortDuration, formatDue } from "./format.js";
-import { repairPlan } from "./questions.js";
+import { planButton } from "./plan_dialog.js";
 import { progressButtons, runProgress } from "./run_progress.js";
+import { apiPath, runDetails } from "./schedule_actions.js";
 import { occurrenceButton } from "./schedule_occurrences.js";
-import { sendWarning } from "./schedule_readiness.js";
+import { choice } from "./schedule_questions.js";
 import { isOverdue } from "./schedule_readiness.js";
 
 const RUNS_SHOWN = 7;
@@ -41,33 +42,15 @@ const outcomeNote = (run) => run.error || (run.unchanged_at && "checked and foun
 const isAdHoc = (run) => run.cause === "run" && run.due_unix_ms === run.fired_unix_ms;
 
 function againButton(schedule, run, refresh) {
-  const [path, body] = [`/api/v1/schedules/${schedule.name}/run`, { due: run.due, revision: schedule.revision }];
-  const againChoice = () =>
-    h(
-      "label",
-      { class: "choice" },
-      h("input", { type: "checkbox", name: "again" }),
-      "Start from the beginning: repeat all finished jobs, and repeat durable steps with new idempotency keys",
-    );
-  const details = async () => [
-    await sendWarning([schedule]),
-    beforeAndAfter(
-      [[`Run of ${formatDue(run)}`, run.state, "starts now"]],
-      run.state === "done"
-        ? "This run has already succeeded. Anything that it sent will be sent a second time."
-        : schedule.pipeline
-          ? "The pipeline continues where it has failed."
-          : "The job runs again with the current settings. Steps that it has recorded as finished are not repeated.",
-    ),
-    await repairPlan(path, body),
-    schedule.pipeline ? againChoice() : h("details", null, h("summary", null, "More options"), againChoice()),
+  const label =
+    "Start from the beginning: repeat all finished jobs, and repeat durable steps with new idempotency keys";
+  const details = async (plan) => [
+    await runDetails(plan),
+    schedule.pipeline
+      ? choice("again", label, false)
+      : h("details", { "data-key": "more" }, h("summary", null, "More options"), choice("again", label, false)),
   ];
-  const question = `Run ${formatDue(run)} again?`;
-  return actionButton("Run again", path, body, {
-    question,
-    details,
-    onDone: refresh,
-  });
+  return planButton("Run again", `${apiPath(schedule)}/run`, { due: run.due }, { details, onDone: refresh });
 }
 
 function runTable(schedule, runs, tools) {

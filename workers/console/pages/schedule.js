@@ -7,12 +7,7 @@ import { defaultsLeft, labelOf, withModels } from "./argument_fields.js";
 import { h } from "./dom.js";
 import {
   absoluteTime,
-  actionButton,
-  askInForm,
-  askToConfirm,
   badge,
-  beforeAndAfter,
-  change,
   emptyText,
   errorText,
   facts,
@@ -26,6 +21,7 @@ import {
 import { addDays } from "./dates.js";
 import { draftPlace } from "./drafts.js";
 import { formatDuration, formatDue, plural } from "./format.js";
+import { confirmPlan } from "./plan_dialog.js";
 import { gridQuery, resetGrid, runGrid } from "./run_grid.js";
 import { progressButtons, runProgress } from "./run_progress.js";
 import { pageOf, runList } from "./runs.js";
@@ -39,23 +35,20 @@ import {
   stopRunsButton,
   switchButton,
 } from "./schedule_actions.js";
-import { correctionChoice, resendCorrected, staleRun } from "./schedule_corrections.js";
 import { Draft, mayHaveSecrets } from "./schedule_draft.js";
 import { scheduleForm, verbOf } from "./schedule_form.js";
 import { historyList, signature } from "./schedule_history.js";
 import { occurrenceButton, skipOverdueButton } from "./schedule_occurrences.js";
 import { tagLinks } from "./schedule_parts.js";
 import { comparison, nextTimes, scheduleMonth } from "./schedule_preview.js";
-import { dueText, sends, withRepeatChoice } from "./schedule_questions.js";
+import { changeDetails, dueText } from "./schedule_questions.js";
 import { isOverdue, loadReadiness, readinessNotice, sendWarning } from "./schedule_readiness.js";
-import { restoreButton } from "./schedule_undo.js";
+import { reportSaved, restoreButton } from "./schedule_undo.js";
 
 const NEW = "new"; // the form for a new one, unless a schedule has this name and the query does not ask for the form
 const TYPING_MS = 150; // delay after the last key before the due times are requested
-const NOW_MS = 5_000; // "now" is so far ahead that it has not passed when it is stored
 const ONCE_KEPT_DAYS = "30";
 const TITLE_MAX = 200;
-const SAVES_MAX = 3; // attempts, while others change other settings
 const UNUSED = `preview-${crypto.getRandomValues(new Uint32Array(2)).join("")}`;
 let draft = null;
 let drafted = ""; // its subject
@@ -263,14 +256,17 @@ function otherActions(data, { refresh, go }) {
     isAllowed("/api/v1/schedules") &&
     h("a", { class: "button plain", href: `/schedules/${NEW}?like=${data.name}${query}` }, label);
   return [
-    !isOverdue(data) && skipButton(data, refresh),
+    !isOverdue(data) &&
+      data.next.length > 0 &&
+      !data.paused &&
+      switchButton("skip", data, { style: "plain", done: reportSkip, onDone: refresh }),
     pauseUntilButton(data, refresh, "plain"),
     !isOverdue(data) && runButton(data, ({ id }) => go(pageOf(id)), "plain"),
     copy("Send once…", "&once"),
     copy("Duplicate", ""),
     data.history.some((each) => each.number === data.undo_to && !each.removed) &&
       restore("Undo the last edit", data, data.undo_to, refresh, "plain"),
-    switchButton("remove", data, { revision: data.revision }, { style: "plain", onDone: () => discard(refresh) }),
+    switchButton("remove", data, { style: "plain", onDone: () => discard(refresh) }),
   ];
 }
 
@@ -302,45 +298,18 @@ function lastProgress(data, refresh) {
   );
 }
 
-/** The request names the due time, so that it cannot hit the one after it. */
-function skipButton(data, refresh) {
-  const [next, subject] = [data.next[0], nameOf(data)];
-  if (!next || data.paused) return null;
-  const [when, following] = [dueText(next), data.next[1]];
-  const effect = following ? `On ${dueText(following)} it ${sends(data)} again.` : "There are no upcoming runs.";
-  return switchButton(
-    "skip",
-    data,
-    { due: next.there },
-    {
-      question: `Skip ${subject} on ${when}?`,
-      details: () => beforeAndAfter([[when, `it ${sends(data)}`, "nothing is sent"]], effect),
-      done: `${when} is skipped for ${subject}`,
-      style: "plain",
-      onDone: refresh,
-    },
-  );
+function reportSkip(_, { details }) {
+  const [skipped] = details.schedules;
+  notify(`${dueText(skipped.before.next[0])} is skipped for ${nameOf(skipped)}`);
 }
 
 function skips(data, refresh) {
   const [times, where] = [data.skips_unix_ms, data.rule.zone];
-  const after = data.pauses.length ? `it ${sends(data)}, unless it is still paused` : `it ${sends(data)}`;
-  const options = {
-    question: `Restore the skipped runs of ${nameOf(data)}?`,
-    details: () =>
-      beforeAndAfter(
-        times.slice(0, 10).map((each) => [absoluteTime(each, where), "nothing is sent", after]),
-        `${plural(times.length, "skipped run")} will be restored. The times are in ${where}.`,
-      ),
-    subject: nameOf(data),
-    style: "small",
-    onDone: refresh,
-  };
   return [
     times.slice(0, 3).map((each, at) => [at > 0 && ", ", absoluteTime(each, where)]),
     times.length > 3 && " and more",
     ` in ${where} `,
-    actionButton("Undo skips", `${apiPath(data)}/unskip`, {}, options),
+    switchButton("unskip", data, { style: "small", onDone: refresh }),
   ];
 }
 
@@ -363,6 +332,7 @@ function editor(stored, tools) {
     refresh();
   };
   const buttonsOf = (due) => ["skip", "move"].map((action) => occurrenceButton(action, stored, due, tools));
+  const overdue = isOverdue(data) && !data.preview.changes?.length ? data.next_unix_ms : 0;
   const heading = data.paused
     ? "Upcoming runs if resumed"
     : isUnsaved()
@@ -386,7 +356,7 @@ function editor(stored, tools) {
               "The schedule runs only once, as soon as you have confirmed and a worker can run it.",
             ),
           )
-        : nextTimes(heading, data.preview, !data.isNew && !data.paused && !isUnsaved() && buttonsOf),
+        : nextTimes(heading, data.preview, !data.isNew && !data.paused && !isUnsaved() && buttonsOf, overdue),
       data.preview.days && scheduleMonth(data.preview, data.past, data.paused, showMonth),
     ),
   );
@@ -399,55 +369,48 @@ async function save({ refresh, go }) {
   const name = current.schedule.name || current.fields.name || suggestedName(current);
   const subject = nameOf({ name, title: current.fields.title.trim() });
   try {
-    const answer = await (current.schedule.isNew ? create : edit)(current, name, subject);
-    if (!answer) return;
+    if (!current.schedule.isNew) {
+      // The edits apply to what others have saved meanwhile.
+      const stored = await get(apiPath({ name })).catch(withoutEffect);
+      if (stored.removed) throw new Error("The schedule has been removed.");
+      current.rebase(stored);
+    }
+    if (!(await confirmSave(current, name, subject))) return;
     own.discard();
     current.clear();
-    const warnings = answer.warnings.filter((each) => !answer.seen.includes(each));
-    const resent = answer.resend && (await resendCorrected(name, answer.resend, answer.revision));
-    const remarks = [resent?.text, warnings[0] && `but ${warnings[0]}`].filter(Boolean);
-    notify([`${subject} is saved`, ...remarks].join(", "), warnings.length ? "bad" : (resent?.style ?? "good"));
     if (current.schedule.isNew) go(`/schedules/${name}`, { replace: true });
     else refresh();
   } catch (error) {
-    const isTaken = current.schedule.isNew && error.code === "schedule_changed"; // the preview expects none
-    notify(errorText(isTaken ? new Error("A schedule with this name already exists.") : error, subject), "bad");
+    notify(errorText(error, subject), "bad");
     refresh();
   } finally {
     isSaving = false;
   }
 }
 
-/** Show before and after; return the options of the edit and the warnings, or null unless the person agrees. */
-async function confirmed(current, name, subject, body) {
-  const preview = await post(`${apiPath({ name })}/preview`, { ...body, next_period: false }).catch(withoutEffect);
+/** Show the plan for a draft, and save it if the person confirms; return the response or null. */
+function confirmSave(current, name, subject) {
   const { schedule, fields, kind } = current;
-  if (!preview.changes.length) {
-    notify("Nothing has changed.");
-    return null;
-  }
-  if (kind === "now") preview.after = { rule_words: "Once, now" };
+  const { isNew, like } = schedule;
+  const { settings, unset } = changesOf(current);
+  const { schema } = derived.signature;
+  const isNow = kind === "now";
   const defaults =
-    schedule.isNew || body.settings.job
-      ? defaultsLeft(derived.signature.schema, body.settings.job ? body.settings.args : parseObject(fields.args))
-      : [];
-  if (preview.repeats_in)
-    preview.once = await post(`${apiPath({ name })}/preview`, { ...body, next_period: true }).catch(withoutEffect);
-  const stale = !schedule.isNew && staleRun(await get(apiPath({ name })).catch(withoutEffect), preview.changes);
+    isNew || settings.job ? defaultsLeft(schema, settings.job ? settings.args : parseObject(fields.args)) : [];
   const queue = fields.queue || derived.signature.queue;
-  const ask = kind === "now" ? askToConfirm : askInForm;
-  const answers = await ask(
-    `${verbOf(current)} ${subject} with these settings?`,
-    verbOf(current),
-    (schedule.isNew || stale) && (await sendWarning([{ runs: preview.runs, queue }], { job: fields.job, queue })),
-    withRepeatChoice(preview, (variant) =>
-      comparison(variant, body.settings, schedule, derived.signature.schema, defaults),
-    ),
-    stale && correctionChoice(stale),
-  );
-  return (
-    answers && { seen: preview.warnings, nextPeriod: answers.next_period ?? true, resend: answers.resend && stale }
-  );
+  const details = async (plan) => {
+    const runs = (isNew || plan.details?.outdated_run) && plan.details?.schedules[0]?.after.runs;
+    return [
+      changeDetails(plan, { tableOfOne: (row) => comparison(row, settings, schema, defaults, isNow) }),
+      runs && (await sendWarning([{ runs, queue }], { job: fields.job, queue })),
+    ];
+  };
+  const copied = like && { like, unset, settings: { ...settings, paused: false } };
+  const [path, body] = isNew
+    ? ["/api/v1/schedules", { name, settings, send_now: isNow, ...copied }]
+    : [`${apiPath({ name })}/edit`, { settings, unset, next_period: true }];
+  const done = (answer, plan) => reportSaved(`${subject} is saved`, answer, plan);
+  return confirmPlan(verbOf(current), path, { ...body, why: fields.why }, { details, isForm: !isNow, subject, done });
 }
 
 /** What a draft sends. A new function gets all its arguments, also the models of which no field was touched. */
@@ -455,42 +418,6 @@ function changesOf(current) {
   const { settings, unset } = current.changes();
   if (settings.job && derived.job === settings.job) settings.args = withModels(derived.signature.schema, settings.args);
   return { settings, unset };
-}
-
-async function create(current, name, subject) {
-  const { like } = current.schedule;
-  const { settings, unset } = changesOf(current);
-  const body = async () => {
-    const now = current.kind === "now" && {
-      at: new Date((await get("/api/v1/signature").catch(withoutEffect)).now_unix_ms + NOW_MS).toISOString(),
-    };
-    return {
-      settings: { ...settings, ...now, ...(like && { paused: false }) },
-      why: current.fields.why,
-      ...(like && { like, unset }),
-    };
-  };
-  const agreed = await confirmed(current, name, subject, { ...(await body()), revision: 0 });
-  return agreed && { ...agreed, ...(await change(subject, "/api/v1/schedules", { name, ...(await body()) })) };
-}
-
-/** Each request names the revision that the edits apply to. If there is a later one, they are applied to that. */
-async function edit(current, name, subject) {
-  const body = () => ({ ...changesOf(current), why: current.fields.why, revision: current.schedule.revision });
-  let agreed = null;
-  for (let attempt = 1; ; attempt++) {
-    try {
-      agreed ??= await confirmed(current, name, subject, body());
-      const answer =
-        agreed && (await change(subject, `${apiPath({ name })}/edit`, { ...body(), next_period: agreed.nextPeriod }));
-      return agreed && { ...agreed, ...answer };
-    } catch (error) {
-      if (error.code !== "schedule_changed" || attempt === SAVES_MAX) throw error;
-      const stored = await get(apiPath({ name }));
-      if (stored.removed) throw new Error("The schedule has been removed.");
-      current.rebase(stored);
-    }
-  }
 }
 
 /** Forget the edits, and show what is stored. */
@@ -513,6 +440,5 @@ function drift({ declared }) {
 
 function restore(label, data, to, refresh, style = "") {
   const remark = isUnsaved() ? "Your changes in the form are discarded." : "";
-  const body = { to, revision: data.revision ?? 0 };
-  return restoreButton(label, data, body, { remark, style, onDone: () => discard(refresh) });
+  return restoreButton(label, data, { to }, { remark, style, onDone: () => discard(refresh) });
 }

@@ -1,41 +1,24 @@
 // What the list of schedules and the page of one schedule both offer and say.
 
-import { post } from "./api.js";
 import { labelOf, valueText } from "./argument_fields.js";
-import {
-  absoluteTime,
-  actionButton,
-  askInForm,
-  askToConfirm,
-  badge,
-  beforeAndAfter,
-  change,
-  errorText,
-  notify,
-} from "./components.js";
+import { absoluteTime, badge, beforeAndAfter, errorText, notify } from "./components.js";
 import { h } from "./dom.js";
 import { formatNumber, plural } from "./format.js";
+import { confirmPlan, planButton } from "./plan_dialog.js";
 import { isPipeline } from "./schedule_parts.js";
-import {
-  isPaused,
-  previewDetails,
-  readPreview,
-  sends,
-  sentence,
-  unendedRuns,
-  warningLines,
-} from "./schedule_questions.js";
+import { changeDetails, isPaused } from "./schedule_questions.js";
 import { isOverdue, sendWarning } from "./schedule_readiness.js";
 
 const BULK = "/api/v1/bulk/schedules";
 const WITH_ENTER = ["skip", "pause"]; // Enter confirms these
+const STOPS = ["pause", "remove"];
 const LABELS = {
   skip: "Skip next run",
   until: "Pause until then",
   pause: "Pause",
+  unskip: "Undo skips",
   resume: "Resume",
   remove: "Remove",
-  run: "Run now",
 };
 
 /** A schedule as messages name it. */
@@ -53,140 +36,74 @@ export function pauseBadge({ paused, paused_until_unix_ms: until }, where = unde
 
 const timeField = (label, name) =>
   h("label", null, label, h("input", { type: "datetime-local", name, required: true }));
-const reasonField = () =>
+export const whyField = () =>
   h("label", null, "Reason (saved in the history)", h("input", { name: "why", maxlength: 1000, dir: "auto" }));
 
-/** The details of the question before an action; with `where`, it asks for the end of a pause in that zone. */
-export async function actionDetails(action, names, where = "") {
-  const preview = await readPreview(
-    names.length === 1 ? `schedule ${names[0]}` : plural(names.length, "schedule"),
-    BULK,
-    { action, names },
-  );
-  return [
-    previewDetails(preview, { isUntil: Boolean(where), stops: ["pause", "remove"].includes(action) }),
-    where && timeField(`Resume at this time, in ${where}`, "until"),
-    ["pause", "remove"].includes(action) && reasonField(),
-  ];
-}
+/** The options of the dialog for an action; with `time`, it has that field. */
+const dialogOf = (action, time = null) => ({
+  fields: () => [time?.(), STOPS.includes(action) && whyField()],
+  details: (plan) => changeDetails(plan, { stops: STOPS.includes(action) }),
+  isForm: Boolean(time) || WITH_ENTER.includes(action),
+});
 
-/** The button for an action on one schedule, whose question is made from its preview. */
-export const switchButton = (action, schedule, body, options) =>
-  actionButton(LABELS[action], `${apiPath(schedule)}/${action}`, body, {
-    question: `${LABELS[action]} ${nameOf(schedule)}?`,
-    details: () => actionDetails(action, [schedule.name]),
-    isForm: WITH_ENTER.includes(action),
+const bodyOf = (action) => (STOPS.includes(action) ? { stop_runs: true } : {});
+
+/** The button that pauses, resumes, skips or removes one schedule, or undoes its skips.
+ * @param {Record<string, any>} [options] those of `planButton`, a `label`, and a field for a `time` */
+export const switchButton = (action, schedule, { label = LABELS[action], time = null, ...options } = {}) =>
+  planButton(label, `${apiPath(schedule)}/${action}`, bodyOf(action), {
+    ...dialogOf(action, time),
     subject: nameOf(schedule),
     ...options,
   });
 
-export function pauseOrResume(schedule, refresh, style = "") {
-  const [action, body] = isPaused(schedule) ? ["resume", { revision: schedule.revision }] : ["pause", {}];
-  return switchButton(action, schedule, body, { style, onDone: refresh });
-}
+export const pauseOrResume = (schedule, refresh, style = "") =>
+  switchButton(isPaused(schedule) ? "resume" : "pause", schedule, { style, onDone: refresh });
 
 /** A pause until a time; for a schedule that is paused, another end of its pause. */
 export function pauseUntilButton(schedule, refresh, style = "") {
-  const [subject, where] = [nameOf(schedule), schedule.rule.zone];
-  const options = { subject, style, isForm: true, onDone: refresh };
-  if (!isPaused(schedule))
-    return actionButton(
-      "Pause until…",
-      `${apiPath(schedule)}/pause`,
-      {},
-      {
-        question: `Pause ${subject} until when?`,
-        details: () => actionDetails("pause", [schedule.name], where),
-        ...options,
-      },
-    );
-  const details = () => [
-    beforeAndAfter(
-      [["State", pauseBadge(schedule, where), "paused until the time below"]],
-      `After that, the schedule ${sends(schedule)} again at its usual times.`,
-    ),
-    timeField(`Resume at this time, in ${where}`, "at"),
-  ];
-  return actionButton(
-    "Resume later…",
-    `${apiPath(schedule)}/resume`,
-    { revision: schedule.revision },
-    {
-      question: `When should ${subject} resume?`,
-      details,
-      ...options,
-    },
-  );
+  const [action, label, name] = isPaused(schedule)
+    ? ["resume", "Resume later…", "at"]
+    : ["pause", "Pause until…", "until"];
+  const time = () => timeField(`Resume at this time, in ${schedule.rule.zone}`, name);
+  return switchButton(action, schedule, { label, time, style, onDone: refresh });
 }
 
-/** A row of the list has only the texts among the arguments. */
-export function runButton(schedule, onDone, style = "") {
-  const args = schedule.job?.args ?? { ...(schedule.text && { message: schedule.text }), ...schedule.details };
-  const rows = Object.entries(args)
+/** The arguments of the run that a plan starts, and a warning if no worker can run it. */
+export async function runDetails({ details }) {
+  if (!details) return null;
+  const rows = Object.entries(details.arguments)
     .filter(([name]) => !name.startsWith("@codec."))
     .map(([name, value]) => [labelOf(name), valueText(value)]);
-  const path = `${apiPath(schedule)}/run`;
-  const body = { revision: schedule.revision, repair: true };
-  const details = async () => {
-    const { plan, due } = await post(path, { ...body, dry_run: true });
-    const [purpose, ...warnings] = plan;
-    const obstacle = await sendWarning([schedule]);
-    const when = obstacle ? "as soon as a worker can run it" : "now";
-    const effect = `The schedule ${sends(schedule)} ${when}${isPaused(schedule) ? ", although it is paused" : ""}. ${sentence(purpose)}.`;
-    return [
-      obstacle,
-      beforeAndAfter([["Starts", schedule.runs], ...rows], effect),
-      warningLines(warnings),
-      due && h("input", { type: "hidden", name: "due", value: due }), // a colleague may resend it first
-    ];
-  };
+  return [beforeAndAfter(rows), await sendWarning([details])];
+}
+
+export function runButton(schedule, onDone, style = "") {
   const last = schedule.last_run ?? schedule.activity?.runs.at(-1);
   const isUnsent = isOverdue(schedule) || schedule.missed_unix_ms || ["failed", "expired"].includes(last?.state);
   const verb = isUnsent && !isPipeline(schedule.runs) ? "Send" : "Run"; // a resend has one name on all pages
-  return actionButton(`${verb} now`, path, body, {
-    question: `${verb} ${nameOf(schedule)} now?`,
-    details,
-    subject: nameOf(schedule),
-    done: `A run of ${nameOf(schedule)} is queued`,
-    style,
-    onDone,
-  });
+  const subject = nameOf(schedule);
+  const options = { details: runDetails, subject, done: `A run of ${subject} is queued`, style, onDone };
+  return planButton(`${verb} now`, `${apiPath(schedule)}/run`, { repair: true }, options);
 }
 
-export function stopRunsButton(schedule, refresh) {
-  const unended = schedule.unended_runs;
-  const details = () => [
-    beforeAndAfter(
-      [["Unfinished runs", formatNumber(unended.length), "none"]],
-      "Waiting and dead jobs are cancelled. Running jobs are asked to stop, but may still send their messages.",
-    ),
-    unendedRuns({ unended: unended.slice(-10), unended_count: unended.length }),
-  ];
-  return actionButton(
-    "Stop runs",
-    `${apiPath(schedule)}/stop-runs`,
-    {},
-    {
-      question: `Stop the runs of ${nameOf(schedule)}?`,
-      details,
-      subject: nameOf(schedule),
-      style: "small",
-      onDone: refresh,
-    },
-  );
+export const stopRunsButton = (schedule, onDone) =>
+  planButton("Stop runs", `${apiPath(schedule)}/stop-runs`, {}, { subject: nameOf(schedule), style: "small", onDone });
+
+/** Ask, and then act on many schedules; return the answer, or null if nothing was done. */
+export function actOnMany(chosen, names) {
+  const action = chosen === "until" ? "pause" : chosen;
+  const time = () => timeField("Resume at this time, in the time zone of each schedule", "until");
+  const options = {
+    ...dialogOf(action, chosen === "until" ? time : null),
+    subject: plural(names.length, "schedule"),
+    done: (answer) => reportOutcomes(LABELS[chosen], answer),
+  };
+  return confirmPlan(LABELS[chosen], BULK, { action, names, ...bodyOf(action) }, options);
 }
 
-/** Ask, and then act on many schedules; return the answer, or null if nothing was sent. */
-export async function actOnMany(chosen, names) {
-  const [action, where] = chosen === "until" ? ["pause", "the time zone of each schedule"] : [chosen, ""];
-  const [label, subject] = [LABELS[chosen], plural(names.length, "schedule")];
-  const ask = WITH_ENTER.includes(action) ? askInForm : askToConfirm;
-  const answers = await ask(`${label}: ${subject}?`, label, await actionDetails(action, names, where));
-  return answers && reported(label, await change(subject, BULK, { action, names, ...answers }));
-}
-
-/** Say what an action on many has done, and return its answer. */
-export function reported(label, answer) {
+/** Say what an action on many has done. */
+export function reportOutcomes(label, answer) {
   const { done, failed, left, warnings } = answer;
   const [[leftName, why] = []] = Object.entries(left);
   const more = (count) => (count > 1 ? ` (and ${formatNumber(count - 1)} more)` : "");
@@ -200,5 +117,4 @@ export function reported(label, answer) {
     [`${label}: done for ${plural(done.length, "schedule")}`, ...remarks].join(". "),
     remarks.length ? "bad" : "good",
   );
-  return answer;
 }

@@ -237,7 +237,9 @@ function columns(page, query, tools) {
     by,
     why,
   }) => [
-    id ? link(pageOf(id), badge(runState({ outcome, approvals }))) : badge(outcomeOf({ outcome, is_overdue })),
+    id
+      ? link(pageOf(id), badge(runState({ id, outcome, approvals, note })))
+      : badge(outcomeOf({ outcome, is_overdue })),
     ended > at + LATE_MS && h("strong", { class: "ended" }, ` at ${when(ended - (ended % 60_000))}`),
     movedTo > 0 &&
       h(

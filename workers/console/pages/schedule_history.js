@@ -2,7 +2,8 @@
 
 import { absoluteTime, section } from "./components.js";
 import { h } from "./dom.js";
-import { changeRows, sentence } from "./schedule_questions.js";
+import { sentence } from "./format.js";
+import { changeRows } from "./schedule_questions.js";
 
 const VERBS = {
   set: "edited",
@@ -45,7 +46,8 @@ export function historyList({ history, removed }, restore) {
   return section("History", h("ol", { class: "history" }, history.toReversed().map(entry)));
 }
 
-function changeList({ settings, times, stops }) {
+/** What an edit has changed. */
+export function changeList({ settings, times, stops }) {
   const rows = [...(times ? [["When", ...times]] : []), ...changeRows(settings)];
   const lines = [
     ...rows.map(([label, old, fresh]) => [`${label}: `, h("bdi", null, old), " → ", h("bdi", null, fresh)]),

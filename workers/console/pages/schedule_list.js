@@ -157,6 +157,7 @@ function next(each) {
   if (isOverdue(each)) return [badge("overdue"), h("small", null, "since ", absoluteTime(each.next_unix_ms))];
   if (each.next_unix_ms)
     return [absoluteTime(each.next_unix_ms), h("small", null, relativeTime(each.next_unix_ms), skips)];
+  if (skips) return [badge("skipped"), h("small", null, absoluteTime(each.skips_unix_ms[0]))];
   return each.firings ? "no more runs" : "never";
 }
 

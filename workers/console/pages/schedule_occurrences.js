@@ -1,13 +1,14 @@
 // Selects occurrences in the calendar, and sends, skips, moves or restores them after a preview.
 
 import { get, isAllowed, post, withoutEffect } from "./api.js";
-import { askInForm, askToConfirm, beforeAndAfter, errorText, isSecondClick, notify } from "./components.js";
+import { beforeAndAfter, errorText, isSecondClick, notify } from "./components.js";
 import { formatDay, todayIn, wallTime } from "./dates.js";
 import { h } from "./dom.js";
-import { formatDue, formatNumber, formatPeriod, formatTime, plural, zone as pageZone } from "./format.js";
-import { apiPath } from "./schedule_actions.js";
+import { formatNumber, formatTime, plural, sentence, zone as pageZone } from "./format.js";
+import { confirmPlan } from "./plan_dialog.js";
+import { apiPath, whyField } from "./schedule_actions.js";
 import { countRuns, isPipeline, runsText, textList } from "./schedule_parts.js";
-import { sentence, warningLines } from "./schedule_questions.js";
+import { choice } from "./schedule_questions.js";
 import { daysSince, sendWarning } from "./schedule_readiness.js";
 
 const PATH = "/api/v1/bulk/occurrences";
@@ -15,22 +16,10 @@ const ANSWER_MS = 600_000; // an action can cover 20,000 schedules
 const ROWS_SHOWN = 8;
 const UNFOLDED_MAX = 3; // runs in a confirmation
 const ACTIONS = {
-  send: {
-    label: "Send now",
-    done: "started",
-    effect: "These runs start now, with the text below, and do not run again at their own time. You cannot undo this.",
-  },
-  skip: {
-    label: "Skip",
-    done: "skipped",
-    effect: "These runs are not sent. Other runs are not affected.",
-  },
-  move: {
-    label: "Move…",
-    done: "moved",
-    effect: "These runs are sent at the new time only. The schedules do not change.",
-  },
-  restore: { label: "Restore", done: "restored", effect: "These runs are no longer skipped or moved." },
+  send: { label: "Send now", done: "queued" },
+  skip: { label: "Skip", done: "skipped" },
+  move: { label: "Move…", done: "moved" },
+  restore: { label: "Restore", done: "restored" },
 };
 const ROW_ACTIONS = {
   planned: ["skip", "move"],
@@ -149,8 +138,19 @@ async function selectAll({ count }) {
 export function rowButtons(line, page, tools) {
   const isRestorable = line.outcome === "skipped" && !line.note && line.due_unix_ms > Date.now();
   const actions = isRestorable ? ["restore"] : (ROW_ACTIONS[outcomeOf(line)] ?? []);
+  const isMoved = line.outcome === "planned" && line.original_unix_ms > Date.now() && !line.is_overdue;
+  // The line at the old time of a moved run cannot be selected, but can take the run back.
+  if (line.outcome === "moved")
+    return (
+      line.due_unix_ms > Date.now() &&
+      isSelectable({ ...line, moved_to_unix_ms: 0 }) &&
+      button("Restore", tools, () => act("restore", [line], page))
+    );
   return (
-    isSelectable(line) && actions.map((action) => button(ACTIONS[action].label, tools, () => act(action, [line], page)))
+    isSelectable(line) &&
+    [...actions, ...(isMoved ? ["restore"] : [])].map((action) =>
+      button(ACTIONS[action].label, tools, () => act(action, [line], page)),
+    )
   );
 }
 
@@ -236,100 +236,76 @@ async function readLines(times = null) {
   return asked === filters ? lines.filter((line) => !times || times.includes(line.at_unix_ms)) : [];
 }
 
-/** Only the occurrences that the preview has accepted are sent to the server. The others stay selected.
- * Returns whether the action was carried out. */
+/** Rejected occurrences stay selected. Returns whether the action was carried out. */
 async function act(action, lines, { zone }) {
-  const destination = action === "move" ? await askForTime(lines, zone) : {};
-  if (!destination) return false;
-  const body = { action, occurrences: lines.map((line) => line.occurrence), zone, again: false, ...destination };
-  const readPreview = () => post(`${PATH}/preview`, body, ANSWER_MS).catch(withoutEffect);
-  let preview = await readPreview();
-  // A repetition is only offered by itself, so that it cannot slip into a resend of failures.
-  if (!preview.done.length && preview.rejected.every((outcome) => outcome.needs_again)) {
-    body.again = true;
-    preview = await readPreview();
-  }
-  const { done, effect } = ACTIONS[action];
-  if (!preview.done.length) {
-    notify(`Nothing can be ${done}. ${rejections(preview).join(" ")}`, "bad");
-    return false;
-  }
-  const label = `${sentence(action)} ${plural(preview.done.length, "run")}${body.again ? " again" : ""}`;
-  const times = preview.done.map((outcome) => outcome.before_unix_ms);
-  const period = formatPeriod(Math.min(...times), Math.max(...times), zone);
   const isIrreversible = action === "send" || (action === "skip" && lines.some((line) => line.is_overdue));
-  const ask = isIrreversible ? askToConfirm : askInForm;
-  const answers = await ask(
-    `${sentence(action)} ${runsText(countRuns(preview.done))} ${action === "send" || action === "move" ? "scheduled " : ""}${period}?`,
-    label,
-    action === "send" && (await sendWarning(Object.keys(countRuns(preview.done)).map((runs) => ({ runs })))),
-    h("p", { class: "effect" }, newTimesText(preview.done, zone), effect),
-    action === "skip" && pipelineWarning(preview.done),
-    previewList(preview.done, action, zone),
-    preview.rejected.length > 0 && [
-      h("p", null, `${plural(preview.rejected.length, "run")} will not be ${done}:`),
-      h(
-        "ul",
-        { class: "listed" },
-        rejections(preview).map((text) => h("li", null, text)),
-      ),
-    ],
-    warningLines(preview.warnings.slice(0, ROWS_SHOWN)),
-    body.again &&
-      h(
-        "label",
-        { class: "choice bad" },
-        h("input", { type: "checkbox", required: true }),
-        "These may have been delivered already. Send them a second time.",
-      ),
-    h("label", null, "Reason (saved in the history)", h("input", { name: "why", maxlength: 1000, dir: "auto" })),
-  );
-  if (!answers) return false;
-  const agreed = preview.done.map((outcome) => outcome.occurrence);
-  const result = await post(
-    PATH,
-    { ...body, ...answers, occurrences: agreed, until_revision: preview.revision },
-    ANSWER_MS,
-  );
-  for (const outcome of result.done) selected.delete(outcome.occurrence);
-  const remarks = [...rejections(result), ...result.warnings.slice(0, 1)];
-  notify([`${plural(result.done.length, "run")} ${done}.`, ...remarks].join(" "), remarks.length ? "bad" : "good");
-  return true;
+  const days = lines.map((line) => wallTime(line.due_unix_ms, zone).slice(0, 10)).sort();
+  // Runs on several days keep their distance in days.
+  const requestOf = ({ day, time, ...body }) =>
+    day ? { ...body, to: [day, time].filter(Boolean).join("T"), shift_from: days[0] } : body;
+  const report = (result, plan) => {
+    for (const outcome of result.done) selected.delete(outcome.occurrence);
+    const shown = new Set(plan.details.rejected.map((outcome) => outcome.occurrence));
+    const remarks = [
+      ...rejections(result.rejected.filter((outcome) => !shown.has(outcome.occurrence))),
+      ...result.warnings.slice(0, 1),
+    ];
+    const text = `${plural(result.done.length, "run")} ${ACTIONS[action].done}.`;
+    notify([text, ...remarks].join(" "), remarks.length ? "bad" : "good");
+  };
+  let offersAgain = false;
+  const details = async ({ details: preview }) => {
+    if (!preview) return null;
+    // A repetition is only offered by itself, so that it cannot slip into a resend of failures.
+    offersAgain ||= !preview.done.length && preview.rejected.every((outcome) => outcome.needs_again);
+    const counts = countRuns(preview.done);
+    return [
+      action === "move" && timeFields(days[0], days.at(-1), zone),
+      preview.done.length > 0 && [
+        action === "send" && (await sendWarning(Object.keys(counts).map((runs) => ({ runs })))),
+        h("p", { class: "effect" }, `This affects ${runsText(counts)}.`),
+        previewList(preview.done, action, zone),
+      ],
+      preview.rejected.length > 0 && [
+        h("p", null, `${plural(preview.rejected.length, "run")} will not be ${ACTIONS[action].done}:`),
+        h(
+          "ul",
+          { class: "listed" },
+          rejections(preview.rejected).map((text) => h("li", null, text)),
+        ),
+      ],
+      offersAgain && choice("again", "These may have been delivered already. Send them a second time.", false),
+    ];
+  };
+  const body = { action, occurrences: lines.map((line) => line.occurrence), zone };
+  const destination = action === "move" && { day: [days[0], todayIn(zone)].sort()[1] };
+  const options = {
+    fields: whyField,
+    details,
+    isForm: !isIrreversible,
+    subject: plural(lines.length, "run"),
+    done: report,
+    send: (path, content) => post(path, requestOf(content), ANSWER_MS),
+  };
+  return Boolean(await confirmPlan(sentence(action), PATH, { ...body, ...destination }, options));
 }
 
-/** Return the fields of the request for a move, or null. Runs on several days keep their distance in days. */
-async function askForTime(lines, zone) {
-  const times = lines.map((line) => line.due_unix_ms);
-  const [firstDay, lastDay] = [Math.min(...times), Math.max(...times)].map((time) => wallTime(time, zone).slice(0, 10));
+/** The new day and time for runs from one day to another. */
+function timeFields(firstDay, lastDay, zone) {
   const isRange = firstDay !== lastDay;
   const day = h("input", { type: "date", name: "day", value: [firstDay, todayIn(zone)].sort()[1], required: true });
-  const time = h("input", { type: "time", name: "time" });
-  const validate = () =>
-    day.setCustomValidity(day.value === firstDay && !time.value ? "Change the day or the time." : "");
-  for (const field of [day, time]) field.oninput = validate;
-  validate();
-  const answers = await askInForm(
-    `Move ${plural(lines.length, "run")} to when?`,
-    "Preview",
+  return h(
+    "div",
+    { class: "plan", "data-key": "destination" },
     h("label", null, isRange ? `New day for the runs of ${formatDay(firstDay)}` : "New day", day),
     isRange && h("p", { class: "quiet" }, "The runs of the later days move by the same number of days."),
-    h("label", null, `New time in ${zone} (leave empty to keep the current times)`, time),
+    h(
+      "label",
+      null,
+      `New time in ${zone} (leave empty to keep the current times)`,
+      h("input", { type: "time", name: "time" }),
+    ),
   );
-  return answers && { to: [answers.day, answers.time].filter(Boolean).join("T"), shift_from: firstDay };
-}
-
-/** When moved or restored runs will be sent, as a sentence; "" for other actions. */
-function newTimesText(outcomes, zone) {
-  const times = outcomes.map((outcome) => outcome.after_unix_ms).filter(Boolean);
-  if (!times.length) return "";
-  const [first, last] = [Math.min(...times), Math.max(...times)].map((time) => formatDue({ due_unix_ms: time, zone }));
-  return first === last ? `New time: ${first}. ` : `New times: from ${first} to ${last}. `;
-}
-
-function pipelineWarning(outcomes) {
-  const names = new Set(outcomes.filter(({ runs }) => isPipeline(runs)).map(({ name, title }) => title || name));
-  const text = `Pipelines that will not run: ${[...names].join(", ")}. Their days will be listed as missing.`;
-  return names.size > 0 && h("p", { class: "bad" }, text);
 }
 
 /** Each run before and after. A long list is folded, and is only built when it is opened. */
@@ -339,7 +315,7 @@ function previewList(outcomes, action, zone) {
   const row = (outcome) => [
     [h("bdi", null, outcome.title || outcome.name), h("small", { dir: "auto" }, outcome.text)],
     moment(outcome.before_unix_ms),
-    { send: "Starts now", skip: "Skipped" }[action] ?? moment(outcome.after_unix_ms),
+    { send: "Queued now", skip: "Skipped" }[action] ?? moment(outcome.after_unix_ms),
   ];
   const list = () => h("div", { class: "run-list" }, beforeAndAfter(outcomes.map(row)));
   if (outcomes.length <= UNFOLDED_MAX) return list();
@@ -353,7 +329,7 @@ function previewList(outcomes, action, zone) {
 }
 
 /** One sentence for each reason. */
-function rejections({ rejected }) {
+function rejections(rejected) {
   const byReason = new Map();
   for (const { reason, name, title } of rejected) {
     if (!byReason.has(reason)) byReason.set(reason, []);

@@ -1,25 +1,14 @@
 // What can be taken back: the actions on many schedules, and the removed schedules.
 
-import { get, isAllowed } from "./api.js";
-import {
-  absoluteTime,
-  actionButton,
-  askToConfirm,
-  change,
-  emptyText,
-  errorText,
-  isSecondClick,
-  link,
-  notify,
-  table,
-} from "./components.js";
+import { get } from "./api.js";
+import { absoluteTime, emptyText, link, notify, table } from "./components.js";
 import { h } from "./dom.js";
 import { formatNumber, plural } from "./format.js";
-import { actionDetails, apiPath, nameOf, reported } from "./schedule_actions.js";
-import { previewDetails, readPreview } from "./schedule_questions.js";
+import { planButton } from "./plan_dialog.js";
+import { apiPath, nameOf, reportOutcomes } from "./schedule_actions.js";
+import { changeDetails } from "./schedule_questions.js";
 
 const NAMES_SHOWN = 3;
-const NOUNS = { remove: "removal", resume: "resumption" };
 const STATES = {
   running: "still running",
   interrupted: "interrupted: partly done",
@@ -44,15 +33,10 @@ export function actionTable(actions, refresh) {
     names.slice(0, NAMES_SHOWN).map((name, at) => [at > 0 && ", ", link(`/schedules/${name}`, name)]),
     count > NAMES_SHOWN && ` and ${formatNumber(count - NAMES_SHOWN)} more`,
   ];
-  const undo = ({ id, what, count, by, user, state, undone_by: undone }) =>
+  const undo = ({ id, state, undone_by: undone }) =>
     undone
       ? "undone"
-      : ["done", "interrupted"].includes(state) &&
-        undoActionButton(
-          `/api/v1/schedule-actions/${id}/undo`,
-          `Undo the ${NOUNS[what] ?? what} of ${plural(count, "schedule")} by ${by || user}?`,
-          refresh,
-        );
+      : ["done", "interrupted"].includes(state) && undoActionButton(`/api/v1/schedule-actions/${id}/undo`, refresh);
   return table(
     "Newest first",
     [
@@ -96,44 +80,51 @@ function removedTable(schedules, count, refresh) {
   );
 }
 
-/** A button that shows what a version would change, and restores it unless somebody has edited the schedule since.
+/** Say that an edit or an undo is saved, with the warnings that its plan has not shown. */
+export function reportSaved(text, { warnings }, { details }) {
+  const [warning] = warnings.filter((each) => !details.warnings.includes(each));
+  if (warning) notify(`${text}, but ${warning}`, "bad");
+  else notify(details.resends ? `${text}, and its run is queued again with the changes` : text);
+}
+
+/** A button that restores a version of a schedule.
  *
  * @param {string} label
  * @param {any} schedule
- * @param {{to?: number, revision: number}} body
- * @param {Record<string, any>} options those of `actionButton`, and a `remark` for the question */
+ * @param {{to?: number, revision?: number}} body
+ * @param {Record<string, any>} options those of `planButton`, and a `remark` for the dialog */
 export function restoreButton(label, schedule, body, { remark = "", ...options } = {}) {
-  const path = `${apiPath(schedule)}/undo`;
-  const details = async () => {
-    const preview = await readPreview(nameOf(schedule), path, { to: body.to });
-    return [previewDetails(preview, { mayStopRuns: false }), remark && h("p", null, remark)];
-  };
-  const what = body.revision && body.to ? `version ${body.to} of ${nameOf(schedule)}` : nameOf(schedule);
-  return actionButton(label, path, body, {
-    question: `Restore ${what}?`,
-    details,
-    subject: nameOf(schedule),
-    ...options,
-  });
+  const subject = nameOf(schedule);
+  return planButton(
+    label,
+    `${apiPath(schedule)}/undo`,
+    { ...body, next_period: true },
+    {
+      details: (plan) => [changeDetails(plan), remark && h("p", null, remark)],
+      subject,
+      done: (answer, plan) => reportSaved(`${label}: done for ${subject}`, answer, plan),
+      ...options,
+    },
+  );
 }
 
-function undoActionButton(path, question, refresh) {
-  const onclick = async (event) => {
-    if (isSecondClick(event)) return;
-    try {
-      const answers = await askToConfirm(question, "Undo", previewDetails(await readPreview("the undo", path)));
-      if (answers) reported("Undo", await change("the undo", path, answers));
-    } catch (error) {
-      notify(errorText(error), "bad");
-    }
-    refresh();
-  };
-  return isAllowed("/api/v1/schedules") && h("button", { type: "button", onclick }, "Undo");
-}
+const undoActionButton = (path, onDone) =>
+  planButton(
+    "Undo",
+    path,
+    { next_period: true },
+    {
+      details: (plan) => changeDetails(plan, { mayStopRuns: true }),
+      subject: "the undo",
+      done: (answer) => reportOutcomes("Undo", answer),
+      rights: "/api/v1/schedules",
+      onDone,
+    },
+  );
 
 /** The button for what the activity offers to take back a change of schedules. */
-export function undoOfferButton({ label, path, body, question }, name, refresh) {
-  if (path.startsWith("/api/v1/schedule-actions/")) return undoActionButton(path, question, refresh);
-  if (path.endsWith("/undo")) return restoreButton(label, { name }, body, { question, onDone: refresh });
-  return actionButton(label, path, body, { question, details: () => actionDetails("resume", [name]), onDone: refresh });
+export function undoOfferButton({ label, path, body }, name, onDone) {
+  if (path.startsWith("/api/v1/schedule-actions/")) return undoActionButton(path, onDone);
+  if (path.endsWith("/undo")) return restoreButton(label, { name }, body, { onDone });
+  return planButton(label, path, body, { details: changeDetails, onDone });
 }

@@ -77,6 +77,7 @@ class Planned:
         occurrences: if its times change, what happens to each occurrence near the present.
         next_period, guards: as in `EditAuthor`.
         source: for an import, the name of its sheet, if it has anything to record.
+        skipped_unix_ms: for a skip, the scheduled time that it skips.
     """
 
     name: str
@@ -96,6 +97,7 @@ class Planned:
     next_period: bool | None = False
     guards: tuple[Compare, ...] = ()
     source: str | None = None
+    skipped_unix_ms: int = 0
 
     @property
     def is_change(self) -> bool:
@@ -103,6 +105,21 @@ class Planned:
         if self.before is None or self.after is None:
             return self.before is not self.after
         return not self.after.says_the_same(self.before)
+
+    @property
+    def target(self) -> tuple[object, ...]:
+        """What a person who confirms this plan agrees to; empty if it has no effect.
+
+        A revision is not enough, because a time that passes edits nothing. The times of
+        `occurrences` are left out, because those of a frequent schedule differ every moment.
+        """
+        has_effect = self.is_change or self.withdraws or self.what in ("pause", "run", "stop runs")
+        if self.error or not has_effect:
+            return ()
+        if self.skipped_unix_ms:
+            return (self.what, self.skipped_unix_ms)
+        effects = {change.effect for change in self.occurrences} - {"unchanged"}
+        return (self.what, self.revision, self.withdraws, *sorted(effects))
 
     def stops_it(self, now_unix_ms: int) -> bool:
         """Tell whether the plan removes the schedule, or pauses an active schedule."""
@@ -219,7 +236,8 @@ class Planner:
                 until = "it is resumed" if old.paused else iso(current_end, old.rule.zone)
                 return evolve(plan, until_unix_ms=end, warnings=(f"it stays paused until {until}",))
             case "skip":
-                return evolve(plan, after=gaps.with_skip(old, _due_to_skip(old, time, now), now))
+                due = _due_to_skip(old, time, now)
+                return evolve(plan, after=gaps.with_skip(old, due, now), skipped_unix_ms=due)
             case "unskip":
                 unskipped = gaps.end_gaps(old, "skip", now)
                 effect = await self.context.reschedule(old, unskipped, next_period=True)

@@ -1,11 +1,12 @@
 """Commits the edits of a bulk action, several at a time."""
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import TypeAlias
 
 from attrs import Factory, define, evolve
 
+from coord.errors import Refused
 from coord.recipes.errors import Contended
 from coord.workers.errors import ScheduleChanged
 from coord.workers.jobs.concurrently import AT_ONCE, with_each
@@ -23,6 +24,8 @@ from coord.workers.schedules.manual_runs import single_run
 
 Progress: TypeAlias = Callable[[int, int], object]
 """Called with the number of finished schedules and the total number."""
+Confirmed: TypeAlias = Mapping[str, tuple[object, ...]]
+"""The `Planned.target` that a person has confirmed for each schedule."""
 
 
 @define
@@ -33,6 +36,7 @@ class ActionWork:
         context, signed: the context and the author of its edits.
         opened: its stored record. If this is None, `context` names no action.
         plans: the last plan for each schedule.
+        confirmed: if given, a schedule whose plan differs from this is not changed.
         changed: the schedules that were, or may have been, edited or run.
         revisions: the new revision of each edited schedule.
         started: the ID of the run that was started for each schedule.
@@ -42,6 +46,7 @@ class ActionWork:
     author: EditAuthor
     opened: OpenAction | None
     plans: dict[str, Planned] = Factory(dict)
+    confirmed: Confirmed | None = None
     changed: set[str] = Factory(set)
     revisions: dict[str, int] = Factory(dict)
     started: dict[str, str] = Factory(dict)
@@ -54,10 +59,13 @@ class ActionWork:
             self.plans[name] = plan = plan or await plan_schedule(context, name, decide)
             if plan.error is not None:
                 raise plan.error
+            if self.confirmed is not None and plan.target != self.confirmed.get(name, ()):
+                raise Refused("it has changed since the plan was confirmed; check it and try again")
             if plan.left and not plan.withdraws:
                 return plan.revision
             if plan.what == "run":
-                self.started[name] = str(await single_run.run(context, name, overlap=False))
+                required = None if self.confirmed is None else plan.revision
+                self.started[name] = str(await single_run.run(context, name, revision=required))
                 self.changed.add(name)
                 return plan.revision
             author = evolve(

@@ -43,7 +43,7 @@ from coord.workers.schedules.bulk_actions.action_records import (
     read_names,
     selection_of,
 )
-from coord.workers.schedules.bulk_actions.action_work import ActionWork, Progress
+from coord.workers.schedules.bulk_actions.action_work import ActionWork, Confirmed, Progress
 from coord.workers.schedules.checks import as_editor, not_permitted
 from coord.workers.schedules.edits.edits import (
     OLD_RUNS,
@@ -84,7 +84,7 @@ class Actions:
     """Carries out actions for one author; `ScheduleStore` documents their guarantees.
 
     For an action on occurrences, `affected_runs` tells the activity log what it has done to the
-    schedules that have changed.
+    schedules that have changed. `confirmed` is as in `ActionWork`.
     """
 
     context: EditContext
@@ -92,6 +92,7 @@ class Actions:
     activity: ActivityLog
     author: EditAuthor
     affected_runs: Callable[[Sequence[str]], AffectedRuns | None] | None = None
+    confirmed: Confirmed | None = None
 
     async def plan(self, names: Sequence[str], decide: Decision) -> list[Planned]:
         """Return what would happen to each schedule."""
@@ -263,7 +264,7 @@ class Actions:
         self, opened: OpenAction | None, plans: Mapping[str, Planned] | None = None
     ) -> ActionWork:
         context = evolve(self.context, action=opened.record.id if opened else "")
-        return ActionWork(context, self.author, opened, dict(plans or {}))
+        return ActionWork(context, self.author, opened, dict(plans or {}), self.confirmed)
 
     async def _begin(
         self, names: Sequence[str], *, is_whole: bool = False, undoes: str = ""

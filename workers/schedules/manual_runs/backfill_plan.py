@@ -87,7 +87,10 @@ from coord.workers.timetable.times import (
 
 @frozen
 class BackfillRequest:
-    """A request to run the scheduled times of a period; see `ScheduleStore.start_backfill`."""
+    """A request to run the scheduled times of a period; see `ScheduleStore.start_backfill`.
+
+    With `only`, which has the times that a person has confirmed, no other time is selected.
+    """
 
     after_unix_ms: int
     until_unix_ms: int
@@ -102,6 +105,11 @@ class BackfillRequest:
     stage: str = ""
     outdated: bool = False
     skip_replaced: bool = False
+    only: Collection[int] | None = None
+
+    def allows(self, due_unix_ms: int) -> bool:
+        """Tell whether `only` permits a scheduled time."""
+        return self.only is None or due_unix_ms in self.only
 
     @property
     def rerun(self) -> Rerun:
@@ -165,6 +173,7 @@ async def select_due_times(
                 )
             startable = [record for record in startable if record.state != "done"]
         records = await repairs.next_runs(startable, Cause.BACKFILL)
+    records = [record for record in records if request.allows(record.due_unix_ms)]
     warnings += await repairs.warnings(records) + rule_warnings
     if request.outdated:
         warnings += overtaking_warnings(snapshot, len(records))
@@ -291,7 +300,7 @@ async def _read_live_runs(
     runs_in_period = [
         run
         for due, run in last_run_by_due.items()
-        if request.after_unix_ms < due <= request.until_unix_ms
+        if request.after_unix_ms < due <= request.until_unix_ms and request.allows(due)
     ]
     return {
         run.due_unix_ms: run.id

@@ -1,5 +1,6 @@
 """Sends a signal to the runs of one day, and marks failed or missing runs as done."""
 
+from collections.abc import Collection
 from itertools import islice
 
 import msgspec
@@ -54,29 +55,15 @@ async def signal(
     """Send a signal to the runs of a day or scheduled time; see `ScheduleStore.signal`."""
     snapshot = await known_schedule(context, name)
     now_unix_ms = context.timer.now_unix_ms()
-    schedule = snapshot.schedule
     space = context.places.space
-    names = schedule.pipeline.signal_names if schedule.pipeline else []
-    rule = unpaused(schedule.rule)
-    if signal_name not in names:
-        available = ", ".join(names) or "none"
-        raise Misuse(
-            f"no stage of {name} waits for the signal {signal_name!r}; there are: {available}. A "
-            "run that uses an earlier definition switches to the current one with `coord "
-            f"schedule run {name} --due`"
-        )
+    rule = snapshot.schedule.rule
+    pipeline = await check_signal(context, snapshot, due, signal_name)
     first, last = span(due, rule.zone)
-    is_due = any(islice(dues(rule, max(first - 1, 0), last), 1))
-    if not is_due and (first > now_unix_ms or not await intervals(context, snapshot, due, due)):
-        following = next_due(rule, max(last, 0))
-        hint = "" if following is None else f"; the next due time is {iso(following, rule.zone)}"
-        raise Misuse(f"schedule {name!r} is not due at {due}{hint}")
     day_prefix, time_prefix = signal_prefixes(
         space, RunInfo(first, first, rule.zone, schedule=name)
     )
     record = SignalRecord(now_unix_ms, by, message, await user_of(context.client))
-    if schedule.pipeline and signal_name in schedule.pipeline.approvals:
-        pipeline = await find_run_to_review(context, name, due)
+    if pipeline:
         await approve(
             context.job_space,
             pipeline,
@@ -100,6 +87,32 @@ async def signal(
         ops.delete(signals, range_end=signals + str(oldest_kept_day).encode()),
     ]
     await context.client.txn(success=steps)
+
+
+async def check_signal(
+    context: EditContext, snapshot: ScheduleSnapshot, due: Day, signal_name: str
+) -> str:
+    """Check a signal for a day; return the pipeline that it approves, or "" if none."""
+    now_unix_ms = context.timer.now_unix_ms()
+    schedule = snapshot.schedule
+    name = schedule.name
+    names = schedule.pipeline.signal_names if schedule.pipeline else []
+    rule = unpaused(schedule.rule)
+    if signal_name not in names:
+        available = ", ".join(names) or "none"
+        raise Misuse(
+            f"no stage of {name} waits for the signal {signal_name!r}; there are: {available}. A "
+            "run that uses an earlier definition switches to the current one with `coord "
+            f"schedule run {name} --due`"
+        )
+    first, last = span(due, rule.zone)
+    is_due = any(islice(dues(rule, max(first - 1, 0), last), 1))
+    if not is_due and (first > now_unix_ms or not await intervals(context, snapshot, due, due)):
+        following = next_due(rule, max(last, 0))
+        hint = "" if following is None else f"; the next due time is {iso(following, rule.zone)}"
+        raise Misuse(f"schedule {name!r} is not due at {due}{hint}")
+    is_approval = schedule.pipeline and signal_name in schedule.pipeline.approvals
+    return await find_run_to_review(context, name, due) if is_approval else ""
 
 
 async def find_due_for_period(context: EditContext, name: str, day: Day) -> str:
@@ -156,10 +169,21 @@ async def find_run_to_review(context: EditContext, name: str, due: Day) -> str:
     return unfinished_ids[0]
 
 
+def can_be_marked(record: IntervalRecord) -> bool:
+    """Tell whether `mark_done` applies to an interval."""
+    return record.is_hole or record.state == "unknown"
+
+
 async def mark_done(
-    context: EditContext, name: str, first: Day, last: Day, reason: str, by: str
+    context: EditContext,
+    name: str,
+    first: Day,
+    last: Day,
+    reason: str,
+    by: str,
+    only: Collection[int] | None = None,
 ) -> list[IntervalRecord]:
-    """Let the holes of a period count as done, and return them; see `ScheduleStore.mark_done`."""
+    """Let the holes of a period count as done, or `only` those at some times; return them."""
     job_space = context.job_space
     decision_text = await format_decision(job_space, "marked as done", reason, by)
     marked = list[IntervalRecord]()
@@ -167,7 +191,11 @@ async def mark_done(
     while tries < TRIES_MAX:
         snapshot = await known_schedule(context, name)
         records = await intervals(context, snapshot, first, last)
-        holes = [record for record in records if record.is_hole or record.state == "unknown"]
+        holes = [
+            record
+            for record in records
+            if can_be_marked(record) and (only is None or record.due_unix_ms in only)
+        ]
         if not holes and not marked:
             states = ", ".join(sorted({record.state for record in records})) or "not due"
             raise Refused(f"{name} has no failed or missing run in that period; found: {states}")

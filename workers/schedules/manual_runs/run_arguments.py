@@ -1,6 +1,6 @@
 """Parses and validates the days, periods and parameters of manual runs and backfills."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from datetime import date, datetime
 from typing import Any, TypeAlias
 
@@ -33,6 +33,11 @@ def span(day: Day, zone: str) -> tuple[int, int]:
     except ValueError:
         return first, first
     return first, parse_time(next_day.isoformat(), zone) - 1
+
+
+def unix_times(times: Iterable[datetime]) -> set[int]:
+    """Return some scheduled times in Unix milliseconds."""
+    return {round(time.timestamp() * 1000) for time in times}
 
 
 async def validate_params(

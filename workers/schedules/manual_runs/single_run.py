@@ -76,6 +76,7 @@ from coord.workers.schedules.scheduler.replaced_runs import (
     cancel_leftover_children,
     conditions_of,
     find_leftover_children,
+    with_cancellation,
 )
 from coord.workers.schedules.scheduler.requested_runs import request_run
 from coord.workers.schedules.scheduler.rerun_decision import (
@@ -131,6 +132,7 @@ class _RunDecision:
         guards: further conditions for the transaction that starts the run.
         old_children: the child jobs of earlier runs that the transaction stops.
         takeover_ops: if the run is for an overdue time, the steward's records to write with it.
+        cancels: the waiting job of an earlier run that the transaction cancels, if any.
     """
 
     known: ScheduleSnapshot
@@ -141,6 +143,7 @@ class _RunDecision:
     guards: Sequence[Compare] = ()
     old_children: Sequence[OldChild] = ()
     takeover_ops: Sequence[TxnOp] | None = None
+    cancels: str = ""
 
 
 class RepairLine(str):
@@ -191,6 +194,28 @@ async def run(
             report_warnings(name, decision.warnings, warn)
             return run_id
     raise Contended
+
+
+async def try_replace(
+    context: EditContext, snapshot: ScheduleSnapshot, old: Fired
+) -> StartedId | None:
+    """Cancel a run's waiting job and start the run again, in one transaction.
+
+    Returns:
+        The ID of the new run; None after a concurrent change.
+
+    Raises:
+        NotWaiting: the job cannot be cancelled in that way.
+    """
+    interval = replace(
+        old.firing, cause=Cause.RUN, fired_unix_ms=0, params=old.firing.params or {}, replaces=""
+    )
+    if old.firing.is_for_now:
+        interval = replace(interval, due_unix_ms=context.timer.now_unix_ms())
+    if snapshot.standing == old.job_id:
+        snapshot = evolve(snapshot, standing=None)
+    decision = _RunDecision(snapshot, interval, None, overlap=False, cancels=str(old.job_id))
+    return await _start(context, decision, interval)
 
 
 async def _decide_run(context: EditContext, name: str, options: RunOptions) -> _RunDecision:
@@ -418,6 +443,8 @@ async def _start(
                 interval=interval,
                 retry=decision.retry,
             )
+            if decision.cancels:
+                start_txn = await with_cancellation(job_space, name, start_txn, decision.cancels)
             supersede_ops = (
                 await build_supersede_ops(job_space, name, interval) if interval.replaces else []
             )
@@ -443,7 +470,12 @@ async def _start(
                 "run starts when a worker is back; if it is missed by then, send it again"
             )
         return await request_run(
-            job_space, snapshot, interval, overlap=overlap, conditions=decision.guards
+            job_space,
+            snapshot,
+            interval,
+            overlap=overlap,
+            conditions=decision.guards,
+            cancels=decision.cancels,
         )
     answer = reply.replies[0]
     if isinstance(answer, PutReply):  # the transaction succeeded
@@ -455,7 +487,7 @@ async def _start(
     assert isinstance(answer, RangeReply)  # a guard failed, so this answers `read_active_run`
     active_kv = only(answer)
     job_id = None if active_kv is None else active_job(context.places, name, active_kv)
-    if job_id is not None and not overlap:
+    if job_id is not None and job_id != decision.cancels and not overlap:
         raise NotEnded(name, job_id)
     return None
 

@@ -1,4 +1,4 @@
-"""Finds and removes what an earlier run leaves behind: its dead job and its child jobs."""
+"""Finds and removes what an earlier run leaves behind: its job and its child jobs."""
 
 from collections.abc import Sequence
 
@@ -10,7 +10,8 @@ from coord.recipes.parts.interfaces import only
 from coord.workers.errors import NothingToRetry, PipelineStillRunning
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.lifecycle.transitions import purge_dead
+from coord.workers.jobs.lifecycle.transitions import PendingTxn, purge_dead
+from coord.workers.jobs.operations.cancellation import WAITING, cancelled
 from coord.workers.jobs.operations.old_children import (
     OldChild,
     blocking_children,
@@ -40,6 +41,31 @@ from coord.workers.timetable.intervals import (
 from coord.workers.timetable.times import iso
 
 log = LazyLog("schedules")
+
+
+class NotWaiting(Refused):
+    """A run cannot be replaced in one transaction, because that could not end its job."""
+
+
+async def with_cancellation(
+    job_space: JobSpace, schedule: str, start: PendingTxn, run_id: str
+) -> PendingTxn:
+    """Return the transaction that starts a run, extended to cancel the waiting job of another.
+
+    Raises:
+        NotWaiting: `run_id` is no waiting job of this schedule, or it may have undos to run.
+    """
+    job_id = started_id(run_id)
+    status = await find(job_space, job_id) if isinstance(job_id, JobId) else None
+    job = status.job if status and status.state in WAITING else None
+    run = run_of(job) if job and not job.is_durable else None
+    if not (status and job and run and run.schedule == schedule):
+        raise NotWaiting(f"run {run_id} is not a waiting job of schedule {schedule}")
+    cancel = await cancelled(job_space, status, "it was sent again with the current settings")
+    # The old job releases the schedule's unique key in this transaction.
+    released = job_space.places.unique(job.unique) if job.unique else None
+    compare = (condition for condition in start.compare if condition.key != released)
+    return PendingTxn((*compare, *cancel.compare), (*start.ops, *cancel.ops))
 
 
 async def build_supersede_ops(

@@ -54,6 +54,7 @@ from coord.workers.schedules.scheduler.replaced_runs import (
     conditions_of,
     find_leftover_children,
     replaced_children,
+    with_cancellation,
 )
 from coord.workers.schedules.scheduler.spawned_jobs import resume_spawned_jobs
 from coord.workers.schedules.scheduler.stored_form import encode_state
@@ -81,13 +82,17 @@ _STOP = b"stop."
 log = LazyLog("schedules")
 
 
-class RunRequest(msgspec.Struct, frozen=True):
-    """A run to start. `scope` and `prefix` are those of its receipt, below the schedule's place."""
+class RunRequest(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A run to start. `scope` and `prefix` are those of its receipt, below the schedule's place.
+
+    `cancels` is the waiting job that the start must cancel, if any.
+    """
 
     interval: Interval
     overlap: bool
     scope: str
     prefix: str
+    cancels: Annotated[str, Since(8)] = ""
 
 
 class StopRequest(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -109,6 +114,7 @@ async def request_run(
     *,
     overlap: bool,
     conditions: Sequence[Compare] = (),
+    cancels: str = "",
 ) -> StartedId | None:
     """Let the steward start a run; return its id, or None if the schedule has changed meanwhile.
 
@@ -131,7 +137,9 @@ async def request_run(
         for full_key in (receipts.scope, receipts.prefix)
     )
     key = receipts_prefix + _RUN + token.encode()
-    request = RunRequest(interval, overlap, scope, prefix)
+    request = RunRequest(interval, overlap, scope, prefix, cancels)
+    if cancels:
+        await job_space.levels.check(request)
     guards = [*unchanged(places, snapshot), no_new_backfill(places, snapshot), *conditions]
     state = snapshot.state_value or encode_state(snapshot.state)
     if not (
@@ -336,6 +344,8 @@ async def _start_requested_run(
     run_txn = run_now(
         places, snapshot, now_unix_ms, overlap=request.overlap, interval=interval, retry=retry
     )
+    if request.cancels:
+        run_txn = await with_cancellation(job_space, name, run_txn, request.cancels)
     purge = await _build_requested_purge(job_space, snapshot, interval) if interval.replaces else []
     # The request must not have been withdrawn, and the state must be the one written with it. A
     # newer backfill might run the same interval.

@@ -82,6 +82,11 @@ class RunRecord:
         return local_time(self.due_unix_ms, self.zone)
 
     @property
+    def is_retrying(self) -> bool:
+        """Whether its job has failed before, and has not ended."""
+        return self.state == "running" and bool(self.error)
+
+    @property
     def has_ended(self) -> bool:
         """Whether the run is neither waiting nor running."""
         return self.state not in ("waiting", "running")

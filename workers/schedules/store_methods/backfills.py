@@ -10,7 +10,7 @@ from coord.workers.pipelines.dependents import DownstreamWarning, with_downstrea
 from coord.workers.schedules.manual_runs import backfill_plan, backfills, lookup, run_arguments
 from coord.workers.schedules.manual_runs.backfill_plan import BackfillRequest
 from coord.workers.schedules.manual_runs.lookup import known_schedule
-from coord.workers.schedules.manual_runs.run_arguments import Day
+from coord.workers.schedules.manual_runs.run_arguments import Day, unix_times
 from coord.workers.schedules.schedule import (
     Backfill,
 )
@@ -81,6 +81,7 @@ class Backfills(ScheduleReads):
         stage: str = "",
         outdated: bool = False,
         skip_replaced: bool = False,
+        _only: Collection[datetime] | None = None,
     ) -> tuple[datetime, ...]:
         """Run the scheduled times of a past period, oldest first, even if the schedule is paused.
 
@@ -136,6 +137,7 @@ class Backfills(ScheduleReads):
             stage,
             outdated,
             skip_replaced,
+            None if _only is None else unix_times(_only),
         )
         times = await backfills.start_backfill(self._context, name, request, warn)
         return tuple(local_time(due, zone) for due in times)
@@ -149,6 +151,7 @@ class Backfills(ScheduleReads):
         dry_run: bool = False,
         by: str = "",
         warn: Callable[[str], object] | None = None,
+        _only: Mapping[str, Collection[datetime]] | None = None,
     ) -> dict[str, tuple[datetime, ...]]:
         """Rerun the outdated runs of a schedule and of all schedules that depend on it.
 
@@ -194,7 +197,13 @@ class Backfills(ScheduleReads):
         for schedule, due_times in times_by_schedule.items():
             if due_times:
                 times_by_schedule[schedule] = await self.start_backfill(
-                    schedule, due_times[0], outdated=True, again=again, by=by, warn=report
+                    schedule,
+                    due_times[0],
+                    outdated=True,
+                    again=again,
+                    by=by,
+                    warn=report,
+                    _only=None if _only is None else _only.get(schedule, ()),
                 )
         return times_by_schedule
 

@@ -7,7 +7,7 @@ from attrs import evolve
 from coord.workers.jobs.operations.receipts import check_key
 from coord.workers.schedules.bulk_actions.action_plans import ManyAction, Planned, require_revisions
 from coord.workers.schedules.bulk_actions.action_records import ScheduleAction, newest_actions
-from coord.workers.schedules.bulk_actions.action_work import Progress
+from coord.workers.schedules.bulk_actions.action_work import Confirmed, Progress
 from coord.workers.schedules.bulk_actions.actions import ActionResult
 from coord.workers.schedules.edits.edits import Change
 from coord.workers.schedules.manual_runs.run_arguments import Day
@@ -50,6 +50,7 @@ class BulkActions(ScheduleReads):
         by: str = "",
         why: str = "",
         idempotency_key: str | None = None,
+        _confirmed: Confirmed | None = None,
     ) -> ActionResult:
         """Pause, resume, skip, remove or run many schedules, as one action with one undo.
 
@@ -69,7 +70,7 @@ class BulkActions(ScheduleReads):
         Raises:
             Misuse: the action is unknown, there are too many names, or `until` is not for a pause.
         """
-        actions = self._actions(action, by, why)
+        actions = evolve(self._actions(action, by, why), confirmed=_confirmed)
         schedule_names = _unique_names(names)
         key = None if idempotency_key is None else check_key(idempotency_key)
         decide = await actions.acting(action, schedule_names, until, key)
@@ -147,6 +148,7 @@ class BulkActions(ScheduleReads):
         why: str = "",
         next_period: bool | None = None,
         stop_runs: bool = False,
+        _confirmed: Confirmed | None = None,
     ) -> ActionResult:
         """Revert the bulk action with this ID, and keep all changes that were made since.
 
@@ -161,7 +163,9 @@ class BulkActions(ScheduleReads):
             NothingToUndo: there is no such action, or it was already undone.
             Refused: it has not ended.
         """
-        actions = self._actions("undo", by, why, await self._catalog())
+        actions = evolve(
+            self._actions("undo", by, why, await self._catalog()), confirmed=_confirmed
+        )
         return await actions.undo(action, next_period=next_period, stop=stop_runs)
 
     async def plan_undo(

@@ -185,6 +185,31 @@ class ScheduleEdits(ScheduleReads):
         )
         return await actions.apply_to_one(name, decide, revision, warn)
 
+    async def plan_update(
+        self,
+        name: str,
+        change: Callable[[Schedule | None], Schedule],
+        *,
+        next_period: bool | None = None,
+    ) -> Planned:
+        """Return what `update` would do; nothing is changed."""
+        actions = self._actions("set")
+        decide = partial(
+            actions.planner.update, change=change, next_period=next_period, keeps_stops=False
+        )
+        return (await actions.plan([name], decide))[0]
+
+    async def plan_stop(self, action: str, name: str, time: Day | None = None) -> Planned:
+        """Return what "pause", "resume", "skip", "unskip" or "remove" would do to one schedule.
+
+        `time` is that method's `until`, `at` or `due`. Nothing is changed.
+        """
+        actions = self._actions(action)
+        decide = partial(actions.planner.act, action=action, time=time)
+        if action == "resume":
+            decide = partial(actions.planner.resume, at=time)
+        return (await actions.plan([name], decide))[0]
+
     async def duplicate(
         self, name: str, new_name: str, *, by: str = "", why: str = "", **settings: Any
     ) -> int:

@@ -210,7 +210,14 @@ class ScheduleRuns(ScheduleReads):
 
     @recorded("schedule", "mark done", is_rare=True)
     async def mark_done(
-        self, name: str, first: Day, last: Day | None = None, *, reason: str, by: str = ""
+        self,
+        name: str,
+        first: Day,
+        last: Day | None = None,
+        *,
+        reason: str,
+        by: str = "",
+        _only: Collection[datetime] | None = None,
     ) -> tuple[datetime, ...]:
         """Mark failed and missing runs as done, so that dependent work can continue.
 
@@ -230,11 +237,43 @@ class ScheduleRuns(ScheduleReads):
             Refused: no scheduled time of that period has failed or is missing.
             Misuse: there is no reason, or the period has more than 10,000 scheduled times.
         """
-        marked = await days.mark_done(self._context, name, first, last or first, reason, by)
+        times = None if _only is None else run_arguments.unix_times(_only)
+        marked = await days.mark_done(self._context, name, first, last or first, reason, by, times)
         return tuple(record.due for record in marked)
 
+    async def plan_mark_done(
+        self, name: str, first: Day, last: Day | None = None
+    ) -> tuple[datetime, ...]:
+        """Return the scheduled times that `mark_done` would mark; nothing is changed."""
+        snapshot = await known_schedule(self._context, name)
+        records = await lookup.intervals(self._context, snapshot, first, last or first)
+        return tuple(record.due for record in records if days.can_be_marked(record))
+
+    async def plan_signal(self, name: str, signal: str, due: Day) -> str:
+        """Refuse as `signal` would; return the pipeline that it would approve, or "" if none."""
+        snapshot = await known_schedule(self._context, name)
+        return await days.check_signal(self._context, snapshot, due, signal)
+
+    @recorded("schedule", "run")
+    async def resend(
+        self, name: str, run: str, *, revision: int | None = None, by: str = ""
+    ) -> StartedId | None:
+        """Replace a schedule's only unfinished run with one that has the current settings.
+
+        One transaction cancels the old job and enqueues the new one. That is only possible for a
+        job that waits, and is no durable function. Any other run is only asked to stop.
+
+        Returns:
+            The ID of the new run; None if the old one was only asked to stop.
+
+        Raises:
+            Refused: `run` is not the only unfinished run, or the schedule has another `revision`.
+                Nothing was stopped.
+        """
+        return await stop_runs.resend(self._context, name, run, revision, by)
+
     @recorded("schedule", "stop runs", is_rare=True)
-    async def stop_runs(self, name: str, *, by: str = "") -> StoppedRuns:
+    async def stop_runs(self, name: str, *, by: str = "", _runs: int = ALL_RUNS) -> StoppedRuns:
         """Cancel a schedule's unfinished runs and the jobs that they spawned; pause its backfill.
 
         The schedule may have been removed. The caller needs permission to edit it. If the caller
@@ -247,7 +286,7 @@ class ScheduleRuns(ScheduleReads):
         """
         if not ((await self._context.read(name))[0] or await self.history(name)):
             raise UnknownSchedule(name)
-        stopped = await stop_runs.stop_runs(self._context, {name: ALL_RUNS}, by)
+        stopped = await stop_runs.stop_runs(self._context, {name: _runs}, by)
         return stopped.get(name, StoppedRuns())
 
     @recorded("schedule", "continue run", is_rare=True)

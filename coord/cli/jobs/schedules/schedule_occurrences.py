@@ -6,11 +6,13 @@ import click
 import msgspec
 from attrs import evolve
 
-from coord.cli.jobs.parts.confirmation import YES, confirm
+from coord.cli.jobs.parts.confirmation import YES, confirm_plan
 from coord.cli.jobs.parts.schedule_store import signed, warn, with_schedules
 from coord.cli.jobs.schedules.schedule_day import day_filters, read_day, report_omissions
 from coord.cli.output import Format, Table, print_result, write_out
 from coord.errors import Refused
+from coord.workers.actions.plan import Plan
+from coord.workers.actions.schedule_runs import apply_to_occurrences, plan_occurrences
 from coord.workers.schedules.bulk_actions.occurrence_actions import (
     OccurrenceAction,
     OccurrenceResult,
@@ -73,16 +75,20 @@ async def occurrences(
         ]
     if not ids:
         raise Refused("no occurrence matches; `coord schedule day` lists those of a day")
-    result = await store.act_on_occurrences(action, ids, zone=zone, dry_run=True, **options)
     verb = f"would be {_DONE[action]}"
+
+    async def planner(_: int) -> Plan:
+        plan = await plan_occurrences(store, action, ids, zone=zone, **options)
+        return evolve(plan, notes=["  ".join(row) for row in _rows(plan.prepared, verb, zone)])
+
+    result = await store.act_on_occurrences(action, ids, zone=zone, dry_run=True, **options)
     if result.done and not dry_run:
-        if not yes:
-            for row in _rows(result, verb, zone):
-                click.echo("  ".join(row), err=True)
-        confirm(f"{action} {len(result.done)} of the selected occurrences", yes)
-        agreed = [outcome.occurrence for outcome in result.done]
-        done = await store.act_on_occurrences(action, agreed, zone=zone, **options)
-        result = evolve(done, rejected=(*result.rejected, *done.rejected))
+        result = await confirm_plan(
+            store.job_space,
+            planner,
+            lambda _, plan: apply_to_occurrences(store, plan, action, zone=zone, **options),
+            yes,
+        )
         verb = _DONE[action]
     print_result(
         form,

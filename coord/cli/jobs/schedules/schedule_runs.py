@@ -9,13 +9,14 @@ from typing import Any
 import click
 
 from coord.cli.jobs.parts.approval_options import ALLOW_OUTDATED, IF_RETRIES
-from coord.cli.jobs.parts.confirmation import REASON, YES, announce, confirm
+from coord.cli.jobs.parts.confirmation import REASON, YES, announce, confirm_plan
 from coord.cli.jobs.parts.period_option import PERIOD, resolve_due
 from coord.cli.jobs.parts.removed_options import removed_options, removed_stages
 from coord.cli.jobs.parts.run_params import param_option, parse_params
 from coord.cli.jobs.parts.schedule_store import this_person, with_schedules
 from coord.cli.output import Format, print_json, print_table, warn_cut, write_out
 from coord.errors import Refused
+from coord.workers.actions.schedule_runs import plan_backfill, plan_recomputation
 from coord.workers.doctor.approvals import describe_awaited_signals
 from coord.workers.formatting.run_text import (
     COLUMNS,
@@ -363,19 +364,23 @@ async def _start(
     if options["dry_run"]:
         _print_due_times(form, name, due_times, is_dry=True)
         return
-    if len(due_times) > ASK_FROM:
-        confirm(
-            f"start {len(due_times)} runs of {name}, "
-            f"{due_text(due_times[0])} to {due_text(due_times[-1])}",
-            yes,
-        )
-    due_times = await store.start_backfill(
+    start = partial(
+        store.start_backfill,
         name,
         **selection,
         max_running=options["max_running"],
         by=this_person(),
         warn=_unless(shown_warnings),
     )
+    if yes or len(due_times) <= ASK_FROM:
+        due_times = await start()
+    else:
+        due_times = await confirm_plan(
+            store.job_space,
+            lambda shown: plan_backfill(store, name, shown, **selection),
+            lambda _, plan: start(revision=plan.prepared.revision, _only=plan.prepared.dues),
+            yes,
+        )
     _print_due_times(form, name, due_times, is_dry=False)
 
 
@@ -391,10 +396,12 @@ async def _start_chain(
     repair = partial(store.backfill_outdated, name, options["first"], again=options["again"])
     chain = await repair(dry_run=True)
     if not options["dry_run"]:
-        count = sum(map(len, chain.values()))
-        if count > ASK_FROM:
-            confirm(f"start {count} runs of {', '.join(chain)}", yes)
-        chain = await repair(by=this_person(), warn=_unless(()))
+        chain = await confirm_plan(
+            store.job_space,
+            lambda _: plan_recomputation(store, name, options["first"], again=options["again"]),
+            lambda _, plan: repair(by=this_person(), warn=_unless(()), _only=plan.prepared),
+            yes or sum(map(len, chain.values())) <= ASK_FROM,
+        )
     if form is Format.JSON:
         print_json([_due_times_json(schedule, due_times) for schedule, due_times in chain.items()])
         return

@@ -173,11 +173,11 @@ def test_one_request_stops_a_run_and_sends_it_with_the_new_text(browser):
     assert waiting(browser) == 1
 
 
-def test_a_resend_says_that_it_has_only_stopped_an_additional_run(browser):
+def test_an_additional_run_is_resent_too(browser):
     create(browser, "a")
     reply = browser.post(f"{AT}/a/resend", run=browser.post(f"{AT}/a/run")["id"])
-    assert (reply["id"], waiting(browser)) == ("", 0)
-    assert "additional run" in reply["warnings"][0]
+    assert [run["id"] for run in browser.get(f"{AT}/a")["unended_runs"]] == [reply["id"]]
+    assert waiting(browser) == 1
 
 
 def test_a_bulk_removal_is_listed_and_undone_from_the_activity_log(browser):

@@ -212,6 +212,29 @@ def test_a_request_is_read_as_it_was_written() -> None:
     )
 
 
+def test_a_request_to_replace_a_run_is_read_and_written_as_it_was_stored() -> None:
+    stored = GOLDEN.with_name("run-request-level-8.json").read_bytes()
+    request = msgspec.json.decode(stored, type=RunRequest)
+    assert request.cancels == "mail:500000000000000010000"
+    assert msgspec.json.encode(request) == stored
+
+
+def test_the_role_replaces_a_waiting_run_in_one_transaction(endpoints: str) -> None:
+    async def work() -> None:
+        async with steward(endpoints), acting(endpoints, "mia", "push-resent") as store:
+            old = await store.run("push-resent")
+            new = await store.resend("push-resent", old)
+            runs = await store.runs("push-resent")
+            assert [(run.id, run.state) for run in runs] == [(old, "cancelled"), (new, "waiting")]
+            outcome, start = [
+                (await store.client.get(key("push-resent", number), prefix=True)).kvs[0]
+                for key, number in ((Places().run_outcome, 1), (Places().firing, 2))
+            ]
+            assert outcome.mod_revision == start.mod_revision
+
+    asyncio.run(work())
+
+
 def test_the_role_stops_the_runs_of_its_own_schedules_and_undoes_that(endpoints: str) -> None:
     async def work() -> None:
         async with (

@@ -184,9 +184,9 @@ def test_run_prints_the_job_and_refuses_to_overlap(schedule: Schedules) -> None:
 
 def test_a_backfill_says_how_many_and_asks_before_many(schedule: Schedules) -> None:
     schedule(*SET, *JOB)
+    assert schedule("backfill", "report", "--from", "2025-11-17").exit_code == 2  # says --yes
     result = schedule("backfill", "report", "--from", "2025-11-17", "--to", "2025-11-21T07:00")
     assert result.stdout.startswith("report: 5 runs requested\n  2025-11-17 07:00 CET\n")
-    assert schedule("backfill", "report", "--from", "2025-11-17").exit_code == 2  # says --yes
     again = schedule("backfill", "report", "--from", "2025-11-17", "--to", "2025-11-18")
     assert (again.exit_code, "has not ended" in again.stderr) == (1, True)
 
