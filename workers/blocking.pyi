@@ -41,7 +41,7 @@ from coord.workers.pipelines.spec import Pipeline
 from coord.workers.reconcile.plan import Drift
 from coord.workers.schedules.bulk_actions.action_plans import ManyAction, Planned
 from coord.workers.schedules.bulk_actions.action_records import ScheduleAction
-from coord.workers.schedules.bulk_actions.action_work import Progress
+from coord.workers.schedules.bulk_actions.action_work import Confirmed, Progress
 from coord.workers.schedules.bulk_actions.actions import ActionResult
 from coord.workers.schedules.bulk_actions.occurrence_actions import (
     OccurrenceAction,
@@ -534,6 +534,7 @@ class ScheduleStore:
         by: str = ...,
         why: str = ...,
         idempotency_key: str | None = ...,
+        _confirmed: Confirmed | None = ...,
     ) -> ActionResult:
         """Pause, resume, skip, remove or run many schedules, as one action with one undo."""
     def plan_action(
@@ -567,6 +568,7 @@ class ScheduleStore:
         why: str = ...,
         next_period: bool | None = ...,
         stop_runs: bool = ...,
+        _confirmed: Confirmed | None = ...,
     ) -> ActionResult:
         """Revert the bulk action with this ID, and keep all changes that were made since."""
     def plan_undo(self, action: str, *, next_period: bool | None = ...) -> tuple[Planned, ...]:
@@ -654,6 +656,7 @@ class ScheduleStore:
         stage: str = ...,
         outdated: bool = ...,
         skip_replaced: bool = ...,
+        _only: Collection[datetime] | None = ...,
     ) -> tuple[datetime, ...]:
         """Run the scheduled times of a past period, oldest first, even if the schedule is paused."""
     def backfill_outdated(
@@ -665,6 +668,7 @@ class ScheduleStore:
         dry_run: bool = ...,
         by: str = ...,
         warn: Callable[[str], object] | None = ...,
+        _only: Mapping[str, Collection[datetime]] | None = ...,
     ) -> dict[str, tuple[datetime, ...]]:
         """Rerun the outdated runs of a schedule and of all schedules that depend on it."""
     def backfill(
@@ -729,10 +733,25 @@ class ScheduleStore:
     ) -> None:
         """Send a signal to the runs of one day, whether they have started or not."""
     def mark_done(
-        self, name: str, first: Day, last: Day | None = ..., *, reason: str, by: str = ...
+        self,
+        name: str,
+        first: Day,
+        last: Day | None = ...,
+        *,
+        reason: str,
+        by: str = ...,
+        _only: Collection[datetime] | None = ...,
     ) -> tuple[datetime, ...]:
         """Mark failed and missing runs as done, so that dependent work can continue."""
-    def stop_runs(self, name: str, *, by: str = ...) -> StoppedRuns:
+    def plan_mark_done(self, name: str, first: Day, last: Day | None = ...) -> tuple[datetime, ...]:
+        """Return the scheduled times that `mark_done` would mark; nothing is changed."""
+    def plan_signal(self, name: str, signal: str, due: Day) -> str:
+        """Refuse as `signal` would; return the pipeline that it would approve, or "" if none."""
+    def resend(
+        self, name: str, run: str, *, revision: int | None = ..., by: str = ...
+    ) -> StartedId | None:
+        """Replace a schedule's only unfinished run with one that has the current settings."""
+    def stop_runs(self, name: str, *, by: str = ..., _runs: int = ...) -> StoppedRuns:
         """Cancel a schedule's unfinished runs and the jobs that they spawned; pause its backfill."""
     def continue_run(
         self, name: str, run: str = ..., *, failed: bool = ..., by: str = ...
@@ -786,6 +805,16 @@ class ScheduleStore:
         warn: Callable[[str], object] | None = ...,
     ) -> int:
         """Like `edit`, but store the result of `change(current)`; `current` may be None."""
+    def plan_update(
+        self,
+        name: str,
+        change: Callable[[Schedule | None], Schedule],
+        *,
+        next_period: bool | None = ...,
+    ) -> Planned:
+        """Return what `update` would do; nothing is changed."""
+    def plan_stop(self, action: str, name: str, time: Day | None = ...) -> Planned:
+        """Return what "pause", "resume", "skip", "unskip" or "remove" would do to one schedule."""
     def duplicate(
         self, name: str, new_name: str, *, by: str = ..., why: str = ..., **settings: Any
     ) -> int:

@@ -11,11 +11,13 @@ from msgspec import UNSET, UnsetType
 
 from coord.workers.console.operation import JsonObject
 from coord.workers.formatting.redaction import redacted
+from coord.workers.formatting.schedule_text import gap_changes, rule_words
 from coord.workers.functions.json_form import as_json
 from coord.workers.jobs.queries.run_progress import RunProgress
 from coord.workers.jobs.run_info import RunStatus, due_text
 from coord.workers.reconcile.merge import same
-from coord.workers.schedules.schedule import Cause, Rule, Schedule
+from coord.workers.schedules.pauses.gaps import with_gaps
+from coord.workers.schedules.schedule import Cause, Edit, Rule, Schedule
 from coord.workers.schedules.scheduler.runs import RunRecord
 from coord.workers.schedules.settings import MAPPINGS, shown_settings
 from coord.workers.timetable.times import dues, iso
@@ -62,6 +64,14 @@ class ChangedSetting(msgspec.Struct):
     setting: str
     before: Any = UNSET
     after: Any = UNSET
+
+
+class EditChanges(msgspec.Struct):
+    """What an edit has changed. `times` has the rule in words before and after, if it differs."""
+
+    settings: list[ChangedSetting] = []
+    times: tuple[str, str] | None = None
+    stops: list[str] = []
 
 
 class ScheduleRow(msgspec.Struct):
@@ -150,6 +160,20 @@ def upcoming_times(rule: Rule, now_unix_ms: int) -> list[UpcomingTime]:
     """Return the next scheduled times of a rule."""
     times = islice(dues(rule, now_unix_ms, 2**63), NEXT_TIMES)
     return [UpcomingTime(due, iso(due, rule.zone), rule.zone) for due in times]
+
+
+def describe_edit(old: Schedule | None, edit: Edit) -> EditChanges:
+    """Describe how an edit changed the settings, the rule, and the pauses and skips."""
+    new = edit.schedule
+    if old is None or new is None:
+        return EditChanges()
+    # Moves are listed with the stops.
+    times = rule_words(with_gaps(old.rule, ())), rule_words(with_gaps(new.rule, ()))
+    return EditChanges(
+        settings=diff_settings(old, new, ()) if edit.what in ("set", "undo") else [],
+        times=None if times[0] == times[1] else times,
+        stops=[*gap_changes(old.rule, new.rule)],
+    )
 
 
 def diff_settings(

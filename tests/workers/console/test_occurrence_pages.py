@@ -115,6 +115,7 @@ def test_enter_moves_but_does_not_send_and_a_changed_text_is_rejected(served, pa
     page.click(".bulk button:enabled", "Move…")
     page.choose("dialog [name=day]", "2098-03-04")
     page.wait_for("dialog", "from Tue 4 Mar 2098, 09:00 UTC to Wed 5 Mar 2098, 09:00 UTC")
+    page.type("dialog [name=why]", "holiday")
     page.press("Enter")
     page.wait_for("td", "originally")
     page.wait_for("td button", "Restore")

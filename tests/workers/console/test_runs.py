@@ -208,6 +208,7 @@ def test_the_page_repeats_the_steps_of_a_good_day_only_on_request(
     page.click("button", "Run again")
     page.click("dialog summary", "More options")
     page.click("dialog label", "Start from the beginning")
+    page.wait_for("dialog", "A new run starts")
     page.click("dialog button", "Run again")
     page.wait_for("td .badge", "waiting")
 

@@ -11,17 +11,21 @@ from coord.workers.console.operation import (
     After,
     operation,
 )
+from coord.workers.console.schedule_answers import EditChanges, describe_edit
 from coord.workers.jobs.activity import Activity, AffectedRuns, signal_of
 from coord.workers.jobs.run_info import RunLabel
 from coord.workers.schedules.bulk_actions.action_records import find_action, read_names
-from coord.workers.schedules.edits.history import pauses_in_force
+from coord.workers.schedules.edits.history import Version, pauses_in_force
 
 PAGE_RECORDS = 100
 _OPPOSITES = {("queue", "pause"): "resume", ("queue", "resume"): "pause", ("gate", "open"): "shut"}
 
 
 class ActivityRow(msgspec.Struct, kw_only=True):
-    """Who changed what, and when. `undo` is the request that would undo it, if there is one."""
+    """Who changed what, and when. `undo` is the request that would undo it, if there is one.
+
+    `edit` has what the save or undo of one schedule has changed.
+    """
 
     id: str
     unix_ms: int
@@ -38,6 +42,7 @@ class ActivityRow(msgspec.Struct, kw_only=True):
     runs: AffectedRuns | None
     pipeline: RunLabel | None
     undo: Offer | None
+    edit: EditChanges | None
 
 
 class ActivityPage(msgspec.Struct):
@@ -58,6 +63,7 @@ async def list_activity(
 ) -> ActivityPage:
     """Return the newest activity records, filtered by `kind`, `name` and all words of `text`."""
     records: list[ActivityRow] = []
+    histories: dict[str, tuple[Version, ...]] = {}
     changed_later: set[tuple[str, str]] = set()
     async for record_id, record in console_of(request).jobs.activity.newest():
         subjects = {
@@ -76,11 +82,28 @@ async def list_activity(
             fields = msgspec.structs.asdict(record)
             fields["pipeline"] = record.pipeline or None
             del fields["more_names"]
+            fields["edit"] = await _read_edit(console_of(request), record_id, record, histories)
             records.append(
                 ActivityRow(**fields, id=record_id, action_text=record.action_text, undo=undo)
             )
         changed_later |= subjects
     return ActivityPage(records, "")
+
+
+async def _read_edit(
+    console: Console, record_id: str, record: Activity, histories: dict[str, tuple[Version, ...]]
+) -> EditChanges | None:
+    """Return what the save or undo of one schedule has changed. `histories` is a cache."""
+    if record.kind != "schedule" or record.action not in ("set", "undo") or record.action_id:
+        return None
+    name = record.names[0]
+    if name not in histories:
+        histories[name] = await console.schedules.history(name)
+    recorded_revision = int(record_id[:16], 16)  # the record is written just after its edit
+    edits = [version.edit for version in histories[name] if version.revision < recorded_revision]
+    if not edits[1:] or record.by not in (edits[-1].by, edits[-1].user):
+        return None
+    return describe_edit(edits[-2].schedule, edits[-1])
 
 
 async def _matches_filters(console: Console, record: Activity, name: str | None, text: str) -> bool:

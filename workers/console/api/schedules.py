@@ -35,6 +35,7 @@ from coord.workers.console.schedule_answers import (
     ScheduleRow,
     ScheduleRun,
     UpcomingTime,
+    describe_edit,
     diff_settings,
     upcoming_times,
 )
@@ -45,7 +46,6 @@ from coord.workers.formatting.redaction import redacted, restored
 from coord.workers.formatting.schedule_text import (
     as_json,
     changes,
-    gap_changes,
     rule_text,
     rule_words,
     version_json,
@@ -69,7 +69,7 @@ from coord.workers.schedules.edits.history import (
 from coord.workers.schedules.manual_runs.single_run import RepairLine
 from coord.workers.schedules.message import details_of, text_of
 from coord.workers.schedules.occurrences.rescheduling import OccurrenceChange
-from coord.workers.schedules.pauses.gaps import copy_of, with_gaps
+from coord.workers.schedules.pauses.gaps import copy_of
 from coord.workers.schedules.pauses.stops import with_stops_of
 from coord.workers.schedules.queries.listing import (
     PAGE_SCHEDULES,
@@ -77,7 +77,7 @@ from coord.workers.schedules.queries.listing import (
     read_last_run,
     read_missed_since,
 )
-from coord.workers.schedules.schedule import Edit, Rule, Schedule
+from coord.workers.schedules.schedule import Rule, Schedule
 from coord.workers.schedules.settings import (
     MAPPINGS,
     checked_settings,
@@ -365,9 +365,8 @@ async def show_schedule(request: Request, name: Name) -> ScheduleDetails:
         )
         edit["restore_changes"] = list(changes(current, restored_schedule, redact=True))
         edit["removed"] = version.edit.schedule is None
-        edit |= {"is_version": version.number in version_numbers} | _describe_edit(
-            previous_schedule, version.edit
-        )
+        edit["is_version"] = version.number in version_numbers
+        edit |= asdict(describe_edit(previous_schedule, version.edit))
         del edit["schedule"]  # its arguments may contain secrets; `changes` hides them
         edits.append(edit)
         previous_schedule = version.edit.schedule
@@ -890,21 +889,6 @@ def _to_row(summary: Summary) -> ScheduleRow:
         last_run=ScheduleRun.of(summary.last_run) if summary.last_run else None,
         **declared_json(summary.drift),
     )
-
-
-def _describe_edit(old: Schedule | None, edit: Edit) -> JsonObject:
-    """Describe how an edit changed the settings, the rule, and the pauses and skips."""
-    new = edit.schedule
-    if old is None or new is None:
-        return {"settings": [], "times": None, "stops": []}
-    # Moves are listed with the stops.
-    times = rule_words(with_gaps(old.rule, ())), rule_words(with_gaps(new.rule, ()))
-    settings = diff_settings(old, new, {}) if edit.what in ("set", "undo") else []
-    return {
-        "settings": settings,
-        "times": None if times[0] == times[1] else times,
-        "stops": [*gap_changes(old.rule, new.rule)],
-    }
 
 
 def _apply_edit(name: str, old: Schedule | None, catalog: Catalog, edit: ScheduleEdit) -> Schedule:

@@ -6,6 +6,7 @@ import { absoluteTime, emptyText, link, pageHeader, section, table } from "./com
 import { formatNumber, formatPeriod, plural, runTitle } from "./format.js";
 import { icon } from "./icons.js";
 import { offerButton } from "./questions.js";
+import { changeList } from "./schedule_history.js";
 import { actionTable, undoOfferButton } from "./schedule_undo.js";
 
 const WITH_ICONS = ["job", "queue", "schedule", "gate", "pipeline", "worker"];
@@ -91,6 +92,7 @@ export function activityTable(records, refresh) {
           icon(WITH_ICONS.includes(each.kind) ? `${each.kind}s` : "activity"),
           describe(each),
           each.detail ? h("small", null, each.detail) : null,
+          each.edit && changeList(each.edit),
         ],
         "long",
       ],

@@ -49,8 +49,10 @@ const dialogOf = (action, time = null) => ({
 const bodyOf = (action) => (STOPS.includes(action) ? { stop_runs: true } : {});
 
 /** The button that pauses, resumes, skips or removes one schedule, or undoes its skips.
- * @param {Record<string, any>} [options] those of `planButton`, a `label`, and a field for a `time` */
-export const switchButton = (action, schedule, { label = LABELS[action], time = null, ...options } = {}) =>
+ * @param {string} action
+ * @param {any} schedule
+ * @param {Record<string, any>} options those of `planButton`, a `label`, and a field for a `time` */
+export const switchButton = (action, schedule, { label = LABELS[action], time = null, ...options }) =>
   planButton(label, `${apiPath(schedule)}/${action}`, bodyOf(action), {
     ...dialogOf(action, time),
     subject: nameOf(schedule),
