@@ -590,6 +590,9 @@ class ScheduleStore:
         encoding: str = ...,
         dates: DateOrder = ...,
         sheet: str = ...,
+        job: str = ...,
+        columns: Mapping[str, str] | None = ...,
+        name_from: Iterable[str] | None = ...,
         choices: Mapping[str, SheetsChoice] | None = ...,
         overwrite: bool = ...,
         source: str = ...,
@@ -619,6 +622,7 @@ class ScheduleStore:
         why: str = ...,
         progress: Progress | None = ...,
         stop_runs: bool = ...,
+        _stop_paused_runs: bool = ...,
     ) -> ActionResult:
         """Make all changes of a plan or none, as one action with an undo; see `update_many`."""
     def plan_backfill(

@@ -449,6 +449,20 @@ class Occurrence(msgspec.Struct, frozen=True, omit_defaults=True):
     status: Literal["scheduled", "passed", "dropped"] = "scheduled"
 
 
+class SheetLayout(msgspec.Struct, frozen=True, omit_defaults=True):
+    """How to read a sheet that does not have coord's own headings.
+
+    Attributes:
+        job: the function of new rows that name none.
+        columns: the column that a heading stands for; "" ignores it.
+        name_from: the headings of the cells that identify a row, and give its schedule a name.
+    """
+
+    job: Annotated[str, Since(8, is_optional=True)] = ""
+    columns: Annotated[dict[str, str], Since(8, is_optional=True)] = {}
+    name_from: Annotated[tuple[str, ...], Since(8, is_optional=True)] = ()
+
+
 class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
     """One edit, as stored in the history.
 
@@ -473,6 +487,7 @@ class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
         occurrences: the occurrences that the edit has rescheduled or dropped.
         rolls_back: the ID of the failed bulk action that it reverts; "" for other edits.
         source: the sheet whose import made it; "" for an unnamed sheet, and None for other edits.
+        layout: the layout of that sheet, which its next import uses; None if it needs none.
     """
 
     what: str
@@ -491,6 +506,7 @@ class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
     occurrences: tuple[Occurrence, ...] = ()
     rolls_back: str = ""
     source: str | None = None
+    layout: Annotated[SheetLayout | None, Since(8, is_optional=True)] = None
 
 
 # --- encoding -------------------------------------------------------------------------------------

@@ -40,8 +40,9 @@ def test_a_run_with_outdated_arguments_is_sent_only_after_confirmation(
         page.open(f"{served.address}/schedules?view=import")
         choose_file(page, file.replace(b"0.39", b"2.50"))
         page.wait_for("#conflicts", "bob has edited it (price) since the export")
-        page.wait_for(".changes td .bad", "an unfinished run keeps its old arguments")
+        page.wait_for(".changes p", "1 unfinished run will continue")
         page.click("[name=stop_runs]")
+        page.wait_for(".changes p", "1 unfinished run will be stopped")
         page.run("document.querySelector('.changes').dataset.stale = ''")
         page.run("dispatchEvent(new PopStateEvent('popstate'))")  # drawn again, as after any news
         page.until("!document.querySelector('[data-stale]')")

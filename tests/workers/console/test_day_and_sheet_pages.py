@@ -8,7 +8,8 @@ from msgspec.structs import replace
 from coord.workers import Cron, Job, Recurring, Schedule, ScheduleStore
 from coord.workers.jobs.job import Attempt
 from tests.waiting import until
-from tests.workers.console.served import IN_BROWSER
+from tests.workers.console.served import IN_BROWSER, serving
+from tests.workers.schedules.sheets.test_layouts import COLUMNS, WORKBOOK
 
 pytestmark = [*IN_BROWSER, pytest.mark.long]
 EXAMPLE = Path(__file__).parents[3] / "examples" / "push_service" / "pushes.csv"
@@ -175,6 +176,44 @@ def test_an_import_offers_a_template_and_asks_only_what_the_file_leaves_open(ser
     page.click("dialog button", "Skip")
     page.wait_for("button", "Undo skips")
     assert not page.shows(".run-grid")
+
+
+@pytest.fixture
+def with_app(endpoints, tmp_path):
+    options = ["-A", "tests.workers.schedules.sheets.test_layouts:app"]
+    with serving(endpoints, tmp_path, options=options) as served:
+        yield served
+
+
+def test_a_workbook_with_its_own_headings_is_matched_on_the_page(with_app, page):
+    served = with_app
+    page.open(f"{served.address}/schedules?view=import")
+    choose_file(page, WORKBOOK.read_bytes(), "plan.xlsx")
+    page.choose("#layout [name=job]", "push")
+    page.until("[...document.querySelectorAll('option')].some((it) => it.value === 'args.text')")
+    for heading, column in COLUMNS.items():
+        field = f"[aria-label='Read {heading} as']"
+        page.choose(field, "args.text" if column == "text" else column)
+        page.wait_for(".changes:not([data-key=progress])")
+    page.click("button", "Apply to 3 schedules")
+    page.wait_for(".changes h2", "Done: 3 created")
+    choose_file(page, WORKBOOK.read_bytes(), "plan (1).xlsx")
+    page.wait_for(".changes h2", "Nothing would change")
+
+
+def test_a_changed_plan_is_shown_again_and_a_chosen_encoding_is_not_kept(served, page):
+    sheet = "name,job,date,time,args.text\na,push,2098-01-01,9:00,Größe"
+    page.open(f"{served.address}/schedules?view=import")
+    choose_file(page, sheet.encode("cp1252"))
+    page.wait_for("[role=alert]", "choose its encoding")
+    page.choose("[name=encoding]", "windows-1252")
+    page.wait_for(".changes", "Read as windows-1252")
+    choose_file(page, sheet.encode())
+    page.wait_for(".changes", "Read as utf-8")
+    do(served, lambda store: store.set(Schedule("a", Job("push", {}), Cron("@yearly"))))
+    page.click("button", "Apply to 1 schedule")
+    page.wait_for("[role=alert]", "nothing was done")
+    page.wait_for("#conflicts", "has created it")
 
 
 async def import_first_version(store):

@@ -1,8 +1,11 @@
 """The list of a day, imports and edits of many over HTTP."""
 
 import base64
+from datetime import UTC, datetime, timedelta
 
 import pytest
+
+from tests.waiting import until
 
 pytestmark = pytest.mark.integration
 CHANGES = "/api/v1/schedule-changes"
@@ -66,3 +69,21 @@ def test_a_return_to_an_earlier_value_is_a_conflict_on_the_page_but_not_for_a_pr
     assert len(browser.post(f"{CHANGES}/import/preview", file=plan)["conflicts"]) == 1
     browser.headers = {}
     assert browser.post(f"{CHANGES}/import/preview", file=plan)["conflicts"] == []
+
+
+def test_a_preview_lists_an_overdue_single_push(browser):
+    def preview(rows):
+        file = base64.b64encode(f"name,job,at,args.text,paused\n{rows}".encode()).decode()
+        return browser.post(f"{CHANGES}/import/preview", file=file)
+
+    due = datetime.now(UTC).replace(microsecond=0) + timedelta(seconds=3)
+    file = f"name,job,at,args.text\na,push,{due.isoformat()},Tea"
+    assert browser.post(f"{CHANGES}/import", file=base64.b64encode(file.encode()).decode())[
+        "created"
+    ]
+    until(lambda: datetime.now(UTC) > due)
+    (change,) = preview(f"a,push,{due.isoformat()},Coffee,")["changes"]
+    assert change["next_unix_ms"] == due.timestamp() * 1000
+    assert "overdue" in change["warnings"][-1]
+    assert preview(f"a,push,{due.isoformat()},Tea,yes")["stopping"] == ["a"]
+    assert [row["name"] for row in preview("")["absent"]] == ["a"]

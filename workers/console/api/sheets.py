@@ -5,9 +5,12 @@ from contextlib import contextmanager
 from typing import Annotated, Literal
 
 import msgspec
+from attrs import evolve
 from starlette.requests import Request
 
 from coord.errors import Refused
+from coord.workers.actions.plan import Plan
+from coord.workers.actions.sheets import plan_changes
 from coord.workers.console.api.schedules import Name
 from coord.workers.console.console import console_of, schedules_with_app
 from coord.workers.console.operation import Body, operation
@@ -19,6 +22,7 @@ from coord.workers.schedules.sheets.changes import BadRow, ChangePlan, RowChange
 from coord.workers.schedules.sheets.csv_file import ROWS_MAX, Separator
 from coord.workers.schedules.sheets.export import write_template
 from coord.workers.schedules.sheets.imported_rows import Choice
+from coord.workers.schedules.sheets.matching import LayoutChoice
 from coord.workers.schedules.sheets.overwritten_edits import Importer
 from coord.workers.schedules.sheets.ownership import AbsentRow
 from coord.workers.schedules.sheets.recognition import RecognizedFile, recognize_file
@@ -29,16 +33,18 @@ Stage = Literal["checking", "saving"]
 class Checked(Body, frozen=True, kw_only=True):
     """Options common to imports and bulk edits.
 
-    With the `fingerprint` of a preview, the request fails unless it would still make exactly the
+    With the `fingerprint` from /preview, the request fails unless it would still make exactly the
     previewed changes. `next_period` has the same meaning as in a single edit. `progress` is any
     unique string; pass it to /schedule-changes/progress to follow the request. `stop_runs` stops
-    the runs of schedules that get different arguments or are paused.
+    the runs of schedules that get different arguments, or are paused or removed.
+    `stop_paused_runs` stops only those of paused and removed schedules.
     """
 
     why: str = ""
     fingerprint: str = ""
     next_period: bool | None = None
     stop_runs: bool = False
+    stop_paused_runs: bool = False
     progress: Annotated[str, msgspec.Meta(max_length=100)] = ""
 
 
@@ -54,6 +60,10 @@ class Import(Checked, frozen=True):
     schedules to remove, from `absent` of a preview. `partial` replaces both for an export of some
     schedules: its rows stay in their sheets, and no row counts as deleted.
 
+    `job` is the function of new rows that name none. `columns` says which column each of the
+    file's own headings stands for; "" ignores it. `name_from` lists the headings that identify a
+    row, if the file has no names. The sheet remembers these three.
+
     The pages send `saved_unix_ms`, the time of the file. Later changes are then conflicts.
     """
 
@@ -62,6 +72,9 @@ class Import(Checked, frozen=True):
     encoding: str = ""
     dates: DateOrder = ""
     sheet: str = ""
+    job: str = ""
+    columns: dict[str, str] = {}  # noqa: RUF012  # msgspec copies it
+    name_from: tuple[str, ...] | None = None
     choices: dict[str, Choice] = {}  # noqa: RUF012  # msgspec copies it
     overwrite: bool = False
     source: str = ""
@@ -77,6 +90,11 @@ class ChosenFile(Body, frozen=True):
     name: Annotated[str, msgspec.Meta(max_length=290)] = "sheet"
     encoding: str = ""
     sheet: str = ""
+    dates: DateOrder = ""
+    job: str = ""
+    columns: dict[str, str] = {}  # noqa: RUF012  # msgspec copies it
+    name_from: tuple[str, ...] | None = None
+    source: str | None = None
 
 
 class Replacement(Body, frozen=True):
@@ -146,6 +164,16 @@ class ChangeProgress(msgspec.Struct):
     total: int
 
 
+async def _plan_changes(request: Request, body: Import | EditOfMany) -> Plan:
+    plan = await plan_changes(
+        console_of(request).jobs.job_space,
+        await _read_changes(request, body),
+        stop_runs=body.stop_runs,
+        stop_paused_runs=body.stop_paused_runs,
+    )
+    return evolve(plan, details=_to_preview(plan.prepared))
+
+
 @operation("GET /schedule-template")
 async def show_sheet_template(
     request: Request, job: str = "", zone: str = "UTC", separator: Separator = ","
@@ -169,39 +197,56 @@ async def export_schedules(
     )
 
 
-@operation("POST /schedule-changes/import/recognize")
+@operation("POST /schedule-changes/import/recognize", only_reads=True)
 async def recognize_sheet(request: Request, body: ChosenFile) -> RecognizedFile:
     """Return the sheet that owns the rows of a file, to pass as the `source` of its import."""
     store = console_of(request).schedules
     context = EditContext(store.job_space)
     stored = [status.schedule for status in await store.list()]
     return await recognize_file(
-        context, stored, body.file, body.name, encoding=body.encoding, sheet=body.sheet
+        context,
+        stored,
+        await read_request_catalog(request),
+        body.file,
+        body.name,
+        encoding=body.encoding,
+        sheet=body.sheet,
+        dates=body.dates,
+        choice=LayoutChoice(body.job, body.columns, body.name_from),
+        source=body.source,
     )
 
 
-@operation("POST /schedule-changes/import/preview")
+@operation("POST /schedule-changes/import/preview", only_reads=True)
 async def preview_import(request: Request, body: Import) -> ChangePreview:
     """Return what the import of a CSV or .xlsx file would change, and its invalid rows."""
-    return _to_preview(await _plan_changes(request, body))
+    return _to_preview(await _read_changes(request, body))
 
 
-@operation("POST /schedule-changes/import")
-async def import_schedules(request: Request, body: Import) -> AppliedChanges:
+@operation("POST /schedule-changes/import", plan=_plan_changes)
+async def import_schedules(
+    request: Request, body: Import, plan: Plan | None = None
+) -> AppliedChanges:
     """Apply a CSV or .xlsx file, all or none. Pauses that the sheet did not make are kept."""
-    return await _plan_and_apply(request, body)
+    return await _apply(
+        request, body, plan.prepared if plan else await _read_checked(request, body)
+    )
 
 
-@operation("POST /schedule-changes/edit/preview")
+@operation("POST /schedule-changes/edit/preview", only_reads=True)
 async def preview_edit_of_many(request: Request, body: EditOfMany) -> ChangePreview:
     """Return what a bulk edit would change, and the schedules for which it would fail."""
-    return _to_preview(await _plan_changes(request, body))
+    return _to_preview(await _read_changes(request, body))
 
 
-@operation("POST /schedule-changes/edit")
-async def edit_many_schedules(request: Request, body: EditOfMany) -> AppliedChanges:
+@operation("POST /schedule-changes/edit", plan=_plan_changes)
+async def edit_many_schedules(
+    request: Request, body: EditOfMany, plan: Plan | None = None
+) -> AppliedChanges:
     """Change many schedules, all or none. Pauses are kept."""
-    return await _plan_and_apply(request, body)
+    return await _apply(
+        request, body, plan.prepared if plan else await _read_checked(request, body)
+    )
 
 
 @operation("GET /schedule-changes/progress")
@@ -210,7 +255,7 @@ async def show_progress_of_changes(request: Request, progress: str) -> ChangePro
     return ChangeProgress(*console_of(request).progress.get(progress, (None, 0, 0)))
 
 
-async def _plan_changes(request: Request, body: Import | EditOfMany) -> ChangePlan:
+async def _read_changes(request: Request, body: Import | EditOfMany) -> ChangePlan:
     store = schedules_with_app(request)
     next_period = body.next_period
     with _report_progress(request, body, "checking") as progress:
@@ -225,6 +270,9 @@ async def _plan_changes(request: Request, body: Import | EditOfMany) -> ChangePl
             encoding=body.encoding,
             dates=body.dates,
             sheet=body.sheet,
+            job=body.job,
+            columns=body.columns,
+            name_from=body.name_from,
             choices=body.choices,
             overwrite=body.overwrite,
             source=body.source,
@@ -256,14 +304,18 @@ def _to_preview(plan: ChangePlan) -> ChangePreview:
     )
 
 
-async def _plan_and_apply(request: Request, body: Import | EditOfMany) -> AppliedChanges:
-    """Apply an import or bulk edit. Raises Refused if it no longer matches its preview."""
-    plan = await _plan_changes(request, body)
+async def _read_checked(request: Request, body: Import | EditOfMany) -> ChangePlan:
+    """Return the changes of a request; raise Refused if they no longer have its `fingerprint`."""
+    plan = await _read_changes(request, body)
     # A repeated request may find nothing to do, but a previewed change may also be a conflict now.
     choices = body.choices if isinstance(body, Import) else {}
     has_work = plan.planned or any(conflict.name not in choices for conflict in plan.conflicts)
     if has_work and body.fingerprint not in ("", plan.fingerprint):
         raise Refused("the schedules have changed since the preview; preview the changes again")
+    return plan
+
+
+async def _apply(request: Request, body: Checked, plan: ChangePlan) -> AppliedChanges:
     with _report_progress(request, body, "saving") as progress:
         result = await schedules_with_app(request).apply_plan(
             plan,
@@ -271,6 +323,7 @@ async def _plan_and_apply(request: Request, body: Import | EditOfMany) -> Applie
             why=body.why,
             progress=progress,
             stop_runs=body.stop_runs,
+            _stop_paused_runs=body.stop_paused_runs,
         )
     created = sum(change.is_new for change in plan.changes)
     warnings = (*plan.warnings, *result.warnings)

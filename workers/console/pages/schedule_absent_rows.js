@@ -25,7 +25,8 @@ export function sendingSummary({ starting, stopping, continuing, absent }) {
 }
 
 /** The sheet's schedules without a row. `revise(changes)` loads the preview of a changed request. */
-export function absentRows({ preview: { absent }, body: { source, remove = [] }, rowsShown }, revise) {
+export function absentRows({ plan, body: { source, remove = [] }, rowsShown }, revise) {
+  const { absent } = plan.details;
   const button = (label, changes) =>
     h("button", { type: "button", class: dangerClass(label), onclick: () => revise(changes) }, label);
   const removing = (rows) => ({ remove: [...new Set([...remove, ...rows.map((row) => row.name)])] });

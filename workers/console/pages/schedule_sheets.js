@@ -1,18 +1,7 @@
 // Schedules as a spreadsheet: the export, and imports and edits of many with their preview and progress.
 
 import { get, post, withoutEffect } from "./api.js";
-import { labelOf } from "./argument_fields.js";
-import {
-  askInForm,
-  badge,
-  beforeAndAfter,
-  emptyText,
-  errorText,
-  link,
-  notify,
-  progressText,
-  table,
-} from "./components.js";
+import { badge, beforeAndAfter, emptyText, errorText, link, notify, progressText, table } from "./components.js";
 import { wallTime } from "./dates.js";
 import { formValues, h } from "./dom.js";
 import { formatBytes, formatNumber, formatTime, plural, zone } from "./format.js";
@@ -20,6 +9,7 @@ import { absentRows, sendingSummary } from "./schedule_absent_rows.js";
 import { choice } from "./schedule_parts.js";
 import { occurrenceList } from "./schedule_questions.js";
 import { relatedSheets, sheetQuestion, suggestedSheet } from "./schedule_sheet_choice.js";
+import { columnLabel, layoutFields, layoutQuestion } from "./schedule_sheet_layout.js";
 import { undoOfferButton } from "./schedule_undo.js";
 
 const PATH = "/api/v1/schedule-changes";
@@ -37,11 +27,14 @@ const ENCODINGS = {
   "windows-1250": "Central European",
   "windows-1251": "Cyrillic",
 };
+const STALE = "Something has changed, and nothing was done. Check the new preview before you apply it.";
 const DATE_ORDERS = { "": "Detect automatically", dmy: "day/month/year", mdy: "month/day/year" };
 const COLUMNS = ["time", "days", "date", "zone", "title", "first_day", "last_day", "text"];
 
-/** The import or edit on the page: {kind, body, file, answers, rowsShown} and one of progress, error, preview and result. */
+/** The import or edit on the page: {kind, body, file, reading, answers, rowsShown} and one of progress, error, plan and result. */
 let current = null;
+/** The functions for which a template is offered, once the user has asked for one. */
+let templates = [];
 
 export function forgetChanges() {
   current = null;
@@ -63,18 +56,48 @@ async function download(route, parameters, subject) {
   URL.revokeObjectURL(href);
 }
 
-async function downloadTemplate() {
-  const { offered } = await get("/api/v1/signature").catch(withoutEffect);
-  const functions = choice("Job function", "job", Object.fromEntries(offered.map((name) => [name, name])));
-  const answers =
-    offered.length > 1
-      ? await askInForm("Which job will the rows start?", "Download", functions)
-      : { job: offered[0] ?? "" };
-  if (answers) await download("schedule-template", { ...answers, zone }, `template ${answers.job}`);
+const offeredFunctions = async () => (await get("/api/v1/signature").catch(withoutEffect)).offered;
+const downloadTemplate = (job) => download("schedule-template", { job, zone }, `template ${job}`);
+
+function templateButtons(draw) {
+  const button = (label, act) =>
+    h("button", { type: "button", class: "small", onclick: () => act().catch(report) }, label);
+  const ask = async () => {
+    const offered = await offeredFunctions();
+    if (offered.length < 2) return downloadTemplate(offered[0] ?? "");
+    templates = offered;
+    draw();
+  };
+  return [
+    button("Download a template", ask),
+    templates.map((job) => [" ", button(`for ${job}`, () => downloadTemplate(job))]),
+  ];
+}
+
+/** Recognize a file, and load its preview.
+ *
+ * `reading` has the file and the person's choices: {file, encoding, sheet, dates, layout, ownSheet}. */
+function previewFile(reading, draw) {
+  const { file, encoding, sheet, dates, layout, ownSheet } = reading;
+  const bodyOf = async (work) => {
+    work.reading = reading;
+    work.progress = { stage: "checking" };
+    draw();
+    const content = { file: await base64Of(file), encoding, sheet, dates, ...layout };
+    const name = sheet ? `${file.name} (${sheet})` : file.name;
+    const [found, functions] = await Promise.all([
+      post(`${PATH}/import/recognize`, { ...content, name, source: ownSheet?.source }, LONG_MS),
+      offeredFunctions(),
+    ]);
+    work.file = { ...found, functions };
+    const saved = { saved_unix_ms: Math.trunc(file.lastModified) };
+    return { ...content, ...layoutFields(found.layout), ...saved, zone, ...(ownSheet ?? suggestedSheet(found)) };
+  };
+  return preview("import", bodyOf, draw);
 }
 
 /** Whether an option for reading the file is in use, or can make a difference. */
-const needsOption = (name) => Boolean(current?.body?.[name] || current?.file?.options.includes(name));
+const needsOption = (name) => Boolean(current?.reading?.[name] || current?.file?.options.includes(name));
 
 export function importForm({ draw, go }) {
   const check = async (event) => {
@@ -85,22 +108,13 @@ export function importForm({ draw, go }) {
     // An encoding that was chosen for one file would garble the next.
     if (event.target.name === "file" && elements.encoding) elements.encoding.value = "";
     const { encoding = "", dates = "", sheet = "" } = formValues(event.currentTarget);
-    const recognize = async (work) => {
-      work.file = null;
-      work.progress = { stage: "checking" };
-      draw();
-      const content = { file: await base64Of(file), encoding, sheet };
-      const name = sheet ? `${file.name} (${sheet})` : file.name;
-      work.file = await post(`${PATH}/import/recognize`, { ...content, name }, LONG_MS);
-      return { ...content, zone, dates, saved_unix_ms: Math.trunc(file.lastModified), ...suggestedSheet(work.file) };
-    };
-    // The order of dates has no effect on which sheet the file is.
-    const isSameSheet = event.target.name === "dates" && current?.body;
-    await preview("import", isSameSheet ? async () => ({ ...chosen, dates }) : recognize, draw);
+    const isSameSheet = event.target.name === "dates" && current?.reading;
+    if (!isSameSheet && current) current.file = null;
+    await previewFile({ layout: {}, ...(isSameSheet && reading), file, encoding, sheet, dates }, draw);
   };
+  const reading = current?.reading ?? {};
   const chosen = current?.body ?? {};
-  const chooseSheet = (fields) =>
-    preview("import", async () => ({ ...chosen, ...fields, remove: [], choices: {} }), draw);
+  const asks = current?.file && !current.result;
   const own = { "data-own": true };
   // Otherwise, choosing the same file again after fixing it would be no change.
   const onclick = ({ target }) => (target.value = "");
@@ -110,11 +124,7 @@ export function importForm({ draw, go }) {
       { class: "description" },
       "Each row of an Excel or CSV file creates or changes one schedule. You can review all changes before you apply them. ",
       `New rows without a time zone use ${zone}. `,
-      h(
-        "button",
-        { type: "button", class: "small", onclick: () => downloadTemplate().catch(report) },
-        "Download a template",
-      ),
+      templateButtons(draw),
     ),
     h(
       "form",
@@ -137,12 +147,23 @@ export function importForm({ draw, go }) {
           "label",
           { "data-key": "sheet" },
           "Worksheet",
-          h("input", { name: "sheet", value: chosen.sheet, disabled: isSaving(), ...own }),
+          h("input", { name: "sheet", value: reading.sheet, disabled: isSaving(), ...own }),
         ),
-      needsOption("encoding") && choice("Encoding", "encoding", ENCODINGS, chosen.encoding, { disabled: isSaving() }),
-      needsOption("dates") && choice("Date order", "dates", DATE_ORDERS, chosen.dates, { disabled: isSaving() }),
+      needsOption("encoding") && choice("Encoding", "encoding", ENCODINGS, reading.encoding, { disabled: isSaving() }),
+      needsOption("dates") && choice("Date order", "dates", DATE_ORDERS, reading.dates, { disabled: isSaving() }),
     ),
-    current?.file && current.body && !current.result && sheetQuestion(current.file, chosen, chooseSheet, isSaving()),
+    asks &&
+      current.body &&
+      sheetQuestion(current.file, chosen, (ownSheet) => previewFile({ ...reading, ownSheet }, draw), isSaving()),
+    asks &&
+      current.file.layout &&
+      layoutQuestion(
+        current.file.layout,
+        current.file.functions,
+        reading.layout,
+        (layout) => previewFile({ ...reading, layout }, draw),
+        isSaving(),
+      ),
     outcome("import", { draw, go }),
   ];
 }
@@ -184,7 +205,7 @@ export function editOfMany({ names, columns }, { draw, go }) {
   ];
 }
 
-const isSaving = () => Boolean(current?.progress && current.preview);
+const isSaving = () => Boolean(current?.progress && current.plan);
 const report = (error) => notify(errorText(error), "bad");
 
 async function base64Of(file) {
@@ -196,14 +217,16 @@ async function base64Of(file) {
 
 async function preview(kind, bodyOf, draw) {
   // What was entered beside a preview also holds for the one that replaces it.
-  const answers = current?.kind === kind && !current.result ? current.answers : { why: "", stop_runs: false };
-  const work = { kind, answers, file: kind === "import" ? current?.file : null, rowsShown: ROWS_SHOWN };
+  const isSame = current?.kind === kind && !current.result;
+  const answers = isSame ? current.answers : { why: "", stop_runs: false, stop_paused_runs: true };
+  const { file, reading } = current?.kind === kind ? current : {};
+  const work = { kind, answers, file, reading, rowsShown: ROWS_SHOWN };
   current = work;
   try {
     work.body = await bodyOf(work);
-    work.preview = await send(work, `${PATH}/${kind}/preview`, { next_period: false, ...work.body }, draw);
+    work.plan = await send(work, "preview=true", draw);
     // As in the edit of one schedule, nothing is sent twice unless one clears the box.
-    if (current === work && !("next_period" in work.body) && work.preview.changes.some((each) => each.repeats))
+    if (current === work && !("next_period" in work.body) && work.plan.details?.changes.some((each) => each.repeats))
       return preview(kind, async () => ({ ...work.body, next_period: true }), draw);
   } catch (error) {
     work.progress = null;
@@ -214,18 +237,20 @@ async function preview(kind, bodyOf, draw) {
 
 async function apply(work, draw) {
   try {
-    const body = { next_period: true, ...work.body, ...work.answers, fingerprint: work.preview.fingerprint };
-    work.result = await send(work, `${PATH}/${work.kind}`, body, draw);
+    work.result = await send(work, `expect=${work.plan.token}`, draw);
+    work.plan = null;
   } catch (error) {
-    work.error = errorText(error);
+    work.plan = error.plan;
+    work.error = error.plan ? STALE : errorText(error);
     if (work !== current) report(error);
   }
-  work.preview = null;
   draw();
 }
 
 /** Send a request, and ask for its progress until it is answered. */
-async function send(work, path, body, draw) {
+async function send(work, query, draw) {
+  // A preview finds out whether a run would repeat. A confirmation repeats none, unless that was chosen.
+  const body = { next_period: query.startsWith("expect"), ...work.body, ...work.answers };
   const progress = crypto.getRandomValues(new Uint32Array(2)).join("-");
   work.progress = { stage: "checking" };
   draw();
@@ -238,7 +263,7 @@ async function send(work, path, body, draw) {
   };
   let timer = setTimeout(ask, PROGRESS_MS);
   try {
-    return await post(path, { ...body, progress }, LONG_MS);
+    return await post(`${PATH}/${work.kind}?${query}`, { ...body, progress }, LONG_MS);
   } finally {
     work.progress = null;
     clearTimeout(timer);
@@ -254,9 +279,10 @@ function outcome(kind, { draw, go }) {
     const doing = stage === "saving" ? "Saving: " : "Checking: ";
     return part("progress", h("p", { role: "status" }, doing, total ? progressText(work.progress) : "…"));
   }
-  if (work.error) return part("error", h("p", { class: "bad", role: "alert" }, work.error));
   if (work.result) return part("result", resultOf(work.result, go));
-  return work.preview && part("preview", previewOf(work, draw));
+  const problem = work.error ?? (work.plan?.details ? "" : work.plan?.refusal);
+  const alert = problem && h("p", { class: "bad", role: "alert" }, problem);
+  return work.plan?.details ? part("preview", alert, previewOf(work, draw)) : alert && part("error", alert);
 }
 
 function resultOf({ action, created, changed, removed, warnings }, go) {
@@ -287,7 +313,7 @@ function resultOf({ action, created, changed, removed, warnings }, go) {
   ];
 }
 
-const countRemoved = (work) => work.preview.absent.filter((row) => row.is_removed).length;
+const countRemoved = (work) => work.plan.details.absent.filter((row) => row.is_removed).length;
 
 function previewOf(work, draw) {
   const {
@@ -299,7 +325,7 @@ function previewOf(work, draw) {
     to_record: toRecord,
     absent,
     encoding,
-  } = work.preview;
+  } = work.plan.details;
   const removed = countRemoved(work);
   const hasChanges = changes.length + removed > 0;
   const revise = (revised) => preview("import", async () => ({ ...work.body, ...revised }), draw);
@@ -318,7 +344,7 @@ function previewOf(work, draw) {
   return [
     work.kind === "import" &&
       !bad.length && [
-        sendingSummary(work.preview),
+        sendingSummary(work.plan.details),
         absentRows(work, revise),
         !work.body.partial && relatedSheets(work.file, work.body.source),
       ],
@@ -346,8 +372,6 @@ function previewOf(work, draw) {
   ];
 }
 
-const FORM_LABELS = { title: "Schedule title", job: "Job function", zone: "Time zone" };
-const columnLabel = (column) => FORM_LABELS[column] ?? labelOf(column.replace(/^args\./, ""));
 const cellChanges = (cells) =>
   beforeAndAfter(cells.map(({ column, before, after }) => [columnLabel(column), before, after]));
 
@@ -360,7 +384,7 @@ function newRowCells(cells, text) {
 
 /** The rows that disagree with an edit. Choosing a side loads a new preview. */
 function conflictChoices(work, draw) {
-  const { conflicts, kept_edits: kept } = work.preview;
+  const { conflicts, kept_edits: kept } = work.plan.details;
   const sideButton = (label, rows, side) => {
     const onclick = () => {
       const choices = { ...work.body.choices, ...Object.fromEntries(rows.map((row) => [row.name, side])) };
@@ -429,14 +453,24 @@ const CHANGE_COLUMNS = [
   ["next run", (each) => formatTime(each.next_unix_ms) || "none"],
 ];
 
+const isPause = ({ column, after }) => column === "paused" && after !== "";
+
 function applyForm(work, draw) {
   const { answers } = work;
-  const { changes } = work.preview;
+  const { details, effects, notes } = work.plan;
+  const { changes } = details;
   const onsubmit = (event) => {
     event.preventDefault();
     if (!work.progress) apply(work, draw);
   };
-  const stop = { checked: answers.stop_runs, onchange: ({ target }) => (answers.stop_runs = target.checked) };
+  const stopBox = (name, label, disabled = false) => {
+    const onchange = ({ target }) => {
+      answers[name] = target.checked;
+      preview(work.kind, async () => work.body, draw);
+    };
+    const box = h("input", { type: "checkbox", name, checked: answers[name] || disabled, disabled, onchange });
+    return h("label", { class: "choice" }, box, label);
+  };
   const why = { value: answers.why, oninput: ({ target }) => (answers.why = target.value) };
   const style = countRemoved(work) > 0 ? "strong danger" : "strong";
   const onkeydown = (event) => {
@@ -445,16 +479,12 @@ function applyForm(work, draw) {
   };
   const onchange = ({ target }) =>
     preview(work.kind, async () => ({ ...work.body, next_period: target.checked }), draw);
-  const first = Math.min(...changes.map((each) => each.next_unix_ms ?? Infinity));
+  const upcoming = changes.map((each) => each.next_unix_ms ?? 0).filter((time) => time > Date.now());
+  const stops = countRemoved(work) > 0 || changes.some((each) => !each.is_new && each.cells.some(isPause));
   return [
-    changes.length > 0 &&
-      h(
-        "p",
-        null,
-        first < Infinity
-          ? `The earliest upcoming run is ${formatTime(first)} in ${zone}. `
-          : "These schedules have no upcoming runs. ",
-      ),
+    upcoming.length > 0 &&
+      h("p", null, `The earliest upcoming run is ${formatTime(Math.min(...upcoming))} in ${zone}.`),
+    [...effects, ...notes].map((sentence) => h("p", null, sentence)),
     "next_period" in work.body &&
       h(
         "label",
@@ -462,13 +492,8 @@ function applyForm(work, draw) {
         h("input", { type: "checkbox", checked: work.body.next_period, onchange }),
         "Do not send an occurrence again if it has already run",
       ),
-    (countRemoved(work) > 0 || changes.some((each) => !each.is_new)) &&
-      h(
-        "label",
-        { class: "choice" },
-        h("input", { type: "checkbox", name: "stop_runs", ...stop }),
-        "Stop the runs that still use the old text",
-      ),
+    stops && stopBox("stop_paused_runs", "Stop the runs of paused and removed schedules", answers.stop_runs),
+    changes.some((each) => !each.is_new) && stopBox("stop_runs", "Stop the runs that still use the old text"),
     h(
       "form",
       { class: "filters", id: "apply", onsubmit },

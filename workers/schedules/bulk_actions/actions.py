@@ -85,6 +85,8 @@ class Actions:
 
     For an action on occurrences, `affected_runs` tells the activity log what it has done to the
     schedules that have changed. `confirmed` is as in `ActionWork`.
+    With `stops_corrected_runs` off, `stop` concerns only paused and
+    removed schedules.
     """
 
     context: EditContext
@@ -93,6 +95,7 @@ class Actions:
     author: EditAuthor
     affected_runs: Callable[[Sequence[str]], AffectedRuns | None] | None = None
     confirmed: Confirmed | None = None
+    stops_corrected_runs: bool = True
 
     async def plan(self, names: Sequence[str], decide: Decision) -> list[Planned]:
         """Return what would happen to each schedule."""
@@ -376,7 +379,7 @@ class Actions:
         warnings = [
             warning
             for warning in _collect_warnings(plans)
-            if not (stop and warning.endswith(OLD_RUNS))
+            if not (stop and self.stops_corrected_runs and warning.endswith(OLD_RUNS))
         ]
         try:
             run_warnings = await stop_or_report_runs(self.context, stopped, author.by, stop=stop)
@@ -412,7 +415,7 @@ class Actions:
         for plan in (work.plans[name] for name in done if name in work.changed):
             if plan.stops_it(now_unix_ms):
                 revisions[plan.name] = 0
-            elif stop and plan.before and plan.after:
+            elif stop and self.stops_corrected_runs and plan.before and plan.after:
                 is_correction = plan.what == "undo" or not plan.before.starts_the_same(plan.after)
                 if is_correction:
                     revisions[plan.name] = work.revisions.get(plan.name, 0)

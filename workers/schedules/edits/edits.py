@@ -59,6 +59,7 @@ from coord.workers.schedules.schedule import (
     Once,
     Schedule,
     ScheduleState,
+    SheetLayout,
     encode,
     with_older_defaults,
 )
@@ -112,6 +113,7 @@ class EditAuthor:
     next_period: bool | None = False
     guards: tuple[Compare, ...] = ()
     source: str | None = None
+    layout: SheetLayout | None = None
 
 
 @frozen
@@ -437,6 +439,7 @@ class EditContext:
             withdraws=author.withdraws,
             rolls_back=author.rolls_back,
             source=author.source,
+            layout=author.layout,
             is_import=author.imported is not None,
             imported=None if is_as_imported else author.imported,
             is_declared=author.is_declared if author.what == "set" and new and new.paused else None,

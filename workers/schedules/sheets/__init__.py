@@ -6,9 +6,12 @@ workbook    finds the table in an .xlsx file (no I/O)
 times       the columns for the scheduled times of a schedule (no I/O)
 rows        converts a schedule to a row, and applies a row to a schedule (no I/O)
 headings    finds the column that a heading stands for (no I/O)
+matching    applies a sheet's layout to a table, and names its rows (no I/O)
+expected_values  says in plain words what a cell must contain (no I/O)
+overdue_pushes  finds the single pushes that wait for a worker
 form_columns  reads the fields of the form that are not settings themselves (no I/O)
 rule_warnings  warns about rules that rarely do what is expected (no I/O)
-ownership   finds the schedules whose rows have been deleted from a sheet
+ownership   finds the schedules whose rows have been deleted from a sheet, and its layout
 recognition  finds the sheet of which a file is a new version, and the options to read the file
 export      writes schedules as a file
 imported_rows  merges a row with what has changed since its last import (no I/O)

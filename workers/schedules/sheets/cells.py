@@ -83,7 +83,7 @@ def read_text(cell: str) -> str:
 def read_truth(cell: str) -> str:
     """Convert a cell such as "yes" or "FALSCH" to "true" or "false"."""
     if (truth := _TRUTH.get(_normalize(cell))) is None:
-        raise Misuse(f"{cell!r:.50} is neither true nor false")
+        raise Misuse(f"{cell!r:.50} is neither true nor false; enter yes or no")
     return truth
 
 

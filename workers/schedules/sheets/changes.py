@@ -13,7 +13,6 @@ from coord.errors import ERROR_TEXT, CoordError, ErrorCode, Misuse
 from coord.workers.functions.catalog import Catalog
 from coord.workers.jobs.concurrently import AT_ONCE
 from coord.workers.jobs.fields.encoded import split_encoded
-from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.fields.secret_patterns import HIDDEN
 from coord.workers.jobs.interfaces import cluster_of
 from coord.workers.schedules.bulk_actions.action_plans import Decision, Planned
@@ -25,8 +24,8 @@ from coord.workers.schedules.occurrences.pairing import UPCOMING_SLOTS
 from coord.workers.schedules.occurrences.rescheduling import OccurrenceChange
 from coord.workers.schedules.pauses.gaps import with_gaps
 from coord.workers.schedules.pauses.stops import has_same_settings
-from coord.workers.schedules.schedule import Schedule
-from coord.workers.schedules.sheets.cells import DateOrder, read_text
+from coord.workers.schedules.schedule import Schedule, SheetLayout
+from coord.workers.schedules.sheets.cells import DateOrder
 from coord.workers.schedules.sheets.csv_file import (
     Table,
     cell_text,
@@ -38,18 +37,20 @@ from coord.workers.schedules.sheets.excluded_days import EXCLUDE, exclude_cell, 
 from coord.workers.schedules.sheets.exported_rows import Origin
 from coord.workers.schedules.sheets.form_columns import resolve_form_columns
 from coord.workers.schedules.sheets.headings import (
-    Parameters,
     column_of,
     find_parameters,
-    read_headings,
     setting_of,
 )
 from coord.workers.schedules.sheets.imported_rows import Choice
+from coord.workers.schedules.sheets.matching import LayoutChoice, MatchedTable
+from coord.workers.schedules.sheets.overdue_pushes import OVERDUE, read_overdue_times
 from coord.workers.schedules.sheets.overwritten_edits import Importer
 from coord.workers.schedules.sheets.ownership import (
     NO_SHEET,
     AbsentRow,
+    SheetRecords,
     find_absent_rows,
+    read_sheet_records,
     rename_warnings,
 )
 from coord.workers.schedules.sheets.row_import import RowImporter, RowResult
@@ -58,7 +59,7 @@ from coord.workers.schedules.sheets.rows import (
     REVISION,
     Style,
     cells_of,
-    date_order_of,
+    declared_functions,
     in_order,
     with_cells,
 )
@@ -72,7 +73,7 @@ NAMES_LISTED = 5  # how many schedules a warning names
 SOURCE_CHARS_MAX = 300
 _EMPTY_REVISION = (
     "an empty revision does not replace edits and removals; to replace them, choose the file's "
-    "side, or pass overwrite=True or --overwrite"
+    "side, or overwrite all edits"
 )
 _LOST_CHARACTERS = (
     "?? may stand for characters that were lost in saving; save the file as CSV UTF-8"
@@ -97,7 +98,7 @@ class RowChange:
         name, title: those of the schedule.
         is_new: whether the schedule would be created.
         cells: the cells that would change.
-        next_unix_ms: its next run after the change; None if it is paused or has none.
+        next_unix_ms: its next run after the change, which may be overdue; None if it has none.
         warnings: effects that are probably unintended, such as a repeated or dropped run.
         repeats: whether an occurrence that has run would run again; see `next_period`.
         occurrences: the first few occurrences that its new times would affect.
@@ -161,6 +162,7 @@ class ImportOptions:
     encoding: str
     dates: DateOrder
     sheet: str
+    layout: LayoutChoice
     choices: Mapping[str, Choice]
     overwrite: bool
     source: str
@@ -193,6 +195,7 @@ class ChangePlan:
             one of them, plan again with that `source`.
         is_export: whether the file has exported rows. A search may then have omitted `absent`.
         encoding: the encoding in which a CSV file was read; otherwise "".
+        layout: what the source will remember about the function and the columns, if anything.
     """
 
     what: Literal["import", "edit"]
@@ -212,6 +215,7 @@ class ChangePlan:
     other_sources: tuple[str, ...] = ()
     is_export: bool = False
     encoding: str = ""
+    layout: SheetLayout | None = None
 
     @property
     def removed(self) -> tuple[str, ...]:
@@ -263,24 +267,31 @@ class SheetPlanner:
     now_unix_ms: int
     next_period: bool | None
     progress: Progress | None
+    _overdue: dict[str, int] = Factory(dict)  # the times of overdue single pushes, by name
 
     async def plan_file_import(self, data: bytes, options: ImportOptions) -> ChangePlan:
         """Return the plan for a CSV file or a workbook."""
         find_zone(zone := zone_name(options.zone))
         table, request = await _read_file(data, options)
         stored_schedules = {schedule.name: schedule for schedule in await self.stored()}
-        rows = _parse_rows(
-            table, find_parameters(_function_names(table, stored_schedules), self.catalog), request
-        )
+        records = await read_sheet_records(self.actions.context)
+        remembered = None if options.partial else records.layouts.get(options.source)
+        matched = MatchedTable.of(table, options.layout, remembered, stored_schedules, self.catalog)
+        request.warnings.extend(matched.check())
+        layout = None if options.partial or matched.layout == SheetLayout() else matched.layout
+        is_new_layout = layout not in (None, remembered)
+        dates = options.dates or matched.date_order()
+        rows = _parse_rows(matched, options.source, dates, request)
         _reject_other_case(rows, stored_schedules.keys() - {*options.remove}, request)
-        absent = await self._absent_rows(stored_schedules, rows, options)
+        for name in rows.keys() - stored_schedules.keys() if matched.layout.job else ():
+            rows[name]["job"] = rows[name].get("job") or text_cell(matched.layout.job)
+        absent = await self._absent_rows(stored_schedules, records, rows, options)
         for name, choice in options.choices.items():
             if choice not in get_args(Choice):
                 raise Misuse(f"choice {choice!r:.50} for {name:.100}: use 'current' or 'file'")
             if name not in rows:
                 raise Misuse(f"there is a choice for {name!r:.100}, but no row has that name")
         # Merge each row with its stored schedule. A planned name without a row is a removal.
-        dates = options.dates or date_order_of(rows.values())
         author = await self.actions.context.with_user(self.actions.author)
         importer = RowImporter(
             kind=self.actions.planner.kind,
@@ -306,12 +317,14 @@ class SheetPlanner:
             plan = await self._build_decision({plan.name: lambda _: result.schedule})(plan)
             if plan.is_change or plan.withdraws or result.base or result.is_new_to_sheet:
                 return evolve(plan, imported=result.base)
-            return evolve(plan, source=None)
+            # The layout is part of an edit, so an unchanged row must record a new one.
+            return plan if is_new_layout and plan.after else evolve(plan, source=None)
 
         removed = [row.name for row in absent if row.is_removed]
         plan = await self._plan(request, [*rows, *removed], decide)
         plan = self._with_conflicts(plan, results, request.rows)
         # Add the warnings and counts that concern the file as a whole.
+        plan = self._with_unknown_functions(plan, matched.parameters.unknown_functions)
         kept_rows = (row for row in (*plan.conflicts, *plan.kept_edits) if row.choice == "current")
         if any(rows[row.name].get(REVISION) == "" for row in kept_rows):
             plan = evolve(plan, warnings=(*plan.warnings, _EMPTY_REVISION))
@@ -330,10 +343,15 @@ class SheetPlanner:
             is_export=any(row.get(REVISION) for row in rows.values()),
             continuing=plan.continuing + staying_count,
             encoding=table.encoding,
+            layout=layout,
         )
 
     async def _absent_rows(
-        self, stored: Mapping[str, Schedule], in_file: Collection[str], options: ImportOptions
+        self,
+        stored: Mapping[str, Schedule],
+        records: SheetRecords,
+        in_file: Collection[str],
+        options: ImportOptions,
     ) -> list[AbsentRow]:
         """Return the sheet's schedules that the file lacks; raise Misuse for a bad `remove`."""
         if options.partial:
@@ -345,7 +363,9 @@ class SheetPlanner:
         # A repeated request finds its schedules removed already.
         remove = {name for name in options.remove if name in stored or name in in_file}
         context = self.actions.context
-        absent = await find_absent_rows(context, stored, options.source, in_file, remove)
+        absent = await find_absent_rows(
+            context, stored, records.owners, options.source, in_file, remove
+        )
         if not_absent := remove - {row.name for row in absent}:
             raise Misuse(
                 f"cannot remove {min(not_absent)}: an import removes only schedules whose rows "
@@ -401,7 +421,10 @@ class SheetPlanner:
         unchanged_count = 0
         for offset in range(0, len(names), AT_ONCE):
             batch = names[offset : offset + AT_ONCE]
-            for plan in await self.actions.plan(batch, decide):
+            plans = await self.actions.plan(batch, decide)
+            stored = [plan.before for plan in plans if plan.before]
+            self._overdue.update(await read_overdue_times(self.actions.context, stored))
+            for plan in plans:
                 row = request.rows.get(plan.name, 0)
                 old = plan.before
                 activity = (self._next_run(old) is not None, self._next_run(plan.after) is not None)
@@ -452,7 +475,23 @@ class SheetPlanner:
     def _next_run(self, schedule: Schedule | None) -> int | None:
         if schedule is None or schedule.paused:
             return None
+        due = self._overdue.get(schedule.name)
+        if due is not None and next_due(schedule.rule, due - 1) == due:
+            return due
         return next_due(schedule.rule, self.now_unix_ms)
+
+    def _with_unknown_functions(self, plan: ChangePlan, unknown: Sequence[str]) -> ChangePlan:
+        """Replace the catalog's warnings about unknown functions, which advise programmers."""
+        if not (declared := sorted(declared_functions(self.catalog))):
+            return plan
+        prefixes = tuple(f"job {function}: " for function in unknown)
+        warnings = (
+            f"no worker has the function {function!r:.100}, so nothing is sent for its rows until "
+            f"one does; the known functions are {', '.join(declared):.500}"
+            for function in unknown
+        )
+        kept = (warning for warning in plan.warnings if not warning.startswith(prefixes))
+        return evolve(plan, warnings=(*kept, *warnings))
 
     def _with_conflicts(
         self, plan: ChangePlan, results: Mapping[str, RowResult], rows: Mapping[str, int]
@@ -506,6 +545,8 @@ class SheetPlanner:
         )
         due = self._next_run(new)
         warnings = (*plan.warnings, _LOST_CHARACTERS) if has_lost_characters else plan.warnings
+        if due is not None and due == self._overdue.get(plan.name):
+            warnings = (*warnings, OVERDUE)
         if old is None or old.rule != new.rule:
             warnings = (*warnings, *rule_warnings(new.rule, self.now_unix_ms))
         affected = tuple(change for change in plan.occurrences if change.effect != "unchanged")
@@ -547,53 +588,36 @@ async def _read_file(data: bytes, options: ImportOptions) -> tuple[Table, _Reque
     return table, _Request("import", is_lossy=not table.encoding.startswith("utf"))
 
 
-def _function_names(table: Table, stored: Mapping[str, Schedule]) -> set[str]:
-    """Return the functions that the rows name, or that their schedules already start."""
-    settings = [setting_of(heading) for heading in table.headings]
-    functions = set()
-    for cells in table.rows.values():
-        row = dict(zip(settings, cells, strict=False))
-        schedule = stored.get(cell_text(row.get("name", "")))
-        functions.add(cell_text(row.get("job", "")) or (schedule.job.name if schedule else ""))
-    if not table.rows:  # a sheet from which all rows were deleted still has their headings
-        functions = {schedule.job.name for schedule in stored.values()}
-    return functions - {""}
-
-
 def _parse_rows(
-    table: Table, parameters: Parameters, request: _Request
+    matched: MatchedTable, source: str, dates: DateOrder, request: _Request
 ) -> dict[str, dict[str, str]]:
-    """Return the cells of each valid row by name, and add the invalid rows to `request`.
-
-    Raises:
-        Misuse: a column is unknown, or is there twice.
-    """
-    columns, warnings = read_headings(table.headings, parameters)
-    request.warnings.extend(warnings)
+    """Return the cells of each valid row by name, and add the invalid rows to `request`."""
+    identity = " and ".join(matched.table.headings[index] for index in matched.identifying)
+    advice = "; choose more columns that identify a row" if identity else ""
     rows_by_name = {}
-    for number, cells in table.rows.items():
-        row = {column: cell for column, cell in zip(columns, cells, strict=False) if column}
+    for number, cells in matched.table.rows.items():
+        row = matched.row_of(cells)
         name = cell_text(row.get("name", ""))
-        headings = [*table.headings, *[""] * len(cells)]
+        headings = [*matched.table.headings, *[""] * len(cells)]
         stray = [
             cell for cell, heading in zip(cells, headings, strict=False) if cell and not heading
         ]
+        if not (stray or matched.has_content(cells)):
+            continue
         try:
-            name = cell_text(read_text(row.get("name", "")))
             if stray:
                 raise Misuse(
                     f"{stray[0]!r:.50} is in a column without a heading; add a heading, or clear "
                     "the cell"
                 )
-            if not name:
-                raise Misuse("the column name is empty; enter the schedule's name in this row")
-            if check_name("name", name) in rows_by_name:
-                raise Misuse(f"row {request.rows[name]} has the same name")
+            name = matched.name_of(cells, source, dates)
+            if name in rows_by_name:
+                raise Misuse(f"row {request.rows[name]} has the same {identity or 'name'}{advice}")
             row = resolve_form_columns(row)
         except Misuse as error:
             request.bad_rows.append(BadRow(number, name[:100], _error_text(error)))
         else:
-            rows_by_name[name] = row
+            rows_by_name[name] = row | {"name": text_cell(name)}
             request.rows[name] = number
     return rows_by_name
 

@@ -13,7 +13,7 @@ from itertools import islice
 from json import detect_encoding
 from typing import Literal, TypeAlias
 
-from attrs import frozen
+from attrs import Factory, frozen
 
 from coord.errors import Misuse
 from coord.process.text_files import decode_text
@@ -23,6 +23,7 @@ Separator: TypeAlias = Literal[",", ";"]
 ROWS_MAX = 50_000  # as many as one action takes
 COLUMNS_MAX = 256
 TITLE_ROWS_MAX = 50
+NO_HEADINGS = "there is no row of headings; add one, with headings such as Title, Date and Time"
 _OLD_WORKBOOK = b"\xd0\xcf\x11\xe0"
 _FORMULA = r"[=+\-@\uff1d\uff0b\uff0d\uff20]"  # with the full-width forms
 _NO_TEXT = re.compile(
@@ -41,36 +42,48 @@ class Table:
         headings: the cells in its row of headings.
         rows: the rows below it, by their numbers in a spreadsheet.
         separator, encoding: those of a CSV file; "" for a workbook.
+        problems: by position, why a column of a workbook cannot be used.
     """
 
     headings: Sequence[str]
     rows: Mapping[int, Sequence[str]]
     separator: str = ""
     encoding: str = ""
+    problems: Mapping[int, str] = Factory(dict)
+
+
+@frozen
+class HeadingRow:
+    """The row of headings, and its number in a spreadsheet."""
+
+    number: int
+    cells: Sequence[str]
+    has_name: bool
 
 
 def read_table(data: bytes, encoding: str = "") -> Table:
-    """Return the table that begins at the first row with the heading "name", without empty rows.
+    """Return the table of a CSV file from its row of headings on, without empty rows.
 
     Without `encoding`, the file must be in UTF-8, UTF-16 or UTF-32.
 
     Raises:
-        Misuse: it has another encoding, there is no such row, a quotation mark is not closed, or
+        Misuse: it has another encoding, it has no headings, a quotation mark is not closed, or
             the table is too large.
     """
     encoding = encoding or detect_encoding(data)
     text = _decode(data, encoding)
     headers = [header for separator in ",;\t|" if (header := _find_header(text, separator))]
     if not headers:
-        raise Misuse("no row has the heading 'name'; an export shows the columns")
-    header_number, _, separator, headings = min(headers)
+        raise Misuse(NO_HEADINGS)
+    _, separator, heading_row = min(headers)
+    headings = heading_row.cells
     rows = dict[int, list[str]]()
     number = 0
     try:
         for number, row in enumerate(_parse_rows(text, separator), 1):
             if any(row[COLUMNS_MAX:]):
                 raise Misuse(f"row {number} has over {COLUMNS_MAX} columns; delete the unused ones")
-            if number > header_number and any(row) and row != headings:
+            if number > heading_row.number and any(row) and row != headings:
                 rows[number] = row[:COLUMNS_MAX]
             if len(rows) > ROWS_MAX:
                 raise Misuse(f"the file has more than {ROWS_MAX:,} rows; split it")
@@ -81,6 +94,24 @@ def read_table(data: bytes, encoding: str = "") -> Table:
             problem = f"a cell has over {limit:,} characters, or lacks its closing quotation mark"
         raise Misuse(f"row {number + 1}: {problem}") from None
     return Table(headings[:COLUMNS_MAX], rows, separator, encoding.lower().removesuffix("-sig"))
+
+
+def find_heading_row(rows: Iterable[Sequence[str]]) -> HeadingRow | None:
+    """Find the row of headings among the first rows of a file; None if there is none.
+
+    It is the first row with the heading "name". Otherwise it is the first of the fullest rows in
+    which no cell begins with a digit, as dates and times do.
+    """
+    fullest = None
+    filled_max = 1
+    for number, row in enumerate(islice(rows, TITLE_ROWS_MAX), 1):
+        filled = [cell.lower() for cell in row if cell]
+        if "name" in filled:
+            return HeadingRow(number, row, has_name=True)
+        if len(filled) > filled_max and not any(cell[0].isdecimal() for cell in filled):
+            fullest = HeadingRow(number, row, has_name=False)
+            filled_max = len(filled)
+    return fullest
 
 
 def write_table(
@@ -152,15 +183,18 @@ def _parse_rows(text: str, separator: str) -> Iterable[list[str]]:
     return ([cell.strip() for cell in row] for row in reader)
 
 
-def _find_header(text: str, separator: str) -> tuple[int, int, str, list[str]] | None:
-    """Find the first row with the heading "name" when splitting at `separator`, if any.
+def _find_header(text: str, separator: str) -> tuple[tuple[int, ...], str, HeadingRow] | None:
+    """Find the headings when splitting at `separator`, and return them with a rank and `separator`.
 
-    Return its number, its negated width, the separator and its cells. The earliest and then widest
-    header thus sorts first.
+    The earliest row with "name" sorts first, or else the headings as wide as the most rows. Of
+    equal ones, the widest does.
     """
     start = "\n".join(text.split("\n", TITLE_ROWS_MAX)[:TITLE_ROWS_MAX])
-    with suppress(csv.Error):  # then it has another separator
-        for number, row in enumerate(islice(_parse_rows(start, separator), TITLE_ROWS_MAX), 1):
-            if "name" in map(str.lower, row):
-                return number, -len(row), separator, row
-    return None
+    rows: list[list[str]] = []
+    with suppress(csv.Error):  # then it has another separator, or a later row reports the error
+        rows.extend(_parse_rows(start, separator))
+    if (found := find_heading_row(rows)) is None:
+        return None
+    width = len(found.cells)
+    fit = found.number if found.has_name else -sum(len(row) == width for row in rows)
+    return (not found.has_name, fit, -width), separator, found

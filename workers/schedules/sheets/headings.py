@@ -18,7 +18,7 @@ from coord.errors import Misuse
 from coord.workers.functions.catalog import Catalog
 from coord.workers.schedules.sheets.csv_file import cell_text
 from coord.workers.schedules.sheets.form_columns import FORM_COLUMNS
-from coord.workers.schedules.sheets.rows import ARGS, COLUMNS
+from coord.workers.schedules.sheets.rows import ARGS, COLUMNS, FIRST_COLUMNS
 
 _FORM_LABELS = {
     "schedule_title": "title",
@@ -42,6 +42,10 @@ _FORM_LABELS = {
 _SETTINGS = {column: column for column in COLUMNS} | _FORM_LABELS
 _NOTES = re.compile(r"x-.*|(note|comment|remark)s?|notiz(en)?|kommentare?|bemerkung(en)?|备注")
 _MISSPELLING_SIMILARITY = 0.75
+
+
+class NeedsMatching(Misuse):
+    """A file can be read only once its function is chosen, or its columns are matched."""
 
 
 @frozen
@@ -81,34 +85,40 @@ def is_notes(heading: str) -> bool:
 
 def setting_of(heading: str) -> str:
     """Return the column of the setting that a heading names; "" if it names none."""
-    return _SETTINGS.get(_normalize(heading), "")
+    return _SETTINGS.get(normalize_heading(heading), "")
 
 
-def read_headings(headings: Sequence[str], parameters: Parameters) -> tuple[list[str], list[str]]:
-    """Return the column of each heading, or "" if it is ignored, and warnings.
-
-    Raises:
-        Misuse: a column appears twice, or an unknown heading may stand for a setting or argument.
-    """
-    settings = [setting_of(heading) for heading in headings]
+def find_columns(
+    headings: Sequence[str], matches: Sequence[str | None], parameters: Parameters
+) -> list[str]:
+    """Return the column of each heading, or of the match that replaces it; "" if there is none."""
+    texts = [
+        text if match is None else match for text, match in zip(headings, matches, strict=True)
+    ]
+    settings = [setting_of(text) for text in texts]
     columns = []
-    warnings = []
-    for heading, setting in zip(headings, settings, strict=True):
-        argument = _argument_of(heading, parameters.names)
+    for text, setting, match in zip(texts, settings, matches, strict=True):
+        argument = _argument_of(text, parameters.names)
         # Next to "Schedule title", "Title" is the title of the message, as in the form.
-        column = argument if argument and settings.count(setting) > 1 else setting or argument
-        column = column or FORM_COLUMNS.get(_normalize(heading).rstrip(".…"), "")
-        if column and column in columns:
-            raise Misuse(f"the column {column} appears twice; delete one of them")
-        if heading and not column and not is_notes(heading):
-            if _similar_column(heading, parameters) or not parameters.is_complete:
-                raise _unknown_column_error(heading, parameters)
-            warnings.append(
-                f"the column {heading!r:.100} is ignored, because it is neither a setting nor an "
-                "argument of the job"
-            )
-        columns.append(column)
-    return columns, warnings
+        is_argument = argument and match is None and settings.count(setting) > 1
+        column = argument if is_argument else setting or argument
+        columns.append(column or FORM_COLUMNS.get(normalize_heading(text).rstrip(".…"), ""))
+    return columns
+
+
+def check_unknown_heading(heading: str, parameters: Parameters) -> str:
+    """Return the warning that a column is ignored; raise NeedsMatching if it may be a mistake."""
+    if _similar_column(heading, parameters) or not parameters.is_complete:
+        raise _unknown_column_error(heading, parameters)
+    return (
+        f"the column {heading!r:.100} is ignored, because it is neither a setting nor an "
+        "argument of the job"
+    )
+
+
+def usual_columns(parameters: Parameters) -> list[str]:
+    """Return the columns that most sheets use."""
+    return [*(ARGS + name for name in sorted(parameters.names)), *FIRST_COLUMNS]
 
 
 def column_of(heading: str, parameters: Parameters) -> str:
@@ -122,7 +132,7 @@ def column_of(heading: str, parameters: Parameters) -> str:
 def argument_heading(name: str) -> str:
     """Return the form's label for an argument, or `args.NAME` if the label would be misread."""
     label = name.replace("_", " ").capitalize()
-    is_clear = _normalize(label) == name and not (setting_of(label) or is_notes(label))
+    is_clear = normalize_heading(label) == name and not (setting_of(label) or is_notes(label))
     return label if is_clear else ARGS + name
 
 
@@ -133,7 +143,9 @@ def _argument_of(heading: str, names: Collection[str]) -> str:
         return ARGS + name
     if is_notes(heading):  # private notes must never be sent because of a parameter's name
         return ""
-    return next((ARGS + name for name in sorted(names) if name.lower() == _normalize(text)), "")
+    return next(
+        (ARGS + name for name in sorted(names) if name.lower() == normalize_heading(text)), ""
+    )
 
 
 def _similar_column(heading: str, parameters: Parameters) -> str:
@@ -144,7 +156,7 @@ def _similar_column(heading: str, parameters: Parameters) -> str:
     # "Time (Berlin)" and "Text:" are about a known column too.
     for spelling in (heading, re.split(r"[(\[:]", heading)[0]):
         if matches := get_close_matches(
-            _normalize(spelling), column_by_spelling, 1, _MISSPELLING_SIMILARITY
+            normalize_heading(spelling), column_by_spelling, 1, _MISSPELLING_SIMILARITY
         ):
             return column_by_spelling[matches[0]]
     return ""
@@ -152,21 +164,25 @@ def _similar_column(heading: str, parameters: Parameters) -> str:
 
 def _unknown_column_error(heading: str, parameters: Parameters) -> Misuse:
     similar = _similar_column(heading, parameters)
-    suggestion = f"{similar}, or " if similar else ""
-    column = _normalize(heading)
-    if parameters.unknown_functions and not similar:
-        return Misuse(
-            f"column job: no worker has declared the function "
-            f"{parameters.unknown_functions[0]!r:.100}, so coord cannot tell whether "
-            f"{heading!r:.100} is one of its arguments; correct the function's name, or start its "
-            f"worker. Otherwise write {ARGS}{column:.100} for an argument, or x-{column:.100} for "
-            "notes"
+    column = normalize_heading(heading)
+    spellings = f"{ARGS}{column:.100} for an argument of the job, or x-{column:.100} for notes"
+    if similar or parameters.is_complete:
+        usual = ", ".join(name.removeprefix(ARGS) for name in usual_columns(parameters))
+        return NeedsMatching(
+            f"unknown column {heading!r:.100}; write {f'{similar}, or ' if similar else ''}"
+            f"{spellings}. The usual columns are {usual}"
         )
-    return Misuse(
-        f"unknown column {heading!r:.100}; write {suggestion}{ARGS}{column:.100} for an argument "
-        f"of the job, or x-{column:.100} for notes"
+    cause, advice = "no function is chosen", "choose one"
+    if parameters.unknown_functions:
+        function = parameters.unknown_functions[0]
+        cause = f"column job: no worker has declared the function {function!r:.100}"
+        advice = "correct the function's name, or start its worker"
+    return NeedsMatching(
+        f"{cause}, so coord cannot tell whether {heading!r:.100} is one of its arguments; "
+        f"{advice}. Otherwise write {spellings}"
     )
 
 
-def _normalize(heading: str) -> str:
+def normalize_heading(heading: str) -> str:
+    """Return a heading without the differences in case, spaces and hyphens."""
     return re.sub(r"[\s-]+", "_", cell_text(heading.strip()).lower())

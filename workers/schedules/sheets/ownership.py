@@ -1,4 +1,4 @@
-"""Finds the schedules whose rows have been deleted from a sheet.
+"""Finds the schedules whose rows have been deleted from a sheet, and the sheet's layout.
 
 Each import records the name of its sheet, the *source*, in the history of its schedules. A sheet
 owns every schedule that it has imported since that schedule was created.
@@ -24,6 +24,7 @@ With several sheets:
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from operator import itemgetter
 
 from attrs import frozen
 
@@ -32,7 +33,8 @@ from coord.workers.schedules.edits.edits import EditContext
 from coord.workers.schedules.edits.history import source_of
 from coord.workers.schedules.message import text_of
 from coord.workers.schedules.pauses.gaps import describe_upcoming_gaps
-from coord.workers.schedules.schedule import Edit, Schedule, decode
+from coord.workers.schedules.schedule import Edit, Schedule, SheetLayout, decode
+from coord.workers.schedules.sheets.overdue_pushes import read_overdue_times
 from coord.workers.timetable.times import next_due
 
 NO_SHEET = "(export)"
@@ -59,6 +61,19 @@ class AbsentRow:
     is_removed: bool
 
 
+@frozen
+class SheetRecords:
+    """What the histories of all schedules say about sheets.
+
+    Attributes:
+        owners: the sheets that own each schedule.
+        layouts: the last recorded layout of each sheet that has one, the newest last.
+    """
+
+    owners: Mapping[str, tuple[str, ...]]
+    layouts: Mapping[str, SheetLayout]
+
+
 class Owners:
     """Collects the sheets that own a schedule from its edits, oldest first."""
 
@@ -81,6 +96,7 @@ class Owners:
 async def find_absent_rows(
     context: EditContext,
     stored: Mapping[str, Schedule],
+    owners: Mapping[str, tuple[str, ...]],
     source: str,
     in_file: Collection[str],
     remove: Collection[str],
@@ -90,21 +106,21 @@ async def find_absent_rows(
     A file that takes rows from another sheet may be a renamed copy, so the remaining schedules of
     that sheet are included. Schedules that the user may not edit are omitted.
     """
-    names_not_in_file = sorted(name for name in stored if name not in in_file)
-    if not names_not_in_file:
-        return []
-    owners = await read_owners(context)
     sheets = {source}
     for name in in_file:
         if source not in (sources := owners.get(name, ())):
             sheets.update(sources)
     now_unix_ms = context.timer.now_unix_ms()
+    without_row = [
+        stored[name]
+        for name in sorted(stored)
+        if name not in in_file and not sheets.isdisjoint(owners.get(name, ()))
+    ]
+    overdue = await read_overdue_times(context, without_row)
     rows = []
-    for name in names_not_in_file:
-        if sheets.isdisjoint(owners.get(name, ())):
-            continue
-        schedule = stored[name]
-        due = next_due(schedule.rule, now_unix_ms)
+    for schedule in without_row:
+        name = schedule.name
+        due = overdue.get(name) or next_due(schedule.rule, now_unix_ms)
         if due is not None or name in remove:
             due = None if schedule.paused else due
             text = text_of(schedule)
@@ -135,13 +151,22 @@ def rename_warnings(deleted: Iterable[Schedule], now_unix_ms: int) -> Iterator[s
             )
 
 
-async def read_owners(context: EditContext) -> dict[str, tuple[str, ...]]:
-    """Return the sheets that own each schedule, by reading all edits in the space."""
+async def read_sheet_records(context: EditContext) -> SheetRecords:
+    """Read all edits in the space for what they say about sheets."""
     prefix = context.places.histories
     by_name: dict[str, Owners] = {}
+    layouts: dict[str, tuple[int, SheetLayout]] = {}  # each with its revision
     async for page in Pages(context.client, prefix, limit=_PAGE_EDITS):
         for kv in page.kvs:
             name = kv.key.removeprefix(prefix).partition(b"/")[0].decode(errors="replace")
             if edit := decode(kv.value, Edit):
                 by_name.setdefault(name, Owners()).add(edit)
-    return {name: owners.sources for name, owners in by_name.items()}
+                if edit.layout is not None and edit.source is not None:
+                    found = (kv.mod_revision, edit.layout)
+                    layouts[edit.source] = max(
+                        layouts.get(edit.source, found), found, key=itemgetter(0)
+                    )
+    return SheetRecords(
+        {name: owners.sources for name, owners in by_name.items()},
+        {source: layouts[source][1] for source in sorted(layouts, key=lambda key: layouts[key][0])},
+    )

@@ -6,23 +6,28 @@ downloads, and different people save different files under the same name.
 
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from itertools import count
 from typing import Literal, TypeAlias
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 from coord.errors import Misuse
+from coord.workers.functions.catalog import Catalog
 from coord.workers.schedules.edits.edits import EditContext
-from coord.workers.schedules.schedule import Schedule
-from coord.workers.schedules.sheets.cells import may_need_date_order
-from coord.workers.schedules.sheets.csv_file import Table, cell_text, read_table
+from coord.workers.schedules.schedule import Schedule, SheetLayout
+from coord.workers.schedules.sheets.cells import DateOrder, may_need_date_order
+from coord.workers.schedules.sheets.csv_file import Table, read_table
 from coord.workers.schedules.sheets.export import EXAMPLE_NAME
-from coord.workers.schedules.sheets.headings import setting_of
-from coord.workers.schedules.sheets.ownership import NO_SHEET, read_owners
-from coord.workers.schedules.sheets.rows import REVISION
+from coord.workers.schedules.sheets.headings import normalize_heading, usual_columns
+from coord.workers.schedules.sheets.matching import LayoutChoice, MatchedTable
+from coord.workers.schedules.sheets.ownership import NO_SHEET, read_sheet_records
+from coord.workers.schedules.sheets.rows import COLUMNS, REVISION
+from coord.workers.schedules.sheets.times import WHEN_COLUMNS
 from coord.workers.schedules.sheets.workbook import is_workbook, read_workbook
 from coord.workers.timetable.times import next_due
 
+_EXAMPLE_CHARS = 80
 ReadOption: TypeAlias = Literal["sheet", "encoding", "dates"]
 
 
@@ -42,6 +47,34 @@ class KnownSheet:
 
 
 @frozen
+class FileColumn:
+    """A heading, the first cell below it, and the column that it stands for; "" if none."""
+
+    heading: str
+    example: str
+    column: str
+
+
+@frozen
+class SuggestedLayout:
+    """How a file would be read.
+
+    Attributes:
+        job, columns, name_from: the arguments of the same names for its import.
+        file_columns: its columns, as they are matched with these arguments.
+        targets: the columns that a heading can stand for, the usual ones first.
+        needs_review: whether something is open, or is not what its sheet remembers.
+    """
+
+    job: str
+    columns: dict[str, str]
+    name_from: tuple[str, ...]
+    file_columns: tuple[FileColumn, ...]
+    targets: tuple[str, ...]
+    needs_review: bool
+
+
+@frozen
 class RecognizedFile:
     """What to ask before a file is imported, and the likely answers.
 
@@ -52,6 +85,7 @@ class RecognizedFile:
         sheets: the sheets with schedules that the user may edit, the most similar one first.
         source: the sheet of which it is probably a new version; None if there is none.
         new_source: a name that no sheet has, to import it as a new sheet.
+        layout: its function and columns; None if it cannot be read.
     """
 
     options: tuple[ReadOption, ...]
@@ -60,37 +94,102 @@ class RecognizedFile:
     sheets: tuple[KnownSheet, ...]
     source: str | None
     new_source: str
+    layout: SuggestedLayout | None
 
 
 async def recognize_file(
     context: EditContext,
     stored: Sequence[Schedule],
+    catalog: Catalog,
     data: bytes,
     file_name: str,
     *,
     encoding: str = "",
     sheet: str = "",
+    dates: DateOrder = "",
+    choice: LayoutChoice = LayoutChoice(),  # noqa: B008  # it is frozen
+    source: str | None = None,
 ) -> RecognizedFile:
-    """Compare a file with all sheets. An unreadable file is no error; its preview says why."""
+    """Compare a file with all sheets. An unreadable file is no error; its preview says why.
+
+    The layout is suggested for `source`, or else for the recognized sheet.
+    """
     table, options = await _try_reading(data, encoding, sheet)
-    names = _read_column(table, "name")
-    is_export = bool(_read_column(table, REVISION))
-    owners = await read_owners(context)
-    denied = await context.denied([schedule.name for schedule in stored])
-    editable = [schedule for schedule in stored if schedule.name not in denied]
+    records = await read_sheet_records(context)
+    new_source = _unused_name(file_name, {"", NO_SHEET}.union(*records.owners.values()))
+    if table is None:
+        return RecognizedFile(options, 0, False, (), None, new_source, None)
+    by_name = {schedule.name: schedule for schedule in stored}
+
+    def match(choice: LayoutChoice, remembered: SheetLayout | None) -> MatchedTable:
+        return MatchedTable.of(table, choice, remembered, by_name, catalog)
+
+    plain = match(choice, None)
+    is_export = any(plain.row_of(cells).get(REVISION) for cells in table.rows.values())
+    names = _read_names(plain, new_source, dates)
     # Unrelated files that began as a template all have its example row.
-    own_names = names - {EXAMPLE_NAME} or names
-    ignored = names - own_names
-    compared = [schedule for schedule in editable if schedule.name not in ignored]
-    sheets = _compare_sheets(compared, owners, own_names, context.timer.now_unix_ms())
-    is_known = bool(sheets) and not is_export and _is_same_sheet(sheets[0], len(own_names))
+    ignored = {EXAMPLE_NAME} & names if len(names) > 1 else set()
+    names_by_sheet = defaultdict[str, set[str]](lambda: names) | {
+        known: _read_names(match(LayoutChoice(), layout), known, dates)
+        for known, layout in records.layouts.items()
+    }
+    denied = await context.denied([*by_name])
+    compared = [by_name[name] for name in by_name if name not in denied and name not in ignored]
+    sheets = _compare_sheets(compared, records.owners, names_by_sheet, context.timer.now_unix_ms())
+    row_count = len(table.rows) - len(ignored)
+    is_known = bool(sheets) and not is_export and _is_same_sheet(sheets[0], row_count)
+    recognized = sheets[0].source if is_known else None
+    chosen = recognized if source is None else source
+    remembered = None if chosen is None else records.layouts.get(chosen)
+    # Next month's sheet is a new one, but has the same headings.
+    similar = (layout for layout in reversed([*records.layouts.values()]) if _fits(layout, table))
+    matched = match(choice, remembered or next(similar, None))
     return RecognizedFile(
         options=options,
-        row_count=len(own_names),
+        row_count=row_count,
         is_export=is_export,
         sheets=sheets,
-        source=sheets[0].source if is_known else None,
-        new_source=_unused_name(file_name, {"", NO_SHEET}.union(*owners.values())),
+        source=recognized,
+        new_source=new_source,
+        layout=_suggest_layout(matched, remembered),
+    )
+
+
+def _fits(layout: SheetLayout, table: Table) -> bool:
+    """Tell whether a layout mentions headings, and the table has all of them."""
+    mentioned = {*map(normalize_heading, (*layout.columns, *layout.name_from))}
+    return bool(mentioned) and mentioned <= {*map(normalize_heading, table.headings)}
+
+
+def _suggest_layout(matched: MatchedTable, remembered: SheetLayout | None) -> SuggestedLayout:
+    """Describe a layout. A file without names is identified by its titles, or else by its times."""
+    if not matched.identifying and "name" not in matched.columns:
+        wanted = ("title",) if "title" in matched.columns else WHEN_COLUMNS
+        positions = [index for index, column in enumerate(matched.columns) if column in wanted]
+        matched = evolve(matched, identifying=positions)
+    table = matched.table
+    file_columns = []
+    for index, heading in enumerate(table.headings):
+        cells = (row[index] for row in table.rows.values() if index < len(row))
+        example = next(filter(None, cells), "")[:_EXAMPLE_CHARS]
+        file_columns.append(FileColumn(heading, example, matched.columns[index]))
+    name_from = tuple(table.headings[index] for index in matched.identifying)
+    is_open = any(map(matched.is_unknown, range(len(table.headings))))
+    is_open |= not (matched.parameters.is_complete or matched.parameters.unknown_functions)
+    is_open |= not (name_from or "name" in matched.columns)
+    is_new = matched.layout != (remembered or SheetLayout())
+    targets = (*usual_columns(matched.parameters), *COLUMNS, *filter(None, matched.columns))
+    return SuggestedLayout(
+        job=matched.layout.job,
+        columns={
+            heading: match
+            for heading, match in zip(table.headings, matched.matches, strict=True)
+            if match is not None
+        },
+        name_from=name_from,
+        file_columns=tuple(column for column in file_columns if column.heading),
+        targets=tuple(dict.fromkeys(targets)),
+        needs_review=is_open or is_new or bool(name_from and not matched.layout.name_from),
     )
 
 
@@ -114,19 +213,20 @@ async def _try_reading(
     return table, tuple(options)
 
 
-def _read_column(table: Table | None, setting: str) -> set[str]:
-    """Return the values in the column of a setting, without empty cells."""
-    settings = [setting_of(heading) for heading in table.headings] if table else []
-    if table is None or setting not in settings:
-        return set()
-    index = settings.index(setting)
-    return {cell_text(row[index]) for row in table.rows.values() if index < len(row)} - {""}
+def _read_names(matched: MatchedTable, source: str, dates: DateOrder) -> set[str]:
+    """Return the valid names that the rows have in the sheet `source`."""
+    dates = dates or (matched.date_order() if matched.identifying else "")
+    names = set()
+    for cells in matched.table.rows.values():
+        with suppress(Misuse):  # the preview reports it
+            names.add(matched.name_of(cells, source, dates))
+    return names
 
 
 def _compare_sheets(
     schedules: Sequence[Schedule],
     owners: Mapping[str, Sequence[str]],
-    names: Collection[str],
+    names_by_sheet: Mapping[str, Collection[str]],
     now_unix_ms: int,
 ) -> tuple[KnownSheet, ...]:
     """Return the sheets that own any of the schedules, the most similar to the file first."""
@@ -134,7 +234,7 @@ def _compare_sheets(
     missing = defaultdict[str, list[str]](list)
     for schedule in schedules:
         for source in owners.get(schedule.name, ()):
-            if schedule.name in names:
+            if schedule.name in names_by_sheet[source]:
                 shared[source].append(schedule.name)
             elif next_due(schedule.rule, now_unix_ms) is not None:
                 missing[source].append(schedule.name)

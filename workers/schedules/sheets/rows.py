@@ -20,6 +20,7 @@ from coord.errors import Misuse
 from coord.workers.functions.catalog import Catalog, guess
 from coord.workers.functions.json_form import as_json
 from coord.workers.functions.shapes import ANY, shape_of
+from coord.workers.jobs.fields.bad_arguments import BadArguments
 from coord.workers.jobs.fields.encoded import SEAL, split_encoded
 from coord.workers.jobs.fields.secret_patterns import HIDDEN
 from coord.workers.reconcile.merge import ABSENT, same
@@ -55,10 +56,12 @@ from coord.workers.schedules.sheets.csv_file import (
     is_marked,
     text_cell,
 )
+from coord.workers.schedules.sheets.expected_values import check_cell, check_setting_cell
 from coord.workers.schedules.sheets.times import WHEN_COLUMNS, when_cells, when_settings
 
 ARGS = "args."
 REVISION = "revision"  # the column that tells which version a row was exported from
+NO_FUNCTION = "a new schedule needs a function; choose one, or name it in the column job"
 DATE_COLUMNS = ("date", "first_day", "last_day")
 _DATE_TIME_COLUMNS = ("at", "anchor")
 FIRST_COLUMNS = ("name", "title", "job", "date", "days", "time", "zone", "paused")
@@ -172,7 +175,7 @@ def with_cells(
         with _in_column(column):
             is_same = _normalize_whitespace(cell) == stored_cells.get(column, "")
             given_cells[column] = (
-                stored_cells.get(column, "") if is_same else _canonical_cell(column, cell, style)
+                stored_cells.get(column, "") if is_same else canonical_cell(column, cell, style)
             )
     changed_cells = {
         column: cell
@@ -194,12 +197,16 @@ def with_cells(
         settings.setdefault("zone", style.zone)
     function = settings.get("job", old.job.name if old else "")
     if not function and not (old and old.pipeline):
-        raise Misuse("a new schedule needs the name of a function in the column job")
+        raise Misuse(NO_FUNCTION)
     if "job" in settings:
         _check_function_case(function, catalog)
     if any(column.startswith(ARGS) for column in changed_cells):
         settings["args"] = _parse_arguments(function, old, changed_cells, catalog, style)
-    new = with_settings(name, old, settings, catalog)
+    try:
+        new = with_settings(name, old, settings, catalog)
+    except BadArguments:
+        _check_required(function, settings.get("args", old.job.args if old else {}), catalog)
+        raise
     emptied_columns = [column for column in changed_cells if not changed_cells[column]]
     if RETRY_FOR in emptied_columns and not changed_cells.get("max_attempts"):
         emptied_columns.append("max_attempts")
@@ -213,12 +220,29 @@ def with_cells(
         return with_retry_for(new, guess(cell_text(given_cells[RETRY_FOR])), catalog)
 
 
+def declared_functions(catalog: Catalog) -> set[str]:
+    """Return the names of the functions that workers have published."""
+    return {name for release in catalog.published for name in release.functions}
+
+
+def _check_required(function: str, args: Mapping[str, object], catalog: Catalog) -> None:
+    """Raise Misuse if an argument without a default is missing."""
+    signature = catalog.signature(function)
+    for parameter in signature.parameters if signature else ():
+        is_variadic = parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD)
+        if parameter.default is parameter.empty and not is_variadic and parameter.name not in args:
+            raise Misuse(
+                f"{function} needs a value for {parameter.name}; fill in that cell, or match one "
+                f"of the file's columns to {parameter.name}"
+            )
+
+
 def _check_function_case(function: str, catalog: Catalog) -> None:
     """Raise Misuse for an unknown function that differs from a declared one only in case.
 
     Other unknown functions get a warning, because their release may not be deployed yet.
     """
-    declared = {name for release in catalog.published for name in release.functions}
+    declared = declared_functions(catalog)
     if not catalog.checks or function in declared or catalog.options(function) is not None:
         return
     if similar := [name for name in declared if name.casefold() == function.casefold()]:
@@ -266,7 +290,7 @@ def _normalize_whitespace(cell: str) -> str:
     return cell.replace("\r\n", "\n").replace("\r", "\n").strip()
 
 
-def _canonical_cell(column: str, cell: str, style: Style) -> str:
+def canonical_cell(column: str, cell: str, style: Style) -> str:
     """Validate a cell, and spell it as an export would if its column has a known type."""
     if not (cell := _normalize_whitespace(cell)):
         return cell
@@ -308,7 +332,12 @@ def _parse_settings(changed: Mapping[str, str], style: Style) -> dict[str, Any]:
                         value = [
                             part.strip() for part in re.split("[,;]", cell_text(read_text(cell)))
                         ]
-                settings |= checked_settings({column: value})
+                try:
+                    settings |= checked_settings({column: value})
+                except Misuse:
+                    if column not in _DURATION_COLUMNS and not isinstance(value, list):
+                        check_setting_cell(text, kind)
+                    raise
     return settings
 
 
@@ -361,6 +390,7 @@ def _parse_arguments(
                 function=function,
                 name=name,
                 cell=cell,
+                shape=shapes.get(name) if catalog.checks else None,
                 type_names=type_names,
                 catalog=catalog,
                 style=style,
@@ -371,7 +401,13 @@ def _parse_arguments(
 
 
 def _parse_argument(
-    function: str, name: str, cell: str, type_names: set[str], catalog: Catalog, style: Style
+    function: str,
+    name: str,
+    cell: str,
+    shape: object,
+    type_names: set[str],
+    catalog: Catalog,
+    style: Style,
 ) -> object:
     """Convert a cell to the value of the parameter `name`, or raise Misuse."""
     text = cell_text(cell)
@@ -380,7 +416,9 @@ def _parse_argument(
     if _ROUNDED.fullmatch(cell) and "float" not in type_names:
         raise Misuse(f"the spreadsheet has rounded {cell}; type ' before a long number")
     if "str" in type_names:
-        return cell_text(read_text(cell))
+        text = cell_text(read_text(cell))
+        check_cell(text, shape)
+        return text
     if type_names & {"int", "float", "Decimal"}:
         text = _number_text(cell, style)
         if text.lower().lstrip("+-") in ("nan", "inf", "infinity"):
@@ -395,6 +433,7 @@ def _parse_argument(
         text = time.fromisoformat(read_time(text)).isoformat()
     elif not type_names and isinstance(cell, NumberCell):
         text = cell.shown or text  # 01067 is a postcode, as in a CSV file
+    check_cell(text, shape)
     return catalog.read(function, {name: text})[name]
 
 

@@ -3,8 +3,8 @@
 A cell whose meaning is unclear is rejected with its address. openpyxl is imported on first use,
 because it belongs to an extra.
 
-- several sheets: the visible sheet with the heading `name` is read. If there are several, name one
-  in Worksheet or with `--sheet`.
+- several sheets: the visible sheet with the heading `name` is read, or else the one with headings.
+  If there are several, name one in Worksheet or with `--sheet`.
 - date and time cells: they are read by value, whatever their format. A text argument gets
   `2031-03-01` or `18:30`.
 - a number in a text argument: formats such as `007`, `3.90` and `20%` are kept. Others, such as
@@ -13,7 +13,7 @@ because it belongs to an extra.
   placeholder 0 that libraries such as XlsxWriter save.
 - a column with date cells and dates as text: it is rejected if the spreadsheet may have swapped day
   and month: it converted `3/4/2031`, but kept `24/4/2031` as text.
-- merged cells: they are accepted above the headings and in columns of notes, and otherwise
+- merged cells: they are accepted above the headings and in ignored columns, and otherwise
   rejected.
 - hidden, filtered or struck-through rows and columns: they are imported, as they would be from a
   CSV file.
@@ -25,10 +25,9 @@ import re
 import warnings
 import zipfile
 from collections.abc import Iterable, Iterator
-from contextlib import closing
+from contextlib import closing, contextmanager
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
-from itertools import islice
 from typing import Any
 
 from coord.durations import exact_text
@@ -36,11 +35,12 @@ from coord.errors import Misuse
 from coord.workers.schedules.sheets.cells import NumberCell, date_order
 from coord.workers.schedules.sheets.csv_file import (
     COLUMNS_MAX,
+    NO_HEADINGS,
     ROWS_MAX,
-    TITLE_ROWS_MAX,
+    HeadingRow,
     Table,
+    find_heading_row,
 )
-from coord.workers.schedules.sheets.headings import is_notes
 
 UNPACKED_BYTES_MAX = 64 * 1024 * 1024
 CELLS_MAX = ROWS_MAX * COLUMNS_MAX  # including empty cells that only have a format
@@ -65,7 +65,7 @@ async def read_workbook(data: bytes, sheet: str = "") -> tuple[Table, list[str]]
 
     Args:
         data: the file.
-        sheet: the name of the sheet; "" for the only visible one that has the heading "name".
+        sheet: the name of the sheet; "" for the only visible one that has a table.
 
     Raises:
         Misuse: the file is invalid or too large, the sheet is ambiguous, or openpyxl is missing.
@@ -127,9 +127,10 @@ def _choose_sheet(sheets: list[Any], name: str) -> Any:
             raise Misuse(f"there is no sheet {name!r:.50}; choose one of {_titles(sheets)}")
     else:
         candidates = [sheet for sheet in sheets if sheet.sheet_state == "visible"]
-    tables = [sheet for sheet in candidates if _heading_row(sheet)]
-    if not tables:
-        raise Misuse(f"no row of {_titles(candidates)} has the heading 'name'; see an export")
+    found = {sheet: row for sheet in candidates if (row := _find_heading_row(sheet))}
+    if not found:
+        raise Misuse(f"in {_titles(candidates)}, {NO_HEADINGS}")
+    tables = [sheet for sheet in found if found[sheet].has_name] or [*found]
     if len(tables) > 1:
         raise Misuse(f"several sheets have schedules; choose one sheet of {_titles(tables)}")
     return tables[0]
@@ -139,22 +140,20 @@ def _titles(sheets: list[Any]) -> str:
     return ", ".join(repr(sheet.title) for sheet in sheets)[:500]
 
 
-def _heading_row(sheet: Any) -> int:
-    """Return the number of the first row with the heading "name"; 0 if there is none."""
-    for number, row in enumerate(islice(sheet.values, TITLE_ROWS_MAX), 1):
-        if any(str(value).strip().lower() == "name" for value in row):
-            return number
-    return 0
+def _find_heading_row(sheet: Any) -> HeadingRow | None:
+    return find_heading_row([str(value or "").strip() for value in row] for row in sheet.values)
 
 
 async def _read_sheet(sheet: Any, formulas: Any, is_calculated: bool) -> Table:
-    """Return the table of a worksheet; raise Misuse if it is too large or ambiguous.
+    """Return the table of a worksheet; raise Misuse if it is too large.
 
     `formulas` is the same worksheet, loaded with formulas instead of their results.
     """
-    heading_number = _heading_row(sheet)
+    heading_row = _find_heading_row(sheet)
+    assert heading_row is not None
+    heading_number = heading_row.number
     headings: list[str] = []
-    note_columns: set[int] = set()
+    problems: dict[int, str] = {}
     rows: dict[int, list[str]] = {}
     date_cells: dict[int, list[Any]] = {}  # by column
     cell_count = 0
@@ -167,31 +166,55 @@ async def _read_sheet(sheet: Any, formulas: Any, is_calculated: bool) -> Table:
             await asyncio.sleep(0)  # a large sheet takes seconds, and a console must keep answering
         if number < heading_number:
             continue
-        row = [
-            str(cell.value or "").strip()
-            if index in note_columns
-            else _cell_text(cell, source, is_calculated)
-            for index, (cell, source) in enumerate(zip(cells[:COLUMNS_MAX], sources, strict=False))
-        ]
+        row = _row_texts(cells, sources, is_calculated, problems)
         for index, cell in enumerate(cells[: len(headings)]):
-            if isinstance(cell.value, date) and index not in note_columns:
+            if isinstance(cell.value, date):
                 date_cells.setdefault(index, []).append(cell)
         while row and not row[-1]:
             row.pop()
         if number == heading_number:
             headings = row
-            note_columns = {index for index, text in enumerate(row) if is_notes(text)}
         elif row and row != headings:
             # A workbook omits empty cells, but they mean "the default", unlike a missing column.
             rows[number] = row + [""] * (len(headings) - len(row))
     if len(rows) > ROWS_MAX:
         raise _too_many_rows_error()
     for index, dates in date_cells.items():
-        _check_not_swapped(dates, (row[index] for row in rows.values()))
-    _check_not_merged(
-        sheet, {*range(len(headings))} - note_columns, heading_number + 1, max(rows, default=0)
-    )
-    return Table(headings, rows)
+        with _as_problem(problems, index):
+            _check_not_swapped(dates, (row[index] for row in rows.values()))
+    merged = _merged_columns(sheet, len(headings), heading_number + 1, max(rows, default=0))
+    return Table(headings, rows, problems=merged | problems)
+
+
+@contextmanager
+def _as_problem(problems: dict[int, str], index: int) -> Iterator[None]:
+    """Record a Misuse as the problem of a column. It matters only if that column is used."""
+    try:
+        yield
+    except Misuse as error:
+        problems.setdefault(index, str(error))
+
+
+def _row_texts(
+    cells: tuple[Any, ...], sources: tuple[Any, ...], is_calculated: bool, problems: dict[int, str]
+) -> list[str]:
+    """Return the texts of a row, and add its unclear cells to `problems`."""
+    row = []
+    for index, (cell, source) in enumerate(zip(cells[:COLUMNS_MAX], sources, strict=False)):
+        row.append(str(cell.value or ""))
+        with _as_problem(problems, index):
+            row[index] = _cell_text(cell, source, is_calculated)
+    return row
+
+
+def _merged_columns(sheet: Any, width: int, first_row: int, last_row: int) -> dict[int, str]:
+    """Return a problem for each column that has merged cells within the table."""
+    return {
+        index: f"the cells {merged} are merged; unmerge them, and fill in each one"
+        for merged in _merged_ranges(sheet)
+        if merged.max_row >= first_row and merged.min_row <= last_row
+        for index in range(merged.min_col - 1, min(merged.max_col, width))
+    }
 
 
 def _check_width(row_number: int, cells: tuple[Any, ...], cell_count: int) -> None:
@@ -216,13 +239,6 @@ def _check_not_swapped(date_cells: list[Any], column: Iterable[str]) -> None:
             f"the spreadsheet did not recognize {text!r:.50} as a date, so it may have swapped day "
             f"and month in {swapped.coordinate}; write all dates of that column like 2027-03-01"
         )
-
-
-def _check_not_merged(sheet: Any, columns: set[int], first_row: int, last_row: int) -> None:
-    for merged in _merged_ranges(sheet):
-        is_in_rows = merged.max_row >= first_row and merged.min_row <= last_row
-        if is_in_rows and any(merged.min_col <= index + 1 <= merged.max_col for index in columns):
-            raise Misuse(f"the cells {merged} are merged; unmerge them, and fill in each one")
 
 
 def _merged_ranges(sheet: Any) -> Iterator[Any]:

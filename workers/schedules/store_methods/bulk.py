@@ -28,6 +28,7 @@ from coord.workers.schedules.sheets.changes import (
 from coord.workers.schedules.sheets.csv_file import Separator
 from coord.workers.schedules.sheets.export import export_schedules
 from coord.workers.schedules.sheets.imported_rows import Choice
+from coord.workers.schedules.sheets.matching import LayoutChoice
 from coord.workers.schedules.sheets.overwritten_edits import PROGRAM, Importer
 from coord.workers.schedules.store_methods.reads import ScheduleReads
 
@@ -201,6 +202,9 @@ class BulkActions(ScheduleReads):
         encoding: str = "",
         dates: DateOrder = "",
         sheet: str = "",
+        job: str = "",
+        columns: Mapping[str, str] | None = None,
+        name_from: Iterable[str] | None = None,
         choices: Mapping[str, Choice] | None = None,
         overwrite: bool = False,
         source: str = "",
@@ -223,7 +227,11 @@ class BulkActions(ScheduleReads):
             zone: for new schedules whose rows name none.
             encoding: of a CSV file that is not in UTF-8, UTF-16 or UTF-32, such as "windows-1252".
             dates: "dmy" or "mdy"; needed if dates such as 01/02/2027 do not show their order.
-            sheet: the tab of an .xlsx workbook; needed if several have the heading "name".
+            sheet: the tab of an .xlsx workbook; needed if several have schedules.
+            job: the function of new rows that name none.
+            columns: the column that each of the file's own headings stands for; "" ignores it.
+            name_from: the headings of the cells that identify a row, if the file has no names.
+                The source remembers this, `job` and `columns` once the plan is applied.
             choices: "file" or "current" by name, for rows in `conflicts` and `kept_edits`.
             overwrite: let every row without a choice replace all edits and removals.
             source: a name for the file, which stays the same for all its versions. Each source owns
@@ -245,6 +253,9 @@ class BulkActions(ScheduleReads):
             encoding=encoding,
             dates=dates,
             sheet=sheet,
+            layout=LayoutChoice(
+                job, columns or {}, None if name_from is None else _unique_names(name_from)
+            ),
             choices=choices or {},
             overwrite=overwrite,
             source=source,
@@ -287,6 +298,7 @@ class BulkActions(ScheduleReads):
         why: str = "",
         progress: Progress | None = None,
         stop_runs: bool = False,
+        _stop_paused_runs: bool = False,
     ) -> ActionResult:
         """Make all changes of a plan or none, as one action with an undo; see `update_many`.
 
@@ -297,6 +309,8 @@ class BulkActions(ScheduleReads):
         plan.check()
         rows = {row.name: row for row in (*plan.planned, *plan.recorded)}
         actions = self._actions(plan.what, by, why)
+        author = evolve(actions.author, layout=plan.layout)
+        actions = evolve(actions, author=author, stops_corrected_runs=stop_runs)
         changes = {name: _constant_change(row.after) for name, row in rows.items()}
         update = actions.build_update_decision(changes, next_period=plan.next_period)
 
@@ -308,7 +322,10 @@ class BulkActions(ScheduleReads):
 
         revisions = {name: row.revision for name, row in rows.items()}
         return await actions.update(
-            [*rows], require_revisions(revisions, plan_row), progress, stop=stop_runs
+            [*rows],
+            require_revisions(revisions, plan_row),
+            progress,
+            stop=stop_runs or _stop_paused_runs,
         )
 
     async def _sheet_planner(

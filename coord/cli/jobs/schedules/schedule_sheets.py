@@ -1,13 +1,14 @@
 """`coord schedule export`, `import` and `edit`: many schedules as the rows of a spreadsheet."""
 
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
 from typing import IO, Any
 
 import click
 import msgspec
 
-from coord.cli.jobs.parts.confirmation import YES, confirm, write_file
+from coord.cli.jobs.parts.confirmation import YES, announce, confirm_plan, write_file
 from coord.cli.jobs.parts.schedule_store import STOP_RUNS, search_options, signed, with_schedules
 from coord.cli.output import (
     Format,
@@ -16,16 +17,23 @@ from coord.cli.output import (
     print_result,
     write_out,
 )
+from coord.errors import Misuse
+from coord.workers.actions.plan import Plan
+from coord.workers.actions.sheets import plan_changes
+from coord.workers.jobs.job_space import JobSpace
 from coord.workers.schedules.bulk_actions.action_work import Progress
 from coord.workers.schedules.queries.listing import Search
 from coord.workers.schedules.sheets.cells import DateOrder
 from coord.workers.schedules.sheets.changes import FILE_BYTES_MAX, ChangePlan
 from coord.workers.schedules.sheets.csv_file import Separator
+from coord.workers.schedules.sheets.headings import NeedsMatching
 from coord.workers.schedules.sheets.imported_rows import Choice
+from coord.workers.schedules.sheets.rows import NO_FUNCTION
 from coord.workers.schedules.store import ScheduleStore
 
 REPORTED_MIN = 200  # fewer schedules take no noticeable time
 _ABSENT_ROWS_SHOWN = 20
+_MATCHING_OPTIONS = "the options for this are --job, --column HEADING=COLUMN and --name-from"
 _JSON_FIELDS = (
     "changes", "bad_rows", "unchanged", "warnings", "conflicts", "kept_edits", "absent",
     "starting", "stopping", "continuing", "encoding",
@@ -97,6 +105,20 @@ async def export(
     help="Order in dates such as 01/02/2027, if the file does not show it.",
 )
 @click.option("--sheet", default="", help="Sheet of the workbook, if several have schedules.")
+@click.option("--job", metavar="FUNCTION", default="", help="Function of new rows that name none.")
+@click.option(
+    "--column",
+    "columns",
+    metavar="HEADING=COLUMN",
+    multiple=True,
+    help="Read this heading as that column, or ignore it with HEADING=.",
+)
+@click.option(
+    "--name-from",
+    metavar="HEADING",
+    multiple=True,
+    help="Column that identifies a row, if the file has no names.",
+)
 @click.option(
     "--use-file", metavar="NAME", multiple=True, help="Use the file's values for this row."
 )
@@ -121,6 +143,9 @@ async def import_(
     encoding: str,
     dates: DateOrder | None,
     sheet: str,
+    job: str,
+    columns: tuple[str, ...],
+    name_from: tuple[str, ...],
     use_file: tuple[str, ...],
     keep_current: tuple[str, ...],
     overwrite: bool,
@@ -133,6 +158,9 @@ async def import_(
     """Import schedules from a CSV or Excel file.
 
     The changes are applied together or not at all.
+
+    For a sheet with its own headings, pass --job, --column and --name-from once. They are
+    remembered for its --source.
 
     The command shows the changes and asks for confirmation. If any rows are invalid, it lists them,
     changes nothing, and exits with code 2.
@@ -154,12 +182,19 @@ async def import_(
         raise click.UsageError(f"{min(both)} has both --use-file and --keep-current")
     choices: dict[str, Choice] = dict.fromkeys(use_file, "file")
     choices.update(dict.fromkeys(keep_current, "current"))
-    plan = await store.plan_import(
+    if incomplete := [match for match in columns if "=" not in match]:
+        raise click.UsageError(f"--column {incomplete[0]!r}: write it like Message=text")
+    matches = (match.rpartition("=") for match in columns)
+    read_changes = partial(
+        store.plan_import,
         file.read(FILE_BYTES_MAX + 1),
         zone=zone,
         encoding=encoding,
         dates=dates or "",
         sheet=sheet,
+        job=job,
+        columns={heading.strip(): column.strip() for heading, _, column in matches},
+        name_from=name_from or None,
         choices=choices,
         overwrite=overwrite,
         source=source,
@@ -168,6 +203,10 @@ async def import_(
         next_period=next_period,
         progress=_reporter("checked"),
     )
+    try:
+        plan = await read_changes()
+    except NeedsMatching as error:
+        raise Misuse(f"{error}; {_MATCHING_OPTIONS}") from None
     is_complete = bool(source or remove) or not plan.is_export
     if not plan.bad_rows:
         print_note(given["form"], lambda: _print_summary(plan, is_complete=is_complete))
@@ -180,7 +219,7 @@ async def import_(
             f"{kept[0]} is not in the file, and would keep sending; add --remove {kept[0]} or "
             "--keep. Nothing was changed"
         )
-    await _show_and_apply(store, plan, **given)
+    await _show_and_apply(store, plan, read_changes, **given)
 
 
 @click.command(name="edit")
@@ -215,37 +254,60 @@ async def edit(
     cells = dict(word.split("=", 1) for word in words if "=" in word)
     if bool(names) == (search != Search()):
         raise click.UsageError("give either names, or --search, --paused, --active or --failed")
-    plan = await store.plan_edit(
+    read_changes = partial(
+        store.plan_edit,
         names or await store.names(search.text, paused=search.paused, failed=search.failed),
         cells,
         replace=replace,
         next_period=next_period,
         progress=_reporter("checked"),
     )
-    await _show_and_apply(store, plan, **given)
+    await _show_and_apply(store, await read_changes(), read_changes, **given)
 
 
 async def _show_and_apply(
-    store: ScheduleStore, plan: ChangePlan, *, form: Format, dry_run: bool, yes: bool, **how: Any
+    store: ScheduleStore,
+    changes: ChangePlan,
+    read_changes: Callable[[], Awaitable[ChangePlan]],
+    *,
+    form: Format,
+    dry_run: bool,
+    yes: bool,
+    **how: Any,
 ) -> None:
-    created = sum(change.is_new for change in plan.changes)
+    """Show `changes`, and apply them once they are confirmed. Show them again if they change."""
+    plan_for = partial(plan_changes, store.job_space, stop_runs=how["stop_runs"])
+    shown = await plan_for(changes)
+    is_fresh = True
     action = ""
-    changed = len(plan.changes) - created
-    print_note(form, lambda: _print(plan, form))
-    print_note(form, f"{created} to create, {changed} to change, {plan.unchanged} unchanged")
+
+    async def planner(_revision: int) -> Plan:
+        nonlocal shown, is_fresh
+        if not is_fresh:
+            earlier, shown = shown, await plan_for(await read_changes())
+            if shown.token != earlier.token:
+                _print_changes(shown.prepared, form)
+        is_fresh = False
+        return shown
+
+    async def apply(_job_space: JobSpace, plan: Plan) -> str:
+        result = await store.apply_plan(plan.prepared, **how, progress=_reporter("saved"))
+        known = {*plan.prepared.warnings, *_warnings(plan.prepared)}
+        for warning in sorted({*result.warnings} - known):  # a run may have come in between
+            click.echo(f"warning: {warning}", err=True)
+        return result.id
+
+    _print_changes(shown.prepared, form)
     try:
-        plan.check()
-        if plan.planned and not dry_run:
-            removal = f", and remove {len(plan.removed)}" if plan.removed else ""
-            confirm(f"create {created} and change {changed} schedules{removal}", yes)
-            result = await store.apply_plan(plan, **how, progress=_reporter("saved"))
-            action, known = result.id, [*plan.warnings, *_warnings(plan)]
-            for warning in sorted({*result.warnings} - {*known}):  # a run may have come in between
-                click.echo(f"warning: {warning}", err=True)
-        elif plan.recorded and not dry_run:
-            await store.apply_plan(plan, **how)
+        changes.check()
+        if dry_run or yes:
+            print_note(form, lambda: announce(shown.lines))
+        if changes.planned and not dry_run:
+            action = await confirm_plan(store.job_space, planner, apply, yes)
+        elif changes.recorded and not dry_run:
+            await store.apply_plan(changes, **how)
     finally:
-        print_result(form, lambda: _plan_json(plan, action), None)
+        print_result(form, lambda: _plan_json(shown.prepared, action), None)
     if action:
         print_note(form, f"done; to undo it: coord schedule undo --action {action}")
 
@@ -278,6 +340,13 @@ def _print_summary(plan: ChangePlan, *, is_complete: bool) -> None:
         click.echo(f"remove {name}")
 
 
+def _print_changes(plan: ChangePlan, form: Format) -> None:
+    created = sum(change.is_new for change in plan.changes)
+    changed = len(plan.changes) - created
+    print_note(form, lambda: _print(plan, form))
+    print_note(form, f"{created} to create, {changed} to change, {plan.unchanged} unchanged")
+
+
 def _print(plan: ChangePlan, form: Format) -> None:
     for warning in plan.warnings:
         click.echo(f"warning: {warning}", err=True)
@@ -297,6 +366,8 @@ def _print(plan: ChangePlan, form: Format) -> None:
         click.echo(f"warning: {warning}", err=True)
     for bad in plan.bad_rows:
         click.echo(str(bad), err=True)
+    if any(bad.error == NO_FUNCTION for bad in plan.bad_rows):
+        click.echo("to choose the function, add --job FUNCTION", err=True)
 
 
 def _change_lines(plan: ChangePlan) -> Iterator[str]:

@@ -4,6 +4,7 @@ import pytest
 
 from coord.errors import Misuse
 from coord.workers import Cron, Job, Kit, Schedule, ScheduleStore
+from coord.workers.functions.catalog import Catalog
 from coord.workers.schedules.sheets.recognition import recognize_file
 from tests.workers.schedules.sheets.test_sources import absent, active, app, load, sheet
 
@@ -19,7 +20,7 @@ def recognize(text):
         jobs = await app.store()
         store = ScheduleStore(jobs.client, jobs.places, jobs.job_space.timer)
         stored = [status.schedule for status in await store.list()]
-        return await recognize_file(store._context, stored, text.encode(), "main")
+        return await recognize_file(store._context, stored, Catalog(app), text.encode(), "main")
 
     return app.wait(work())
 
@@ -88,3 +89,13 @@ def test_only_the_options_that_matter_are_offered(store):
     assert recognize(sheet("a")).options == ("encoding",)
     assert recognize("name,date\na,2031-04-05\nb,5.4.2031").options == ("encoding",)
     assert recognize("name,date,text\na,4/5/2031,Größe").options == ("encoding", "dates")
+
+
+def test_a_sheet_without_names_is_recognized_and_lends_its_layout_to_the_next(store):
+    march = "Title,Days,Time,Message\nLunch,daily,9:00,Hi"
+    assert recognize(march).layout.name_from == ("Title",)
+    load(store, march, job="push", columns={"Message": "text"}, name_from=["Title"])
+    for text, source in ((march, "main"), (march.replace("Lunch", "Tea"), None)):
+        file = recognize(text)
+        assert (file.source, file.layout.needs_review) == (source, source is None)
+        assert (file.layout.job, file.layout.columns) == ("push", {"Message": "text"})

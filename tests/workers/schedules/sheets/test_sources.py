@@ -11,7 +11,7 @@ from coord.workers.functions.catalog import Catalog
 from coord.workers.jobs.fleet.functions import KnownFunctions
 from coord.workers.schedules.schedule import Edit, decode, encode
 from coord.workers.schedules.sheets.export import write_template
-from coord.workers.schedules.sheets.headings import Parameters, read_headings
+from coord.workers.schedules.sheets.headings import Parameters, find_columns
 from coord.workers.schedules.sheets.rows import Style, with_cells
 
 pytestmark = pytest.mark.quick
@@ -221,7 +221,7 @@ def test_contradictory_fields_of_the_form_are_rejected(store, headings, cells, m
 
 
 def test_a_parameter_named_unit_keeps_its_column():
-    assert read_headings(["Unit"], Parameters(frozenset({"unit"}), True)) == (["args.unit"], [])
+    assert find_columns(["Unit"], [None], Parameters(frozenset({"unit"}), True)) == ["args.unit"]
 
 
 def test_the_template_can_be_imported_and_sends_nothing(store):
@@ -259,7 +259,7 @@ def test_an_empty_revision_that_keeps_an_edit_names_overwrite(store):
     text = "name,job,days,time,revision\na,push,daily,9:00,"
     assert load(store, text).warnings == ()
     store.remove("a")
-    assert "overwrite=True" in load(store, text).warnings[-1]
+    assert "overwrite all" in load(store, text).warnings[-1]
 
 
 def test_the_stored_format_is_stable():

@@ -99,7 +99,7 @@ SAME = {
 }
 REJECTED = {
     "several sheets": lambda: xlsx(change=add_copy),
-    "heading 'name'": lambda: xlsx(ROW),
+    "no row of headings": lambda: xlsx(ROW),
     "F2 has a formula without": lambda: with_cell("F2", "=A2"),
     "G2 has a formula without": lambda: with_xml(xlsx(), rb"<v>1.234", b"<f>1+0.234</f><v>0"),
     "swapped day and month in D2": lambda: xlsx(HEAD, ROW, ["b", *ROW[1:3], "24/4/2031", *ROW[4:]]),

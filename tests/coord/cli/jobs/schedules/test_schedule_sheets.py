@@ -104,3 +104,15 @@ def test_the_occurrences_of_a_day_are_moved_after_a_question(coord):  # noqa: F8
     (line,) = coord.json("schedule", "day", "2090-12-27", "--name", "a")
     assert coord.json("schedule", "occurrences", "restore", line["occurrence"], "--yes")["done"]
     assert coord.json("schedule", "day", "2090-12-27", "--name", "a") == []
+
+
+def test_a_sheet_with_its_own_headings_is_matched_once(coord):  # noqa: F811
+    Path("p.csv").write_text("Campaign,Days,Time,Message\nLunch,daily,12:00,Soup\n")
+    assert "--name-from" in coord("schedule", "import", "p.csv", code=2)
+    layout = ("--job", "push", "--column", "Message=text", "--name-from", "Campaign")
+    assert "1 to create" in coord("schedule", "import", "p.csv", *layout, "--yes")
+    coord("schedule", "run", *(row["name"] for row in coord.json("schedule", "list")))
+    Path("p.csv").write_text(Path("p.csv").read_text().replace("Soup", "Stew"))
+    said = coord("schedule", "import", "p.csv", code=2)  # not confirmed
+    assert "'Soup' -> 'Stew'" in said
+    assert "1 unfinished run will continue" in said

@@ -1,0 +1,137 @@
+"""A sheet imports with its own headings, and its messages say what is allowed."""
+
+from pathlib import Path
+from typing import Literal
+
+import pytest
+
+from coord.errors import Misuse
+from coord.workers import App, Kit, Once
+from coord.workers.schedules.schedule import Edit, decode, encode
+from coord.workers.timetable.times import parse_time
+
+WORKBOOK = Path(__file__).with_name("saved_by_libreoffice.xlsx")
+GOLDEN = Path(__file__).parents[3] / "golden" / "schedule-imports-8.jsonl"
+COLUMNS = {"Kampagne": "title", "Datum": "date", "Uhrzeit": "time", "Nachricht": "text"}
+LAYOUT = {"job": "push", "columns": COLUMNS, "name_from": ["Kampagne"]}
+SHEET = (
+    "Aktionsplan, März;;;\nKampagne;Datum;Uhrzeit;Nachricht\n"
+    "Mittagstisch;5.3.2098;11:30;Suppe, Salat, Brot, Tee, Kaffee\n"
+)
+
+
+app = App()
+
+
+@app.job(name="push")
+async def push(text: str, to: Literal["all", "members"] = "all", count: int = 0) -> None: ...
+
+
+@pytest.fixture
+def store():
+    with Kit(app, start="2098-03-01T07:00:00Z") as kit:
+        yield kit.schedules
+
+
+def load(store, sheet, source="plan", **options):
+    data = sheet if isinstance(sheet, bytes) else sheet.encode()
+    plan = store.plan_import(data, source=source, **options)
+    store.apply_plan(plan)
+    return plan
+
+
+def texts(store):
+    return {row.schedule.name: row.schedule.job.args["text"] for row in store.list()}
+
+
+def test_a_workbook_from_libreoffice_is_matched_once(store):
+    pytest.importorskip("openpyxl")
+    with pytest.raises(Misuse, match="identify a row, from 'KW', 'Kampagne'"):
+        load(store, WORKBOOK.read_bytes())
+    load(store, WORKBOOK.read_bytes(), zone="Europe/Berlin", **LAYOUT)
+    assert texts(store) == {
+        "fruhstuck-fur-zwei-1c1061f2": "Kaffee und Croissant für 3,90 €",
+        "mittagstisch-b81b1bcd": "Suppe des Tages",
+        "row-c21575b5": "买一送一",
+    }
+    assert store.list()[1].schedule.rule == Once(parse_time("2098-03-05T10:30Z"), "Europe/Berlin")
+    assert load(store, WORKBOOK.read_bytes()).unchanged == 3
+    plan = load(store, SHEET.replace("Mittagstisch", " mittagstisch"))
+    assert [change.name for change in plan.changes] == ["mittagstisch-b81b1bcd"]
+    assert len(plan.absent) == 2
+
+
+def test_each_sheet_has_its_own_layout_and_names(store):
+    load(store, SHEET, **LAYOUT)
+    with pytest.raises(Misuse, match="identify a row"):
+        load(store, SHEET, "other")
+    assert load(store, SHEET, "other", **LAYOUT).changes[0].is_new
+
+
+def test_a_name_from_dates_does_not_depend_on_their_spelling(store):
+    load(store, SHEET, **LAYOUT | {"name_from": ["Datum", "Uhrzeit"]})
+    assert load(store, SHEET.replace("5.3.2098;11:30", "2098-03-05;11.30 Uhr")).unchanged == 1
+
+
+def test_a_layout_is_remembered_although_no_schedule_changes(store):
+    load(store, "name,job,days,time,text\na,push,daily,9:00,Hi")
+    sheet = "Code,Message\na,Hi"
+    assert load(store, sheet, columns={"code": "name", "Message": "text"}).changes == ()
+    load(store, sheet.replace("Hi", "Hello"))
+    assert texts(store) == {"a": "Hello"}
+
+
+def test_an_export_is_not_read_with_the_layout_of_its_sheet(store):
+    sheet = "Name,Days,Time,Text\nSpring sale!,daily,9:00,Hi"
+    load(store, sheet, job="push", columns={"Name": "title"}, name_from=["Name"])
+    assert load(store, store.export_csv()).unchanged == 1
+    assert load(store, sheet).unchanged == 1
+
+
+def test_an_ignored_column_may_have_merged_cells_and_rows_of_its_own(store):
+    from tests.workers.schedules.sheets.test_workbooks import xlsx  # it skips without openpyxl
+
+    rows = [["Week", "Title", "Days", "Time", "Text"], ["Ten"], [None, "A", "daily", "9:00", "Hi"]]
+    data = xlsx(*rows, change=lambda sheet: sheet.merge_cells("A2:A3"))
+    with pytest.raises(Misuse, match="A2:A3 are merged"):
+        load(store, data, job="push", name_from=["Week"])
+    assert len(load(store, data, job="push", name_from=["Title"]).changes) == 1
+
+
+@pytest.mark.parametrize(
+    ("sheet", "options", "cause"),
+    [
+        (SHEET, {"job": ""}, "no function is chosen"),
+        (SHEET, {"name_from": ["Aktion"]}, "no column 'Aktion'; it has 'Kampagne', 'Datum'"),
+        (SHEET, {"columns": COLUMNS | {"Nachricht": "body"}}, "usual columns are count, text, to"),
+        (SHEET, {"columns": COLUMNS | {"Uhrzeit": "date"}}, "as 'Datum' and 'Uhrzeit'"),
+        (SHEET, {"columns": COLUMNS | {"Nachricht": ""}}, "push needs a value for text"),
+        (SHEET + "Mittagstisch;6.3.2098;9:00;Tee", {}, "row 3 has the same Kampagne; choose more"),
+        (SHEET + ";6.3.2098;9:00;Tee", {}, "row 4: Kampagne must be filled in"),
+    ],
+)
+def test_a_layout_that_does_not_fit_names_the_cause(store, sheet, options, cause):
+    with pytest.raises(Misuse, match=cause):
+        load(store, sheet, **LAYOUT | options)
+
+
+@pytest.mark.parametrize(
+    ("column", "allowed"),
+    [
+        ("overlap", "one of skip, queue, cancel_old, allow, queue_all, merge"),
+        ("catch_up", "one of all, latest"),
+        ("args.to", "one of all, members"),
+        ("args.count", "a whole number"),
+        ("priority", "a whole number"),
+    ],
+)
+def test_a_wrong_cell_lists_what_is_allowed(store, column, allowed):
+    sheet = f"name,job,days,time,text,{column}\na,push,daily,9:00,Hi,some"
+    (bad_row,) = store.plan_import(sheet.encode()).bad_rows
+    assert bad_row.error == f"column {column}: 'some' is not allowed; enter {allowed}"
+
+
+def test_the_stored_format_is_stable():
+    line = GOLDEN.read_bytes().strip()
+    assert encode(decode(line, Edit)) == line
+    assert decode(line, Edit).layout.columns == COLUMNS
