@@ -133,8 +133,7 @@ def row(name, day, clock, text, paused="no"):
 def fill_in_the_template(user):
     user.open("schedules?view=import")
     user.download("Download a template")
-    user.page.choose("dialog select", "push")
-    user.page.press("Enter")
+    user.page.click("button", "for push")
     template = user.saved()
     plan = template + row("sale", user.day(2), "18:00", "January sale", paused="yes")
     plan += row("gone", user.day(2), "19:00", "Old offer")

@@ -9,6 +9,7 @@ from coord.workers import Cron, Job, Recurring, Schedule, ScheduleStore
 from coord.workers.jobs.job import Attempt
 from tests.waiting import until
 from tests.workers.console.served import IN_BROWSER, serving
+from tests.workers.console.test_accessible import axe, faults  # noqa: F401
 from tests.workers.schedules.sheets.test_layouts import COLUMNS, WORKBOOK
 
 pytestmark = [*IN_BROWSER, pytest.mark.long]
@@ -185,7 +186,7 @@ def with_app(endpoints, tmp_path):
         yield served
 
 
-def test_a_workbook_with_its_own_headings_is_matched_on_the_page(with_app, page):
+def test_a_workbook_with_its_own_headings_is_matched_on_the_page(with_app, page, axe):  # noqa: F811
     served = with_app
     page.open(f"{served.address}/schedules?view=import")
     choose_file(page, WORKBOOK.read_bytes(), "plan.xlsx")
@@ -195,6 +196,8 @@ def test_a_workbook_with_its_own_headings_is_matched_on_the_page(with_app, page)
         field = f"[aria-label='Read {heading} as']"
         page.choose(field, "args.text" if column == "text" else column)
         page.wait_for(".changes:not([data-key=progress])")
+    page.wait_for("button", "Apply to 3 schedules")
+    assert faults(page, axe) == []
     page.click("button", "Apply to 3 schedules")
     page.wait_for(".changes h2", "Done: 3 created")
     choose_file(page, WORKBOOK.read_bytes(), "plan (1).xlsx")

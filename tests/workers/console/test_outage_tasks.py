@@ -157,6 +157,8 @@ def test_marketing_imports_its_plan_after_a_correction_by_a_colleague(user):
     user.apply()
     page.set_headers({"X-Person": "bob"})
     user.choose("price.csv", headings + pool.replace("3.90", "4.20"))
+    page.wait_for("#conflicts", "ann has created it")
+    page.click("#conflicts button", "Use file")
     user.apply()
 
     page.set_headers({"X-Person": "ann"})

@@ -286,12 +286,7 @@ function outcome(kind, { draw, go }) {
 }
 
 function resultOf({ action, created, changed, removed, warnings }, go) {
-  const undo = {
-    label: "Undo",
-    path: `/api/v1/schedule-actions/${action}/undo`,
-    body: {},
-    question: "Undo these changes?",
-  };
+  const undo = { label: "Undo", path: `/api/v1/schedule-actions/${action}/undo`, body: {} };
   const showActions = () => {
     forgetChanges();
     go("/activity");

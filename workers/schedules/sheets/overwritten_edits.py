@@ -3,7 +3,8 @@
 The invariant: a row without a revision replaces a value without a conflict only if
 
 - the importer's name made the last change of that setting. A creation, an undo and a restore are
-  changes; only a rollback is not.
+  changes; only a rollback is not. Anybody may correct a creation with a row that has no days or
+  date, because such a row was written for the existing schedule.
 - the setting has never had the row's value, and
 - the file was saved after that last change.
 
@@ -78,11 +79,15 @@ class _Setting:
 
 @frozen
 class EditGuard:
-    """Turns a row into a conflict where it would replace a value that may be newer."""
+    """Turns a row into a conflict where it would replace a value that may be newer.
+
+    `can_create` tells whether the row says when its schedule runs.
+    """
 
     kind: ScheduleKind
     importer: Importer
     author: tuple[str, str]
+    can_create: bool
 
     def protect(
         self,
@@ -151,6 +156,8 @@ class EditGuard:
             return False  # an import never ends a person's pause
         if setting.has_had(new_value) or self.importer.has_file_older_than(edit):
             return True
+        if setting.changes[-1].old_value is _BEFORE_CREATION and not self.can_create:
+            return False
         # A sheet that is new to the row reports a conflict already, and wins with a new value.
         return (edit.by, edit.user) != self.author and merged.default == "current"
 

@@ -34,6 +34,7 @@ from coord.workers.schedules.sheets.imported_rows import (
 from coord.workers.schedules.sheets.overwritten_edits import EditGuard, Importer
 from coord.workers.schedules.sheets.ownership import NO_SHEET, Owners
 from coord.workers.schedules.sheets.rows import REVISION, Style, with_cells
+from coord.workers.schedules.sheets.times import KINDS
 from coord.workers.timetable.calendar import as_stored
 
 _DELETED = "the exported schedule has been deleted since the export"
@@ -125,7 +126,8 @@ class RowImporter:
                 merged = self._keep_other_sheet(name, history, merged, from_row)
             elif last_import.source:
                 merged = self._override_other_sheet(last_import.source, present, merged)
-        guard = EditGuard(self.kind, self.importer, self.author)
+        can_create = any(self.rows[name].get(column) for column in KINDS)
+        guard = EditGuard(self.kind, self.importer, self.author, can_create)
         merged = guard.protect(history, present, merged, from_row)
         result = self._choose(name, merged)
         is_unresolved = merged.conflict and result.choice == "current" and name not in self.choices

@@ -55,8 +55,7 @@ def test_a_correction_by_file_is_a_conflict_until_the_planner_chooses(
     store, planned, choice, is_kept
 ):
     load(store, "ann", PLAN)
-    (conflict,) = load(store, "bob", FIX, choices={"a": "file"})[0].conflicts
-    assert conflict.reason == "ann has created it, and the file has a different args.text"
+    assert load(store, "bob", FIX)[0].conflicts == ()
     sheet = PLAN.replace("Tea for 3.90", planned).replace("9:00", "10:00")
     for _ in range(2):
         (conflict,) = load(store, "ann", sheet)[0].conflicts
@@ -68,9 +67,16 @@ def test_a_correction_by_file_is_a_conflict_until_the_planner_chooses(
     assert text_of(store, "a") == ("Tea for 4.20" if is_kept else planned)
 
 
+def test_a_whole_row_may_be_older_than_a_colleagues_creation(store):
+    load(store, "bob", PLAN.replace("3.90", "4.20"))
+    (conflict,) = load(store, "ann", PLAN)[0].conflicts
+    assert conflict.reason == "bob has created it, and the file has a different args.text"
+    assert text_of(store, "a") == "Tea for 4.20"
+
+
 def test_a_conflict_about_the_time_names_it(store):
     load(store, "ann", PLAN)
-    load(store, "bob", "name,time\na,9.30\n", overwrite=True)
+    load(store, "bob", "name,time\na,9.30\n")
     (conflict,) = load(store, "ann", PLAN)[0].conflicts
     assert conflict.reason.endswith("the file has a different day or time (cron)")
 
