@@ -143,7 +143,8 @@ async def recognize_file(
     remembered = None if chosen is None else records.layouts.get(chosen)
     # Next month's sheet is a new one, but has the same headings.
     similar = (layout for layout in reversed([*records.layouts.values()]) if _fits(layout, table))
-    matched = match(choice, remembered or next(similar, None))
+    is_plain = _is_plain(match(LayoutChoice(), None))
+    matched = match(choice, remembered or (None if is_plain else next(similar, None)))
     return RecognizedFile(
         options=options,
         row_count=row_count,
@@ -153,6 +154,12 @@ async def recognize_file(
         new_source=new_source,
         layout=_suggest_layout(matched, remembered),
     )
+
+
+def _is_plain(matched: MatchedTable) -> bool:
+    """Tell whether a table has valid names and only known headings, and so needs no layout."""
+    is_open = any(map(matched.is_unknown, range(len(matched.columns))))
+    return not is_open and len(_read_names(matched, "", "")) == len(matched.table.rows)
 
 
 def _fits(layout: SheetLayout, table: Table) -> bool:

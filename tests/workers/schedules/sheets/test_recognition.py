@@ -99,3 +99,8 @@ def test_a_sheet_without_names_is_recognized_and_lends_its_layout_to_the_next(st
         file = recognize(text)
         assert (file.source, file.layout.needs_review) == (source, source is None)
         assert (file.layout.job, file.layout.columns) == ("push", {"Message": "text"})
+
+
+def test_a_file_with_coords_own_headings_borrows_no_layout(store):
+    load(store, "Name,Days,Time\nBig sale,daily,9:00", job="push", name_from=["Name"])
+    assert recognize(sheet("ab")).layout.name_from == ()
