@@ -67,12 +67,16 @@ class Inheritance:
             else:
                 self._unseeded.pop(id(generator), None)
 
+        marker: list[object] = []
         random.Random.seed = recording_seed  # type: ignore[method-assign, assignment]
         try:
             yield
         finally:
             random.Random.seed = seed  # type: ignore[method-assign]
-        gc.unfreeze()  # `get_objects` omits what the application has frozen
+        # `get_objects` omits what the application has frozen, which then includes the marker.
+        # Otherwise coord's objects stay frozen, so that the worker keeps sharing their pages.
+        if not any(each is marker for each in gc.get_objects()):
+            gc.unfreeze()
         gc.collect()
         self._unseeded_numpy = list(
             filter(_lacks_seed, _find_instances("numpy.random", "BitGenerator"))

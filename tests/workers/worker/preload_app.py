@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import ctypes
+import gc
 import os
 import random
 import signal
@@ -23,8 +24,10 @@ elif os.environ.get("AT_IMPORT") == "connection":
     connection = socket.create_connection(server.getsockname())
 elif os.environ.get("AT_IMPORT") == "database":
     database = sqlite3.connect(os.environ["TMPDIR"] + "/shop.db")
-elif os.environ.get("AT_IMPORT") == "folder":
+elif os.environ.get("AT_IMPORT") in ("folder", "frozen folder"):
     folder = tempfile.TemporaryDirectory(prefix="scratch")
+    if os.environ.get("AT_IMPORT") == "frozen folder":
+        gc.freeze()
 elif os.environ.get("AT_IMPORT") == "native":  # without a name of its own, like those of OpenMP
     libc = ctypes.CDLL(None)
     libc.pthread_create(ctypes.byref(ctypes.c_ulong()), None, libc.pause, None)

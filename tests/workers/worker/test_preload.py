@@ -96,6 +96,7 @@ async def test_forks_have_their_own_file_positions_and_random_numbers(store):
         ("connection", "127.0.0.1"),
         ("database", "shop.db"),
         ("folder", "scratch"),
+        ("frozen folder", "scratch"),
         ("native", "native thread"),
     ],
 )
