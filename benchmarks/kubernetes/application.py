@@ -117,11 +117,11 @@ class ShopDrill:
         run(create, "shop-alerts", text=f"{receiver}\nCOORD_ALERTS_DELAY=5s\nCOORD_ALERTS_EVERY=5s")
 
     def install_previous(self) -> None:
-        """Install the earlier chart and code, without the values that 0.8.0 rejects."""
+        """Install the earlier chart and code, with fewer values than the README has."""
         assert self.kubelet.previous is not None
         values = yaml.safe_load(self.values)
         workers = values["workerDefaults"]
-        del values["alerts"], values["tls"]["clientCertificates"], workers["autoscaling"]
+        del values["alerts"], workers["autoscaling"]
         values["image"]["tag"] = PREVIOUS
         workers["image"]["tag"] = PREVIOUS
         chart = self.kubelet.previous / "deploy/kubernetes/chart"
@@ -137,6 +137,13 @@ class ShopDrill:
         self._place_order()
         self._check_orders()
 
+    def leave_jobs_waiting(self) -> None:
+        """The earlier release's relay enqueues orders, which its workers must not start."""
+        run_coord("queue pause default")
+        for _ in range(3):
+            self._place_order()
+        until("three jobs", lambda: run_coord("job list default --state ready").count("ship") == 3)
+
     def apply_the_readme(self) -> None:
         """Install or upgrade, with an order in the outbox."""
         run("helm upgrade --install coord --values=-", str(CHART), text=self.values)
@@ -145,6 +152,8 @@ class ShopDrill:
         run("helm test coord")
         os.environ["COORD_ENDPOINTS"] = read_url()
         until("the schedules", lambda: "nightly" in run_coord("schedule list"))
+        if self.kubelet.previous:
+            run_coord("queue resume default")
         self._check_orders()
 
     def order_at_zero_workers(self) -> None:
@@ -263,7 +272,7 @@ class ShopDrill:
 
 
 def _run_steps(drill: ShopDrill) -> None:
-    earlier = [drill.install_previous, drill.upgrade_only_the_chart]
+    earlier = [drill.install_previous, drill.upgrade_only_the_chart, drill.leave_jobs_waiting]
     steps = [
         drill.prepare,
         *(earlier if drill.kubelet.previous else ()),
