@@ -508,19 +508,16 @@ def test_a_backup_in_a_bucket(reader):
     assert tea(new) == "2"
 
 
-@pytest.mark.campaign
-def test_a_server_of_the_last_release_is_upgraded(reader):
+def installs_last_release(reader: Reader) -> RealMachine:
     archive = reader.lab.shared / "last.tar"
     subprocess.run(["git", "archive", "-o", archive, PREVIOUS_COMMIT], cwd=CHECKOUT, check=True)
-    reader.lab.use_own_clock()
     server = reader.machine(1)
     server.run("tar -xf /lab/last.tar --one-top-level; /opt/coord/bin/pip install ./last")
     deploy(server, 1, server.file(f"{HOME}/last"))
-    reader.types(server, SET_UP, (" --from laptop.snap --no-hold", ""))
-    reader.types(server, AS_ROOT)
-    server.run("coord put inventory/tea 1; coord server connection app --out app.conn")
-    waiting = python(server, "print(release.options(delay=3600).enqueue().id)")
+    return server
 
+
+def upgrades(reader: Reader, server: RealMachine) -> None:
     reader.types(server, "/opt/coord/bin/pip install --upgrade PACKAGE", ("PACKAGE", "/src"))
     reader.types(server, "coord member restart")
     reader.types(server, "rm /etc/systemd/system/coord-worker@.service")
@@ -529,6 +526,35 @@ def test_a_server_of_the_last_release_is_upgraded(reader):
     # The previous release already generates such passwords, so none is converted.
     assert "now has a fast login" not in reader.types(server, "coord server set-up -A shop")
     reader.types(server, "systemctl restart 'coord-worker@*' coord-console")
+
+
+@pytest.mark.campaign
+def test_encrypted_jobs_survive_the_upgrade_of_a_server(reader):
+    server = installs_last_release(reader)
+    shop = server.file("/srv/app/shop.py")
+    app = "from coord.workers import Encryption\napp = App(codecs=[Encryption({1: bytes(32)})])"
+    shop.write_text(shop.read_text().replace("app = App()", app))
+    reader.types(server, SET_UP, (" --from laptop.snap --no-hold", ""))
+    reader.types(server, AS_ROOT)
+    server.run("coord queue pause mail")
+    waiting = python(server, "print(send.enqueue('ann@example.org').id)")
+    upgrades(reader, server)
+    assert result(server, "release.enqueue()") == "1"
+    server.run("cd /srv/app; coord job seal -A shop && coord queue resume mail")
+    with guaranteed():
+        assert result(server, f"app.handle({waiting!r})") == "sent to ann@example.org"
+
+
+@pytest.mark.campaign
+def test_a_server_of_the_last_release_is_upgraded(reader):
+    reader.lab.use_own_clock()
+    server = installs_last_release(reader)
+    reader.types(server, SET_UP, (" --from laptop.snap --no-hold", ""))
+    reader.types(server, AS_ROOT)
+    server.run("coord put inventory/tea 1; coord server connection app --out app.conn")
+    waiting = python(server, "print(release.options(delay=3600).enqueue().id)")
+
+    upgrades(reader, server)
 
     reader.connects(laptop := reader.machine(100), server)
     deploys_releases(reader, laptop, server)
