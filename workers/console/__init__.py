@@ -9,7 +9,7 @@ The server:
 
 The HTTP API:
   api/                        the operations of the HTTP API, one module per resource
-  operation, routes, openapi  typed functions as operations, their routes and their description
+  operation, routes, openapi  typed functions as operations with plans; routes and description
   job_options                 job options and schedule settings in request bodies
   bearer, idempotency         the headers Authorization and Idempotency-Key
 

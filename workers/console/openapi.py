@@ -2,7 +2,7 @@
 
 import inspect
 from collections.abc import Iterable
-from typing import Any, NotRequired, TypedDict
+from typing import Any
 
 import msgspec
 
@@ -115,36 +115,13 @@ def _describe_operation(operation: Operation, schemas: _Schemas) -> Json:
 
 def _describe_success(operation: Operation, schemas: _Schemas) -> Json:
     if operation.events is None:
-        return {"description": "Success.", "content": schemas.content(answer_type(operation))}
+        return {"description": "Success.", "content": schemas.content(operation.types["return"])}
     names = ", ".join(f"`{name}` ({kind.__name__})" for name, kind in operation.events.items())
     events = {name: schemas.of(kind) for name, kind in operation.events.items()}
     return {
         "description": f"Server-sent events whose data is JSON: {names}.",
         "content": {"text/event-stream": {"x-events": events}},
     }
-
-
-def answer_type(operation: Operation) -> Any:
-    """Return the type that describes the answers of an operation."""
-    if operation.answer is None:
-        return operation.types["return"]
-    return _shape_to_type(f"{operation.name}_answer", operation.answer)
-
-
-def _shape_to_type(name: str, shape: Any) -> Any:
-    """Convert the `answer` notation of `operation` to a type; dicts become TypedDicts."""
-    if isinstance(shape, list):
-        return list[_shape_to_type(name, *shape)]  # type: ignore[misc]
-    if isinstance(shape, tuple):
-        return _shape_to_type(name, shape[0]) | None
-    if not isinstance(shape, dict):
-        return shape
-    fields = {}
-    for key, field_shape in shape.items():
-        field = key.removesuffix("?")
-        kind = _shape_to_type(f"{name}_{field}", field_shape)
-        fields[field] = kind if field == key else NotRequired[kind]
-    return TypedDict(name.title().replace("_", ""), fields)  # type: ignore[operator]
 
 
 def _make_defaults_explicit(schema: Any) -> Any:

@@ -72,7 +72,6 @@ class Operation:
     method: str
     path: str
     name: str
-    answer: object = field(default=None, eq=False)
     events: dict[str, type] | None = field(default=None, eq=False)
     query: type[msgspec.Struct] | None = None
     verbatim: bool = False
@@ -184,7 +183,6 @@ def operation(
     route: str,
     *,
     name: str = "",
-    answer: object = None,
     events: dict[str, type] | None = None,
     query: type[msgspec.Struct] | None = None,
     verbatim: bool = False,
@@ -194,13 +192,11 @@ def operation(
     """Make a function an operation under `/api/v1`. Its docstring is published.
 
     The function takes the request, and then by name `body`, the variables of the path, HEADERS, and
-    the parameters of the query.
+    the parameters of the query. It returns a struct, or a list of them.
 
     Args:
         route: the method and the path, such as "GET /queues/{name}".
         name: the name in generated clients; by default, that of the function.
-        answer: if it returns a dict, the types of its fields. A name that ends in "?" is optional.
-            `[FIELDS]` means a list of such dicts, and `(FIELDS, None)` means one dict or null.
         events: if it returns server-sent events, the type of their data by name.
         query: further parameters of the query, which the function reads itself.
         verbatim: do not hide secrets in the response's URLs, unless a console page is asking.
@@ -215,7 +211,6 @@ def operation(
         method=method,
         path=path,
         name=name or handler.__name__,
-        answer=answer,
         events=events,
         query=query,
         verbatim=verbatim,

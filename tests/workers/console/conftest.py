@@ -94,7 +94,6 @@ def check_described(reply: Any) -> None:
     """Check that a successful answer of an operation is as OpenAPI describes it."""
     from starlette.routing import compile_path
 
-    from coord.workers.console.openapi import answer_type
     from coord.workers.console.responses import ShownPlan
     from coord.workers.console.routes import OPERATIONS
 
@@ -107,8 +106,26 @@ def check_described(reply: Any) -> None:
     for each in sorted(OPERATIONS, key=lambda each: each.path.count("{")):
         pattern = compile_path(f"/api/v1{each.path}")[0]
         if each.method == asked.method and pattern.match(asked.url.path):
-            msgspec.json.decode(reply.read(), type=answer_type(each))
+            described = msgspec.json.decode(reply.read(), type=each.types["return"])
+            assert not list(find_undescribed(reply.json(), described)), each.name
             return
+
+
+def find_undescribed(data: Any, described: Any) -> Iterator[str]:
+    """Yield the names of the fields that JSON data has lost by being decoded to its type."""
+    if isinstance(described, msgspec.Struct) and isinstance(data, dict):
+        values = msgspec.structs.astuple(described)
+        tag_field = described.__struct_config__.tag_field
+        described = dict(zip(described.__struct_encode_fields__, values, strict=True))
+        described[tag_field] = None
+    if isinstance(data, dict):
+        described = {str(getattr(key, "value", key)): value for key, value in described.items()}
+        yield from data.keys() - described.keys()
+        for name in data.keys() & described.keys():
+            yield from find_undescribed(data[name], described[name])
+    elif isinstance(data, list) and isinstance(described, list | tuple):
+        for element, described_element in zip(data, described, strict=True):
+            yield from find_undescribed(element, described_element)
 
 
 @pytest.fixture
