@@ -170,7 +170,6 @@ class _Subjects:
         self, overview: Overview, runs: RunHealth, unsafe_to_retry: Container[str] = ()
     ) -> None:
         self._unsafe_to_retry = unsafe_to_retry
-        self._revision = overview.revision
         self._queues = {f"queue {queue.name}": queue for queue in overview.queues}
         self._error_texts = defaultdict[str, list[str]](list)
         for group in overview.errors:
@@ -250,7 +249,7 @@ class _Subjects:
         name = subject.name
         if about in self._queues:
             may_retry = name not in self._unsafe_to_retry
-            yield from build_queue_offers(self._queues[about], self._revision, may_retry=may_retry)
+            yield from build_queue_offers(self._queues[about], may_retry=may_retry)
         if "failed" in problems:
             yield build_retry_offer(name, self._runs[about])
         if subject.kind == "schedule":

@@ -139,9 +139,7 @@ async def _build_bulk_undo_offer(console: Console, record: Activity) -> Offer | 
     action = await find_action(console.jobs.client, console.schedules.places, record.action_id)
     if action is None or action.undone_by:
         return None
-    subject = f"schedule {record.names[0]}" if record.count == 1 else f"{record.count} schedules"
-    question = f"Undo the {record.action} of {subject} by {record.by}?"
-    return Offer("Undo", f"/api/v1/schedule-actions/{action.id}/undo", question=question)
+    return Offer("Undo", f"/api/v1/schedule-actions/{action.id}/undo")
 
 
 async def _build_edit_undo_offer(console: Console, record: Activity, path: str) -> Offer | None:
@@ -158,8 +156,7 @@ async def _build_edit_undo_offer(console: Console, record: Activity, path: str) 
         pauses = pauses_in_force(versions, console.schedules.timer.now_unix_ms())
         if [pause.number for pause in pauses] != [latest.number]:
             return None
-        return Offer("Resume", f"{path}/resume", body, f"Resume schedule {name}?")
+        return Offer("Resume", f"{path}/resume", body)
     if latest.edit.what != "resume":
         body["to"] = previous.number
-    question = f"Undo the last edit of schedule {name} ({record.action} by {record.by})?"
-    return Offer("Undo", f"{path}/undo", body, question)
+    return Offer("Undo", f"{path}/undo", body)

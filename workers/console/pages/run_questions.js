@@ -1,8 +1,7 @@
-// What the dialogs show before a run is approved or recomputed.
+// What the dialogs show before a run is approved.
 
-import { get, post, withoutEffect } from "./api.js";
-import { beforeAndAfter, jsonText, table } from "./components.js";
-import { formatDay } from "./dates.js";
+import { get } from "./api.js";
+import { jsonText, table } from "./components.js";
 import { h } from "./dom.js";
 import { plural } from "./format.js";
 import { displayJson } from "./json.js";
@@ -89,17 +88,3 @@ async function stageResults(pipelinePath, stage) {
 }
 
 const notShown = (what) => h("p", { class: "quiet" }, `The page of the pipeline has the results of ${what}.`);
-
-/** The runs that a request to `backfill/outdated` would start, by schedule. */
-export async function recomputationPlan(path, body) {
-  const { dues, warnings } = await post(path, { ...body, dry_run: true }).catch(withoutEffect);
-  const rows = Object.entries(dues)
-    .filter(([, times]) => times.length > 0)
-    .map(([schedule, times]) => {
-      const days = new Set([times[0], times.at(-1)].map((time) => formatDay(time.slice(0, 10))));
-      return [`${schedule}: ${plural(times.length, "run")}, ${[...days].join(" to ")}`, "outdated", "run again"];
-    });
-  if (!rows.length) return h("p", null, "No run is outdated any more.");
-  const effect = "Upstream runs go first. Their jobs run again, and approvals are requested again.";
-  return beforeAndAfter(rows, effect, ...warnings);
-}
