@@ -7,6 +7,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager, context
 from pathlib import Path
 from typing import Any
 
+import attrs
 import msgspec
 import pytest
 
@@ -118,6 +119,8 @@ def find_undescribed(data: Any, described: Any) -> Iterator[str]:
         tag_field = described.__struct_config__.tag_field
         described = dict(zip(described.__struct_encode_fields__, values, strict=True))
         described[tag_field] = None
+    elif attrs.has(type(described)):
+        described = attrs.asdict(described, recurse=False)
     if isinstance(data, dict):
         described = {str(getattr(key, "value", key)): value for key, value in described.items()}
         yield from data.keys() - described.keys()

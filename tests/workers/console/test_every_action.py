@@ -59,9 +59,9 @@ def test_the_overview_retries_and_resumes(served: Served, page: Page) -> None:
     fill(served, dead=2)
     page.open(served.address)
     page.click(".need button", "Retry 2 dead")
-    page.wait_for("dialog", "Retry 2 dead jobs in queue mail?")
+    page.wait_for("dialog", "Retry 2 jobs?")
     page.click("dialog button", "Retry 2 dead")
-    page.wait_for("#message", "Retry 2 dead jobs: done")
+    page.wait_for("#message", "Retry: 2 jobs")
     assert counts(served, "mail") == {State.READY: 2}
     served.do(lambda jobs: jobs.pause("mail", "a test"))
     page.confirm(".need button", "Resume")

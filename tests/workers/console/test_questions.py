@@ -38,9 +38,10 @@ def test_jobs_that_die_during_the_confirmation_are_not_retried(page, served):
     later = enqueue(served, 1)
     page.open(served.address)
     page.click(".need button", "Retry 2 dead")
+    page.wait_for("dialog", "mail")
     served.do(lambda jobs: bury(jobs, "declined"))
     page.click("dialog button", "Retry 2 dead")
-    page.wait_for("#message", "done")
+    page.wait_for("#message", "Retry: 2 jobs")
     assert (listed(served, State.READY), listed(served, State.DEAD)) == (counted, later)
 
 

@@ -1,6 +1,6 @@
 // Elements that several pages use.
 
-import { isAllowed, post, withoutEffect } from "./api.js";
+import { post } from "./api.js";
 import { h } from "./dom.js";
 import { formatElapsed, formatNumber, formatRelative, formatTime, plural } from "./format.js";
 import { icon } from "./icons.js";
@@ -154,78 +154,6 @@ export const tabs = (label, items) =>
 /** A value as indented JSON. */
 export const jsonText = (value) => h("pre", { tabindex: 0 }, displayJson(value, 2) ?? "");
 
-/** A button that sends a change and shows the result at the bottom of the page; null if the user may not.
- *
- * @param {string} label
- * @param {string} path
- * @param {object | (() => object)} [body] to which the named fields of the question are added
- * @param {object} [options]
- * @param {string} [options.question] to ask first
- * @param {any} [options.details] to show below the question, or a function that reads them when it is asked
- * @param {boolean} [options.isForm] whether Enter confirms the question; see `askInForm`
- * @param {string} [options.done] to show on success
- * @param {string} [options.subject] what the messages name; by default, what the path or the ids name
- * @param {string} [options.style]
- * @param {(response: any) => unknown} [options.onDone]
- * @param {string} [options.queue] of a job, on which the user's rights can depend
- * @param {string} [options.rights] a path that needs the same rights */
-export function actionButton(
-  label,
-  path,
-  body = {},
-  { question, details, isForm = false, done, subject, style = "", onDone, queue, rights = path } = {},
-) {
-  if (!isAllowed(rights, queue)) return null;
-  return h(
-    "button",
-    {
-      type: "button",
-      class: `${style} ${dangerClass(label)}`.trim(),
-      onclick: async (event) => {
-        if (isSecondClick(event)) return;
-        const pressed = event.currentTarget;
-        let content = typeof body === "function" ? body() : body; // the page goes on changing behind the question
-        const about = subject ?? subjectOf(path, content);
-        try {
-          pressed.busy = pressed.disabled = true;
-          if (question) {
-            const shown =
-              typeof details === "function" ? await Promise.resolve(details()).catch(withoutEffect) : details;
-            const answers = await openDialog(question, label, shown, isForm);
-            if (!answers) return;
-            content = { ...content, ...answers };
-          }
-          let response = await change(about, path, content);
-          const refused = [...(response.refused ?? [])];
-          let count = response.done ?? 0;
-          while (response.after) {
-            // the next jobs that match
-            notify(`${label}: ${plural(count, "job")} so far`);
-            response = await change(about, path, { ...content, after: response.after });
-            refused.push(...response.refused);
-            count += response.done;
-          }
-          if (refused.length)
-            notify(
-              `${count ? `${plural(count, "job")} done, ${refused.length} rejected` : `Not done for ${about}`}: ${refused[0].error}`,
-              "bad",
-            );
-          else if (response.warnings?.length) notify(`${label}: done for ${about}, but ${response.warnings[0]}`, "bad");
-          else notify(done ?? `${label}: done for ${about}`);
-          pressed.busy = pressed.disabled = false; // the next update may change this button into another one
-          await onDone?.(response);
-        } catch (error) {
-          notify(errorText(error, about), "bad");
-        } finally {
-          pressed.busy = pressed.disabled = false;
-          keepFocus(pressed);
-        }
-      },
-    },
-    label,
-  );
-}
-
 /** What the first click has brought under the pointer must not take the second one of a double click. */
 export const isSecondClick = (event) => event.detail > 1;
 
@@ -290,65 +218,6 @@ export function beforeAndAfter(rows, ...effects) {
       ),
     effects.filter(Boolean).map((effect) => h("p", { class: "effect" }, effect)),
   ];
-}
-
-/** Ask a question, with `details` below it, which begin with `beforeAndAfter`.
- * If one of them has the attribute `data-no-effect`, the question can only be declined.
- * Enter confirms it only on its button, which does not start with the focus.
- *
- * @returns {Promise<Record<string, any> | null>} null if the user declines; otherwise the named fields among the
- * details, where a checkbox is true or false */
-export const askToConfirm = (question, label, ...details) => openDialog(question, label, details, false);
-
-/** Like `askToConfirm`, but Enter confirms it. Only for changes that can be undone, and send nothing immediately.
- * While a checkbox with the attribute `data-irreversible` is ticked, it behaves like `askToConfirm`. */
-export const askInForm = (question, label, ...details) => openDialog(question, label, details, true);
-
-function openDialog(question, label, details, isForm) {
-  return new Promise((resolve) => {
-    const end = (isAgreed) => (event) => {
-      if (isSecondClick(event)) return;
-      const fields = [...box.querySelectorAll("input, select, textarea")];
-      if (isAgreed && !fields.every((field) => field.reportValidity())) return;
-      const answers = fields
-        .filter((field) => field.name && (field.type !== "radio" || field.checked))
-        .map((field) => [field.name, field.type === "checkbox" ? field.checked : field.value]);
-      box.close();
-      box.remove();
-      resolve(isAgreed ? Object.fromEntries(answers) : null);
-    };
-    const confirmButton = h(
-      "button",
-      { type: "button", class: `strong ${dangerClass(label)}`, onclick: end(true) },
-      label,
-    );
-    const box = h(
-      "dialog",
-      { "aria-label": question },
-      h("p", null, question),
-      details,
-      reminder(),
-      h(
-        "div",
-        { class: "acts" },
-        h("button", { type: "button", onclick: end(false), autofocus: true }, "Go back"),
-        confirmButton,
-      ),
-    );
-    const takesEnter = () => isForm && !box.querySelector("[data-no-effect], [data-irreversible]:checked");
-    box.oncancel = end(false);
-    box.onkeydown = (event) => {
-      if (event.key !== "Enter" || event.isComposing) return;
-      const isInField = event.target.matches("input");
-      // A key that is still held from opening the dialog must not also confirm it.
-      if (event.repeat || isInField) event.preventDefault();
-      if (isInField && !event.repeat && takesEnter()) confirmButton.click();
-    };
-    document.body.append(box);
-    box.showModal();
-    if (isForm) (box.querySelector("[required]") ?? (takesEnter() ? confirmButton : null))?.focus();
-    box.scrollTop = 0; // the focus is on a button at its end
-  });
 }
 
 /** Show a message at the bottom of the page. Errors stay until they are closed. */

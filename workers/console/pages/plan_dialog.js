@@ -1,6 +1,6 @@
 // The dialog for every change: it shows the server's plan, and confirms exactly that plan.
 
-import { isAllowed, post, withoutEffect } from "./api.js";
+import { isAllowed, withoutEffect } from "./api.js";
 import {
   beforeAndAfter,
   change,
@@ -57,7 +57,7 @@ export async function confirmPlan(label, path, body = {}, options = {}) {
   const send = options.send ?? ((to, content) => change(subject, to, content));
   const confirm = (plan, content) => send(`${path}?expect=${plan.token}`, content);
   try {
-    const preview = (content) => (options.send ?? post)(`${path}?preview=true`, content).catch(withoutEffect);
+    const preview = (content) => send(`${path}?preview=true`, content).catch(withoutEffect);
     const confirmed = await askUntilDone(label, body, preview, confirm, options);
     if (!confirmed) return null;
     let { response } = confirmed;

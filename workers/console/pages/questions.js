@@ -2,7 +2,7 @@
 
 import { labelOf, valueText } from "./argument_fields.js";
 import { searchReport } from "./bulk_jobs.js";
-import { beforeAndAfter } from "./components.js";
+import { beforeAndAfter, facts } from "./components.js";
 import { h } from "./dom.js";
 import { planButton } from "./plan_dialog.js";
 import { approvalDetails } from "./run_questions.js";
@@ -33,7 +33,11 @@ const runDetails = async (plan) => (await import("./schedule_actions.js")).runDe
 export function offerButton({ label, path, body, subject }, onDone) {
   const options = { subject: subject || undefined, onDone };
   if (path.endsWith("/reject")) return rejectButton(label, path, body, options);
-  if (path === RETRY) return planButton(label, path, body, { done: searchReport("Retry"), queue: body.match.queue[0], ...options });
+  if (path === RETRY) {
+    const [queue] = body.match.queue;
+    const details = () => facts(["Queue", queue]);
+    return planButton(label, path, body, { details, done: searchReport("Retry"), queue, ...options });
+  }
   const pipeline = PIPELINE_SIGNALS.exec(path)?.[1];
   const details = pipeline ? approvalDetails(pipeline, body.name) : SCHEDULE_RUN.test(path) ? runDetails : null;
   return planButton(label, path, body, { details, ...options });

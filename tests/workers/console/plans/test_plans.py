@@ -72,8 +72,9 @@ def test_a_stale_token_changes_nothing(prepared):
     assert stored(browser) == before
 
 
-def test_every_plan_has_a_scenario():
+def test_every_changing_operation_has_a_plan_and_a_scenario():
     from coord.workers.console.routes import OPERATIONS
 
-    planned = {operation.name for operation in OPERATIONS if operation.planner}
-    assert planned == {scenario.operation for scenario in SCENARIOS}
+    changing = [each for each in OPERATIONS if each.method != "GET" and not each.only_reads]
+    assert [each.name for each in changing if not each.planner] == []
+    assert {each.name for each in changing} == {scenario.operation for scenario in SCENARIOS}
