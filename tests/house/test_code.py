@@ -1,7 +1,9 @@
 """Things that must not be in the code, whatever the linters think of them."""
 
 import ast
+import re
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 UNSAFE = {"pickle", "marshal", "shelve", "dill"}
@@ -99,3 +101,18 @@ def _is_set(node: ast.expr) -> bool:
         and isinstance(node.func, ast.Name)
         and node.func.id in {"set", "frozenset"}
     )
+
+
+def test_commands_leave_the_choice_of_the_format_to_print_result() -> None:
+    commands = Path(__file__).resolve().parents[2] / "coord" / "cli"
+    choosing = {
+        path.relative_to(commands).as_posix()
+        for path in commands.rglob("*.py")
+        if re.search(r"\bis (not )?Format\.", path.read_text())
+    }
+    assert choosing == {
+        "output.py",
+        "jobs/job_history.py",  # its JSON has spaces and unescaped characters
+        "jobs/pipelines/pipeline_show.py",  # reads more details for JSON
+        "recipes/progress.py",  # redraws a table on a terminal
+    }

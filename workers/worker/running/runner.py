@@ -64,7 +64,7 @@ class Runner:
         self._on_slots_freed = on_slots_freed
         self._jobs_with_progress: set[str] = set()
         self._reporter = Reporter(client, context.lease, places.progress, by=name)
-        self._starts = StartReports(client, places, timer)
+        self._starts = StartReports(context.job_space)
         self._cancels = CancelRequests(client, places)
         self._log_feeds = LogFeeds(client, places, name, self._request_log)
         self.log_writer = LogWriter(client, places, timer)

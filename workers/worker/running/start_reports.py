@@ -13,10 +13,8 @@ import structlog
 
 from coord.client.retrying import pause_before_retry
 from coord.errors import MaybeDone, Unavailable
-from coord.recipes.parts.interfaces import KeyStore
-from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import until_set
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.transitions import report_start
 from coord.workers.worker.held_job import HeldJob
 
@@ -28,11 +26,11 @@ log = structlog.get_logger("workers")
 class StartReports:
     """The reports of one worker in one session; there is at most one for each held job."""
 
-    def __init__(self, client: KeyStore, places: Places, timer: Timer) -> None:
-        self._client = client
-        self._places = places
+    def __init__(self, job_space: JobSpace) -> None:
+        self._client = job_space.client
+        self._places = job_space.places
         self._unsent: dict[bytes, HeldJob] = {}
-        self._timer = timer
+        self._timer = job_space.timer
         self._due_unix_ms: int | None = None
         self._is_sooner = asyncio.Event()
 

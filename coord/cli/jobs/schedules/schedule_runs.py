@@ -14,7 +14,15 @@ from coord.cli.jobs.parts.period_option import PERIOD, resolve_due
 from coord.cli.jobs.parts.removed_options import removed_options, removed_stages
 from coord.cli.jobs.parts.run_params import param_option, parse_params
 from coord.cli.jobs.parts.schedule_store import this_person, with_schedules
-from coord.cli.output import Format, print_json, print_table, warn_cut, write_out
+from coord.cli.output import (
+    Format,
+    Table,
+    Text,
+    print_result,
+    read_and_print,
+    warn_cut,
+    write_out,
+)
 from coord.errors import Refused
 from coord.workers.actions.schedule_runs import plan_backfill, plan_recomputation
 from coord.workers.doctor.approvals import describe_awaited_signals
@@ -109,12 +117,12 @@ async def run(
     job_id = await store.run(
         name, **asked, idempotency_key=idempotency_key, warn=_unless(shown_warnings)
     )
-    if form is Format.JSON:
-        print_json({"name": name, "job": str(job_id)})
-    elif form is Format.TABLE:
-        print_table(("name", "job"), [(name, str(job_id))])
-    else:
-        click.echo(str(job_id))
+    print_result(
+        form,
+        {"name": name, "job": str(job_id)},
+        str(job_id),
+        Table(("name", "job"), [(name, str(job_id))]),
+    )
 
 
 @click.command(name="runs")
@@ -139,22 +147,28 @@ async def runs(store: ScheduleStore, form: Format, name: str, limit: int) -> Non
     filling = await store.get_backfill(name)
     warn_cut(len(records) > limit, limit, "runs")  # first, because the oldest are left out
     records = records[-limit:]
-    if form is Format.JSON:
-        print_json({"runs": list(map(record_json, records)), "backfill": as_json(filling)})
-        return
-    if form is Format.TABLE:
-        states = ((record.id, record.state) for record in records)
-        notes = await describe_awaited_signals(store.job_space, states)
-        print_table(COLUMNS, (record_row(record, notes.get(record.id, "")) for record in records))
-    else:
+    statuses = [
+        f"{due_text(record.due)} {progress_text(record.progress)}"
+        for record in records
+        if record.progress is not None
+    ]
+    if filling is not None:
+        statuses.append(backfill_text(filling))
+
+    def print_text() -> None:
         for record in records:
             click.echo(f"{record.due.isoformat()} {record.state} {record.id}")
-    for record in records:
-        if record.progress is not None:
-            line = f"{due_text(record.due)} {progress_text(record.progress)}"
-            click.echo(line, err=form is not Format.TABLE)
-    if filling is not None:
-        click.echo(backfill_text(filling), err=form is not Format.TABLE)
+        for line in statuses:
+            click.echo(line, err=True)
+
+    async def read_table() -> Text:
+        states = ((record.id, record.state) for record in records)
+        notes = await describe_awaited_signals(store.job_space, states)
+        rows = (record_row(record, notes.get(record.id, "")) for record in records)
+        return [Table(COLUMNS, rows), *statuses]
+
+    data = {"runs": list(map(record_json, records)), "backfill": as_json(filling)}
+    await read_and_print(form, data, print_text, read_table)
 
 
 @click.command(name="intervals")
@@ -183,13 +197,15 @@ async def intervals(
         coord schedule intervals report --outdated
     """
     records = await store.intervals(name, first, last, **only)
-    if form is Format.JSON:
-        print_json({"name": name, "intervals": list(map(interval_json, records))})
-    elif form is Format.TABLE:
-        print_table(INTERVAL_COLUMNS, map(interval_row, records))
-    else:
-        for record in records:
-            click.echo(f"{record.start.isoformat()} {record.due.isoformat()} {record.state}")
+    print_result(
+        form,
+        {"name": name, "intervals": list(map(interval_json, records))},
+        (
+            f"{record.start.isoformat()} {record.due.isoformat()} {record.state}"
+            for record in records
+        ),
+        Table(INTERVAL_COLUMNS, map(interval_row, records)),
+    )
 
 
 @click.command(name="backfill")
@@ -300,10 +316,11 @@ async def signal(
         if_retries=if_retries,
         allow_outdated=allow_outdated,
     )
-    if form is Format.JSON:
-        print_json({"name": name, "signal": signal_name, "due": due})
-    else:
-        click.echo(f"{name}: signal {signal_name} is set for {due}")
+    print_result(
+        form,
+        {"name": name, "signal": signal_name, "due": due},
+        f"{name}: signal {signal_name} is set for {due}",
+    )
 
 
 @click.command(name="mark-done")
@@ -340,12 +357,11 @@ async def mark_done(
     if period and last:
         last = await resolve_due(store, name, None, last)
     due_times = await store.mark_done(name, due, last, reason=reason, by=this_person())
-    if form is Format.JSON:
-        print_json(
-            {"name": name, "dues": [scheduled_time.isoformat() for scheduled_time in due_times]}
-        )
-    else:
-        click.echo(f"{name}: marked as done: {', '.join(due_lines(due_times))}")
+    print_result(
+        form,
+        {"name": name, "dues": [scheduled_time.isoformat() for scheduled_time in due_times]},
+        lambda: f"{name}: marked as done: {', '.join(due_lines(due_times))}",
+    )
 
 
 async def _start(
@@ -402,11 +418,16 @@ async def _start_chain(
             lambda _, plan: repair(by=this_person(), warn=_unless(()), _only=plan.prepared),
             yes or sum(map(len, chain.values())) <= ASK_FROM,
         )
-    if form is Format.JSON:
-        print_json([_due_times_json(schedule, due_times) for schedule, due_times in chain.items()])
-        return
-    for schedule, due_times in chain.items():
-        _print_due_times(form, schedule, due_times, is_dry=options["dry_run"])
+
+    def print_text() -> None:
+        for schedule, due_times in chain.items():
+            _print_due_times(form, schedule, due_times, is_dry=options["dry_run"])
+
+    print_result(
+        form,
+        (_due_times_json(schedule, due_times) for schedule, due_times in chain.items()),
+        print_text,
+    )
 
 
 def _due_times_json(name: str, due_times: Sequence[datetime]) -> dict[str, object]:
@@ -431,16 +452,19 @@ def _print_left_out(period: Sequence[IntervalRecord], due_times: Sequence[dateti
 def _print_due_times(
     form: Format, name: str, due_times: Sequence[datetime], *, is_dry: bool
 ) -> None:
-    if form is Format.JSON:
-        print_json(_due_times_json(name, due_times))
-    elif form is Format.TABLE:
-        print_table(("name", "due"), [(name, due_text(due)) for due in due_times])
-    else:
+    def print_text() -> None:
         click.echo(
             f"{name}: {runs_text(len(due_times))} {'would start' if is_dry else 'requested'}"
         )
         for line in map(due_text, due_times) if is_dry else due_lines(due_times):
             click.echo(f"  {line}")
+
+    print_result(
+        form,
+        lambda: _due_times_json(name, due_times),
+        print_text,
+        Table(("name", "due"), ((name, due_text(due)) for due in due_times)),
+    )
 
 
 async def _control(store: ScheduleStore, form: Format, name: str, action: str) -> None:
@@ -454,7 +478,6 @@ async def _control(store: ScheduleStore, form: Format, name: str, action: str) -
     else:
         await store.resume_backfill(name)
         done = "resumed"
-    if form is Format.JSON:
-        print_json({"name": name, "action": action, "cancelled": cancelled})
-    else:
-        click.echo(f"{name}: backfill {done}")
+    print_result(
+        form, {"name": name, "action": action, "cancelled": cancelled}, f"{name}: backfill {done}"
+    )

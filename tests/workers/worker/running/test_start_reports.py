@@ -7,6 +7,7 @@ import pytest
 
 from coord.testing.local import in_loop, settle
 from coord.workers.jobs.job import Job
+from coord.workers.jobs.job_space import JobSpace
 from coord.workers.worker.held_job import HeldJob
 from coord.workers.worker.running.start_reports import StartReports
 from simulation.jobs.harness.job_world import JobWorld, read_held
@@ -18,7 +19,7 @@ from simulation.jobs.harness.job_world import JobWorld, read_held
 @in_loop
 async def test_a_report_waits_until_it_or_another_is_due(event: str, reported: int) -> None:
     world = JobWorld()
-    reports = StartReports(world.client, world.places, world.timer)
+    reports = StartReports(JobSpace(world.client, world.places, world.timer))
     sending = asyncio.create_task(reports.send())
 
     async def start(within_ms: int) -> HeldJob:
