@@ -533,7 +533,7 @@ def test_encrypted_jobs_survive_the_upgrade_of_a_server(reader):
     server = installs_last_release(reader)
     shop = server.file("/srv/app/shop.py")
     app = "from coord.workers import Encryption\napp = App(codecs=[Encryption({1: bytes(32)})])"
-    shop.write_text(shop.read_text().replace("app = App()", app))
+    shop.write_text(re.sub(r"app = App\(.*", app, shop.read_text()))
     reader.types(server, SET_UP, (" --from laptop.snap --no-hold", ""))
     reader.types(server, AS_ROOT)
     server.run("coord queue pause mail")
