@@ -267,7 +267,9 @@ class _Builder:
             return []
         fields = fields_of(allowed.members[0].hint)
         keys = {field.key for field in fields}
-        if not fields or {*map(type, rows)} != {dict} or not all(map(keys.__eq__, map(set, rows))):
+        if not fields or {*map(type, rows)} != {dict} or {*map(len, rows)} != {len(keys)}:
+            return []
+        if set().union(*rows) != keys:
             return []
         columns = []
         for field in fields:

@@ -107,8 +107,13 @@ def list_unset_fields(models: Sequence[Any]) -> list[tuple[str, ...]]:
     cls: type = type(models[0])
     names = [field.name for field in fields_of(cls)]
     # Few models differ in which fields are given, and in which of the others are None.
-    given = list(map(frozenset, map(attrgetter("__pydantic_fields_set__"), models)))
-    optional = [name for name in names if not all(name in fields for fields in set(given))]
+    fields_sets = list(map(attrgetter("__pydantic_fields_set__"), models))
+    if fields_sets.count(fields_sets[0]) == len(models):
+        given = [frozenset(fields_sets[0])] * len(models)
+    else:
+        given = list(map(frozenset, fields_sets))
+    always_given = frozenset.intersection(*set(given))
+    optional = [name for name in names if name not in always_given]
     are_none = [
         map(is_, map(getattr, models, repeat(name), repeat(None)), repeat(None))
         for name in optional

@@ -6,7 +6,8 @@ msgpack if they contain bytes; the first byte distinguishes them.
 
 import math
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping, Set
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
+from itertools import chain
 from typing import TYPE_CHECKING, Annotated, Any, Self
 
 import msgspec
@@ -514,6 +515,7 @@ def type_notes_of(job: Job) -> dict[str, str]:
 
 
 _PARTS_MAX = 4 * VALUE_BYTES_MAX
+_FEW_ITEMS = 16
 _ALWAYS_JSON = frozenset({str, int, bool, type(None)})
 
 
@@ -530,7 +532,7 @@ def is_json(found: object) -> bool:
                 if type(value) not in _ALWAYS_JSON:
                     unvisited += (value,)
         elif isinstance(part, list | tuple):
-            unvisited += part
+            unvisited += () if len(part) > _FEW_ITEMS and _is_flat_table(part) else part
         elif isinstance(part, bytes | bytearray | memoryview) or (
             isinstance(part, float) and not math.isfinite(part)
         ):
@@ -538,6 +540,15 @@ def is_json(found: object) -> bool:
         if len(unvisited) > _PARTS_MAX:  # it contains itself, which the encoder reports
             break
     return True
+
+
+def _is_flat_table(rows: Sequence[Any]) -> bool:
+    """Tell whether all rows are dicts of JSON scalars, in loops that Python runs in C."""
+    return (
+        {*map(type, rows)} == {dict}
+        and _ALWAYS_JSON.issuperset(map(type, chain.from_iterable(map(dict.values, rows))))
+        and {*map(type, set().union(*rows))} <= {str}
+    )
 
 
 def _to_public_dicts(attempts: Iterable[Attempt | JournalLine]) -> list[dict[str, Any]]:
