@@ -2,8 +2,8 @@
 
     python benchmarks/jobs/site_costs.py [--python OTHER_PYTHON] [--rounds 5] [LOAD ...]
 
-Each Python has its own member, and a worker with eight slots. A figure is the CPU time of all their
-processes and the caller. Its ratio to the first Python is the median of the rounds' ratios.
+Each Python has its own member, and a worker with eight processes. A figure is the CPU time of all
+these and of the caller. Its ratio to the first Python is the median of the rounds' ratios.
 """
 
 # ruff: noqa: T201
@@ -102,7 +102,7 @@ class Site(ExitStack):
 
     def start_worker(self) -> int:
         """Start a worker, and wait for its first result."""
-        self.start("worker", f"worker start -A {APP}:app -c 8 --ttl 60")
+        self.start("worker", f"worker start -A {APP}:app -c 8 --processes 8 --ttl 60")
         self.jobs.empty.enqueue(0).result(timeout=TIMEOUT_S)
         return 1
 
