@@ -4,7 +4,7 @@ import { get } from "./api.js";
 import { h } from "./dom.js";
 import { countChart } from "./charts.js";
 import { emptyText, foldedLine, link, notify, pageHeader, relativeTime, table } from "./components.js";
-import { formatNumber, plural } from "./format.js";
+import { formatNumber, hasVariants, plural } from "./format.js";
 import { icon } from "./icons.js";
 import { coloured } from "./terminal_text.js";
 import { searchReport } from "./bulk_jobs.js";
@@ -57,9 +57,6 @@ const placeOf = ({ name, queue }) =>
     " in queue ",
     link(`/queues/${queue}`, queue),
   );
-
-/** Whether the jobs of a group may have other messages than its latest one. */
-export const hasVariants = (group) => group.message !== group.text && group.dead + group.retrying > 1;
 
 function suspendedLine(group, { refresh }) {
   const decide = (choice) =>

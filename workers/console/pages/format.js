@@ -142,3 +142,6 @@ export const sentence = (text) =>
       const isLocal = new Date(found).toLocaleString("sv-SE", { timeZone: zone }).startsWith(`${date} ${time}`);
       return `${formatDate(date)}, ${time}${isLocal ? "" : ` UTC${offset.replace("Z", "")}`}`;
     });
+
+/** Whether the jobs of a group may have other messages than its latest one. */
+export const hasVariants = (group) => group.message !== group.text && group.dead + group.retrying > 1;
