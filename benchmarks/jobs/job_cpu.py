@@ -50,14 +50,17 @@ def connector() -> Any:
     """Return a function that connects to a store, which does a leader's work but for I/O."""
     from coord.client.client import Client
     from coord.client.config.settings import Settings
+    from coord.node.refusals import sanitize_write_frame
     from coord.protocol.frames import Batch, WatchEvents, WriteFrame
     from coord.store.sizes import answer_bytes
     from coord.store.watches import WatchIndex, WatchSpec
     from coord.testing.local import _UNRECORDED_WRITER
     from coord.testing.local_claims import Link, LocalCarrier, LocalClaims
 
-    instant: Any = import_module("coord.testing.instant_node")  # its path in all versions
-    mend_write_frame = import_module("coord.node.refusals").mend_write_frame
+    try:
+        instant: Any = import_module("coord.testing.instant_node")  # until 0.11.0
+    except ModuleNotFoundError:
+        instant = import_module("simulation.cluster.harness.instant_node")
     node, claims = instant.InstantNode(lambda: 1), LocalClaims()
 
     @cache
@@ -68,7 +71,7 @@ def connector() -> Any:
         return index
 
     def apply(frame: Any) -> Any:
-        assert mend_write_frame(frame) is None
+        assert sanitize_write_frame(frame) is None
         node._index += 1
         applied = node.store.apply(node._index, Batch(1, (frame,)))
         node.store.footprint.follow()
