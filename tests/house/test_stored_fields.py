@@ -21,6 +21,7 @@ NOT_STORED = (
     # Between a worker and its children, which have one version.
     "child", "child_protocol", "flows.messages", "worker", "jobs.fleet.space_rules",
     # Shown to people, or returned to programs.
+    "actions",
     "console", "formatting", "pipelines.explanation", "pipelines.job_explanation",
     "pipelines.retry_plan", "pipelines.gating.stage_partitions", "gates.explanation", "testing",
     "jobs.calls.new_job", "jobs.operations.bulk_enqueue", "doctor.failed_pushes",
