@@ -193,12 +193,13 @@ async def _describe_one(store: ScheduleStore, plan: Planned) -> tuple[list[str],
         return describe_time(local_time(unix_ms, after.rule.zone), now_unix_ms)
 
     sends = describe_sending(after)
-    match list(islice(dues(after.rule, now_unix_ms, 2**63), 2)):
+    times = list(islice(dues(after.rule, now_unix_ms, 2**63), 2))
+    match times:
         case []:
             upcoming = "There are no upcoming runs."
         case [_, following] if following - now_unix_ms < FREQUENT_MS:
             upcoming = f"From now on it {sends}."
-        case times:
+        case _:
             upcoming = f"On {when(times[0])} it {sends}."
     if plan.skipped_unix_ms:
         return [f"Nothing is sent on {when(plan.skipped_unix_ms)}."], [upcoming]
@@ -213,7 +214,7 @@ async def _describe_one(store: ScheduleStore, plan: Planned) -> tuple[list[str],
         overdue = (
             f"The run of {when(due_unix_ms)} is overdue. It {sends} when a worker starts{late}."
         )
-        return [overdue], []
+        return [overdue, upcoming] if times else [overdue], []
     return [upcoming], []
 
 

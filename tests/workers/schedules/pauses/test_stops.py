@@ -105,6 +105,26 @@ async def test_a_pause_reports_its_backfill_or_pauses_it(world: ScheduleWorld) -
     assert await world.dues() == []
 
 
+def test_a_pause_says_that_a_scheduled_retry_does_not_continue() -> None:
+    app = App()
+    attempts = []
+
+    @app.job
+    def push() -> None:
+        attempts.append(1)
+        raise ConnectionError
+
+    with Kit(app, start="2026-03-01T08:59:59Z") as kit:
+        app.schedule("tea", "0 9 * * *", push.call())
+        kit.advance(seconds=2)
+        count = len(attempts)
+        app.schedules.pause("tea", warn=(told := list[str]()).append)
+        (warning,) = told
+        assert warning.startswith("1 run is retrying, but no further attempt starts")
+        kit.advance(minutes=10)
+        assert len(attempts) == count
+
+
 def test_removing_stops_the_jobs_that_a_run_has_spawned_and_its_pipelines() -> None:
     app, sent, is_down = App(), [], [True]
 
