@@ -35,7 +35,7 @@ def main(url: str, token: str) -> None:
         "operations": len(operations),
         "result": call("get_job", job.id, wait=50).result,
         "totals": day.totals.to_dict(),
-        "changes": [row[1:] for need in needs for it in need.offers for row in it.changes],
+        "offers": [offer.path for need in needs for offer in need.offers],
         "refusal": call("show_schedule", "none").code,
     }
     json.dump(answers, sys.stdout)

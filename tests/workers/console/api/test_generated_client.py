@@ -52,6 +52,6 @@ def test_a_generated_python_client_has_every_operation_and_calls_the_api(generat
         "operations": sum(map(len, described["paths"].values())),
         "result": 4200,
         "totals": {"paused": 1},
-        "changes": [["dead", "ready"]],
+        "offers": ["/api/v1/bulk/jobs/retry"],
         "refusal": "unknown_schedule",
     }

@@ -11,7 +11,7 @@ from coord.workers.pipelines.store import PipelineStore
 from coord.workers.steward.steward import Steward
 from simulation.jobs.harness.hand_worker import HandWorker
 from tests.waiting import until
-from tests.workers.console.plans.scenario import Case, scenario
+from tests.workers.console.api.scenario import Case, scenario
 
 
 class Wages:

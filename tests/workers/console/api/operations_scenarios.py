@@ -8,8 +8,8 @@ import msgspec
 from coord.recipes import Build, Config
 from coord.workers.builds import actions
 from coord.workers.worker_registry import WorkerEntry
-from tests.workers.console.plans.queue_scenarios import enqueue
-from tests.workers.console.plans.scenario import Case, scenario
+from tests.workers.console.api.queue_scenarios import enqueue
+from tests.workers.console.api.scenario import Case, scenario
 from tests.workers.console.served import bury
 
 

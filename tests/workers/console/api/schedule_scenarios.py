@@ -22,7 +22,7 @@ from coord.workers.pipelines.spec import JobTemplate
 from simulation.jobs.harness.hand_worker import HandWorker
 from simulation.jobs.harness.steward_term import new_term
 from tests.waiting import until_async
-from tests.workers.console.plans.scenario import Case, scenario
+from tests.workers.console.api.scenario import Case, scenario
 from tests.workers.console.served import bury
 from tests.workers.schedules.stopped_run import add_stopped_run
 

@@ -2,7 +2,7 @@
 
 import base64
 
-from tests.workers.console.plans.scenario import Case, scenario
+from tests.workers.console.api.scenario import Case, scenario
 
 SHEET = "name,job,date,time,args.text,paused\na,push,2098-03-01,9:00,{},{}\n"
 IMPORT = "/schedule-changes/import"

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
+from tests.workers.console.api.scenario import SCENARIOS
 from tests.workers.console.conftest import browse, reaching
-from tests.workers.console.plans.scenario import SCENARIOS
 
 pytest.importorskip("starlette")
 
 for file in sorted(Path(__file__).parent.glob("*_scenarios.py")):
-    importlib.import_module(f"tests.workers.console.plans.{file.stem}")
+    importlib.import_module(f"tests.workers.console.api.{file.stem}")
 
 
 @pytest.fixture(params=SCENARIOS, ids=lambda scenario: scenario.name)

@@ -1,7 +1,7 @@
 """Scenarios for gates."""
 
-from tests.workers.console.plans.queue_scenarios import enqueue
-from tests.workers.console.plans.scenario import Case, scenario
+from tests.workers.console.api.queue_scenarios import enqueue
+from tests.workers.console.api.scenario import Case, scenario
 
 GO = {"type": "signal", "name": "go"}
 TRUCK = {"condition": GO, "queue": "mail", "rearm": "empty", "keep": True}

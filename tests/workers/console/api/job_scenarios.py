@@ -7,7 +7,7 @@ from coord.workers.flows.records import Kind, Record, Status
 from coord.workers.jobs.job import Attempt, Job
 from coord.workers.jobs.lifecycle.transitions import retry
 from simulation.jobs.harness.hand_worker import HandWorker
-from tests.workers.console.plans.scenario import Case, scenario
+from tests.workers.console.api.scenario import Case, scenario
 from tests.workers.console.served import bury
 from tests.workers.console.test_flows import suspend, waiting
 

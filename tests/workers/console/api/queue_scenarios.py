@@ -2,7 +2,7 @@
 
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import Job
-from tests.workers.console.plans.scenario import Case, scenario
+from tests.workers.console.api.scenario import Case, scenario
 
 
 def enqueue(browser):
