@@ -19,9 +19,10 @@ checks_failures = True
 
 
 def is_unittest_running() -> bool:
-    """Tell whether a runner of `unittest` has started its tests."""
-    # Runners register their results there, so that Ctrl-C can stop them.
-    return bool(getattr(sys.modules.get("unittest.signals"), "_results", None))
+    """Tell whether a runner of `unittest` is in the middle of its tests."""
+    # Runners register their results there, so that Ctrl-C can stop them. A result outlives its run.
+    results = list(getattr(sys.modules.get("unittest.signals"), "_results", ()))
+    return any(getattr(result, "_testRunEntered", False) for result in results)
 
 
 def is_guarded() -> bool:

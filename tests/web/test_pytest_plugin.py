@@ -206,3 +206,9 @@ def test_unittest_reaches_only_a_cluster_that_it_asks_for(start, tmp_path, guard
     log = (tmp_path / "log").read_text()
     assert end in log.splitlines(), log
     assert ("use a Kit, or set COORD_TEST_GUARD=off" in log) is not bool(guard)
+
+
+def test_a_program_reaches_its_cluster_after_it_has_run_unittest(start, tmp_path):
+    (tmp_path / "shop.py").write_text(SHOP.partition("app.schedule")[0])
+    program = "import shop, unittest; checks = unittest.main(exit=False); shop.ship.enqueue()"
+    assert start("-c", program, COORD_TEST_GUARD="").wait(300) == 0, (tmp_path / "log").read_text()

@@ -37,6 +37,7 @@ PRIVATE = {
     "_thread: RLock allocate_lock": "locks that gevent has not replaced",
     "sys: _getframe _current_frames": "names the caller in a warning, and the place of a blockage",
     "unittest.signals: _results": "tells whether tests are running, to guard real clusters",
+    "unittest:TestResult _testRunEntered": "likewise",
     "subprocess:Popen _get_handles": "gives a program the log of the job that starts it",
     "celery.result:AsyncResult _maybe_set_cache _get_task_meta": "how a backend passes results on",
     "celery.schedules:crontab _orig_minute _orig_day_of_week": "shows a cron line as written",
