@@ -223,11 +223,11 @@ class Signature:
             problem = f"reading it raised {type(error).__name__}"
             warn_of_lost_types(f"job {self._name}: {subject}", problem)
             return ""
-        if writer.lost and writer.is_undeclared and is_argument and body_here.get() is None:
+        if writer.undeclared and is_argument and body_here.get() is None:
             raise BadArguments(
-                f"{self._name}: {subject} has a {writer.lost.__qualname__}, which would arrive as "
-                "another type; name that class in the annotation of its container, or use Any to "
-                "accept that, as in dict[str, Any]"
+                f"{self._name}: {subject} has a {writer.undeclared.__qualname__}, which would "
+                "arrive as another type; name that class in the annotation of its container, or "
+                "use Any to accept that, as in dict[str, Any]"
             )
         if writer.lost is not None and subject not in self._warned:
             self._warned.add(subject)

@@ -51,12 +51,13 @@ class NoteWriter:
 
     Attributes:
         lost: the first class that arrives as another class; None if there is none.
-        is_undeclared: whether it is in a container whose annotation names no types, as `dict`.
+        undeclared: a class that arrives as an unequal value, in a container whose annotation
+            names no types, as `dict`; None if there is none.
     """
 
     def __init__(self) -> None:
         self.lost: type | None = None
-        self.is_undeclared = False
+        self.undeclared: type | None = None
         self._sent_objects = 0
         self._unvalidated_states = 0
         self._links = 0
@@ -88,7 +89,8 @@ class NoteWriter:
         if container := container_of(cls):
             lost_before = self.lost
             node = self._describe_container(value, container, member)
-            self.is_undeclared |= self.lost is not lost_before and not member.part_hints()
+            if self.lost is not lost_before and not member.part_hints():
+                self.undeclared = _find_custom_class(value, ignored=str | int | float)
         elif is_data_class(cls):
             is_member = member.cls is cls or generic_origin(member.cls) is cls
             cls = member.cls if is_member else cls
@@ -241,9 +243,7 @@ class NoteWriter:
             return  # such as AwareDatetime, whose values are of another class
         if isinstance(value, PurePath) and any(each.cls is PathLike for each in allowed.members):
             return
-        if self.lost is None:
-            self.lost = _find_custom_class(value)
-            self.is_undeclared = False
+        self.lost = self.lost or _find_custom_class(value)
 
 
 def _is_converted_to(cls: type, member: Member) -> bool:
@@ -258,12 +258,12 @@ def _is_like_scalar(value: object) -> bool:
     return (is_builtin or is_number or hasattr(value, "tolist")) and not isinstance(value, Enum)
 
 
-def _find_custom_class(value: Any) -> type | None:
+def _find_custom_class(value: Any, ignored: Any = ()) -> type | None:
     """Return the first class within a value that is neither built in nor like a built-in one."""
-    if is_plain_value(value, with_tuples=True):
+    if isinstance(value, ignored) or is_plain_value(value, with_tuples=True):
         return None
     cls: type = type(value)
     if container := container_of(cls):
         items = (*value, *value.values()) if container is dict else value
-        return next(filter(None, map(_find_custom_class, items)), None)
+        return next(filter(None, (_find_custom_class(item, ignored) for item in items)), None)
     return None if _is_like_scalar(value) else cls

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from fractions import Fraction
+from http import HTTPMethod, HTTPStatus
 from numbers import Real
 from pathlib import Path, PurePosixPath
 from typing import Any
@@ -244,6 +245,16 @@ def test_a_value_that_would_change_inside_a_bare_container_is_refused(hint: Any)
     assert signature.bind(({"tea": [10]}, prices, prices), {})["anything"] == {"tea": ["10"]}
     with pytest.raises(BadArguments, match="'order' has a Decimal"):
         signature.bind((prices, {}, {}), {})
+
+
+def test_an_enum_that_equals_its_value_is_accepted_inside_a_bare_container() -> None:
+    def function(order: dict) -> None: ...
+
+    signature = Signature("f", function)
+    order = {"method": HTTPMethod.GET, "statuses": [HTTPStatus.OK]}
+    assert signature.bind((order,), {})["order"] == {"method": "GET", "statuses": [200]}
+    with pytest.raises(BadArguments, match="'order' has a Decimal"):
+        signature.bind((order | {"price": Decimal(10)},), {})
 
 
 def test_an_argument_whose_type_is_converted_warns_once(
