@@ -245,6 +245,7 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
         uses_index: whether the import or a hook has called `process_index`.
         unmatched_names: warnings about declarations that seem to apply to nothing.
         relay: None if every relay must import the application.
+        inherited_bytes: the part of `rss_bytes` that a fork shares with the preloading process.
     """
 
     functions: dict[str, str]
@@ -270,6 +271,7 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
     uses_index: bool = False
     unmatched_names: tuple[str, ...] = ()
     relay: RelayDescription | None = None
+    inherited_bytes: int = 0
 
 
 class NotLoaded(msgspec.Struct, frozen=True, array_like=True, tag=18):

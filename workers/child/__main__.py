@@ -110,6 +110,7 @@ def main(arguments: list[str]) -> None:
         logging.basicConfig(level=logging.INFO, handlers=[handler])
     if inheritance:
         _continue_in_forks(channel, streams, inheritance)
+    inherited_bytes = rss_bytes() if inheritance else 0
     channel.on_store_request = DeclarationWriter(functions, channel).start
     relay = describe_relays(functions)  # before the hooks, which a relay does not run
     hooks = () if "--no-hooks" in arguments else functions.hooks
@@ -122,7 +123,11 @@ def main(arguments: list[str]) -> None:
         uses_index = process_index_was_read.is_set()
         channel.send(
             msgspec.structs.replace(
-                loaded_message, rss_bytes=rss_bytes(), uses_index=uses_index, relay=relay
+                loaded_message,
+                rss_bytes=rss_bytes(),
+                inherited_bytes=inherited_bytes,
+                uses_index=uses_index,
+                relay=relay,
             )
         )
         config = channel.first()

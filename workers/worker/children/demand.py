@@ -10,13 +10,14 @@ import math
 import structlog
 
 from coord.process.memory_limits import available_bytes
-from coord.workers.child_protocol import AskIdle
+from coord.workers.child_protocol import AskIdle, Loaded
 from coord.workers.worker.children.child_group import ChildGroup
 from coord.workers.worker.children.child_process import ChildProcess
 from coord.workers.worker.settings import PoolSettings
 
 BUSY_S_MIN = 0.25  # a shorter burst is over before a new child could be ready
 MEMORY_FACTOR = 2  # a child needs more memory for its jobs than for the import
+CHILD_BYTES_MIN = 32 << 20  # a fork soon copies some of what it shares
 IDLE_S = 300.0
 IDLE_CHECK_S = 30.0
 
@@ -94,7 +95,7 @@ class Demand:
         group = self._group
         children = group.ready
         if children:
-            self._child_bytes = max(child.application.rss_bytes for child in children)
+            self._child_bytes = max(_estimate_bytes(child.application) for child in children)
         # A child that is being replaced counts as busy, as with `jobs_per_child_max`.
         is_growing = group.ready_count < self._awaited_count or group.start_error
         if is_growing or not all(child.assigned for child in children):
@@ -123,6 +124,11 @@ class Demand:
                 available_mib=left_bytes >> 20,
             )
         return min(count, fitting_count)
+
+
+def _estimate_bytes(application: Loaded) -> int:
+    """Return how much more memory another child like this one needs before its first job."""
+    return max(application.rss_bytes - application.inherited_bytes, CHILD_BYTES_MIN)
 
 
 def _is_unneeded(child: ChildProcess) -> bool:

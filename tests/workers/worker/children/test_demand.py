@@ -1,6 +1,7 @@
 """Children on demand start only when jobs wait for them, and end when they are idle."""
 
 import os
+import sys
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -38,7 +39,7 @@ class Fleet:
 
     def observe(self, seconds, *, waiting, is_busy=True, starts=True):
         while starts and len(self.children) < self.group.size:
-            application = SimpleNamespace(rss_bytes=CHILD_BYTES)
+            application = SimpleNamespace(rss_bytes=CHILD_BYTES, inherited_bytes=0)
             self.children.append(
                 SimpleNamespace(concurrent=False, index=0, is_ready=True, application=application)
             )
@@ -188,6 +189,17 @@ def shop(tmp_path, monkeypatch):
     monkeypatch.setenv("PYTHONDONTWRITEBYTECODE", "1")
     (tmp_path / "shop.py").write_text(SHOP)
     return tmp_path
+
+
+@pytest.mark.integration
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux preloads")
+@in_loop
+async def test_memory_that_forks_share_does_not_keep_them_from_starting(store, shop, monkeypatch):
+    (shop / "shop.py").write_text(SHOP + "model = b'x' * (100 << 20)")
+    monkeypatch.setattr(demand, "available_bytes", lambda: 150 << 20)
+    async with working(store.client, "shop", slots=2, crew={"preload": True}):
+        await store.enqueue("default", Job("hold"))
+        assert result(await ended(store, Job("thumbnail", {"size": 3}))) == 3
 
 
 @pytest.mark.integration
