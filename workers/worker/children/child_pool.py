@@ -19,7 +19,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from itertools import repeat
+from itertools import islice, repeat
 from typing import Protocol
 
 import structlog
@@ -380,6 +380,18 @@ class ChildPool:
     def needs_process(self, job: Job) -> bool:
         """Tell whether a job needs a child of its own, unlike async and thread jobs."""
         return self.functions.get(job.name, IN_CHILD) == IN_CHILD
+
+    def count_startable(self) -> int:
+        """Return how many jobs that need a process could get one now, or within moments."""
+        stuck_before_s = asyncio.get_running_loop().time() - STUCK_S
+        children = self._plain.ready
+        if not self.has_few_processes or any(
+            child.busy_since_s >= stuck_before_s and not self.pace.is_long(held.job.name)
+            for child in children
+            for held in islice(child.assigned.values(), 1)
+        ):
+            return self.slots
+        return sum(not child.assigned for child in children)
 
     @property
     def allows_overtaking(self) -> bool:

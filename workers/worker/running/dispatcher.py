@@ -257,9 +257,14 @@ class Dispatcher:
     def _record_starts(self, waiting: Iterable[HeldJob]) -> None:
         """Record the starts of the first waiting jobs or calls, at most one per free slot.
 
-        A record is sent with the outcome of the slot's previous job, and never further ahead.
+        A record is sent with the outcome of the slot's previous job, and never further ahead. A
+        job that still waits for a process gets none, or a crash would count as its attempt.
         """
+        process_count = self._pool.count_startable()
         for job_or_call in islice(waiting, max(0, self._pool.slots - self._pool.running)):
+            process_count -= self._pool.needs_process(job_or_call.job)
+            if process_count < 0:
+                return
             for held in jobs_of(job_or_call):
                 if not held.needs_record or held in self._records.pending:
                     continue

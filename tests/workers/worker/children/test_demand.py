@@ -13,6 +13,7 @@ from coord.cli.jobs.workers.worker_start import start
 from coord.testing.local import in_loop
 from coord.workers import Job, Limit, PoolSettings, State
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle import attempts
 from coord.workers.limits.ledger import units_in
 from coord.workers.limits.store import LimitStore
 from coord.workers.testing.running_worker import ended, result, shows, working
@@ -200,6 +201,22 @@ async def test_memory_that_forks_share_does_not_keep_them_from_starting(store, s
     async with working(store.client, "shop", slots=2, crew={"preload": True}):
         await store.enqueue("default", Job("hold"))
         assert result(await ended(store, Job("thumbnail", {"size": 3}))) == 3
+
+
+@pytest.mark.integration
+@in_loop
+async def test_no_start_is_recorded_while_a_job_waits_for_a_process(store, shop, monkeypatch):
+    monkeypatch.setattr(demand, "available_bytes", lambda: 0)
+    starts = Mock(side_effect=attempts.started)
+    monkeypatch.setattr(attempts, "started", starts)
+    async with working(store.client, "shop", slots=4):
+        with structlog.testing.capture_logs() as lines:
+            job = Job("hold", attempts_max=1)
+            job_ids = [await store.enqueue("default", job) for _ in range(3)]
+            await until_async(lambda: any("too little memory" in line["event"] for line in lines))
+        assert starts.call_count == 1
+        (shop / "release").touch()
+        assert {(await store.wait(job_id)).state for job_id in job_ids} == {State.DONE}
 
 
 @pytest.mark.integration
