@@ -210,6 +210,10 @@ class Children(Protocol):
         """Kill the process of a job."""
         ...
 
+    def lacks_room_for(self, job_id: JobId, name: str) -> bool:
+        """Tell whether a claimed job can start only after a running one has ended."""
+        ...
+
 
 class Recorder:
     """Serves the durable functions of a worker's session, and of sessions that resume them."""
@@ -562,7 +566,7 @@ class Recorder:
             case Collect():
                 work = partial(self._collect, keys, request)
             case AwaitJob():
-                work = partial(self._await_job, self.flow_claim(held), request)
+                work = partial(self._await_job, held, request)
             case CheckLevel():
                 work = partial(self._check_level, request)
             case _:
@@ -589,13 +593,17 @@ class Recorder:
             flow_claim.cancel = cancel_request.what if cancel_request else ""
         return Answer(0, found=_strip_key_prefix(prefix, page.kvs), more=page.more)
 
-    async def _await_job(self, flow_claim: FlowClaim, request: AwaitJob) -> Answer:
+    async def _await_job(self, held: Held, request: AwaitJob) -> Answer:
         """Wait for the end of a job's run. One that is not running may need the waiter's slot."""
         job_space = self._store.job_space
         job_wait = JobWait(JobId.parse(request.job))
         status, revision = await find_at(job_space, job_wait.job)
         if status is None or status.state is not State.RUNNING:
             return Answer(0, is_reached=status is not None and status.state in ENDED)
+        is_claimed_here = status.kv.lease == held.kv.lease
+        if is_claimed_here and self._children.lacks_room_for(job_wait.job, status.name):
+            return Answer(0, is_reached=False)
+        flow_claim = self.flow_claim(held)
         has_ended = False
 
         async def follow_claim(claim: KeyValue) -> None:

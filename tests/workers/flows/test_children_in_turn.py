@@ -1,13 +1,16 @@
 """A function with a long journal waits for a running child, instead of being replayed for each."""
 
 import asyncio
+from unittest.mock import Mock
 
 import pytest
 
-from coord.testing.local import in_loop
-from coord.workers import AsyncFlow, AsyncKit, Limit, State
+from coord.testing.local import LocalCluster, in_loop
+from coord.workers import AsyncFlow, AsyncKit, Job, JobStore, Limit, State
+from coord.workers.flows import recorder
 from coord.workers.flows.replay import patience
 from coord.workers.testing.kit_world import Stuck
+from coord.workers.testing.running_worker import ended, result, working
 from tests.waiting import until_async
 from tests.workers.flows.both import SECOND, Shop, do
 
@@ -152,3 +155,33 @@ async def test_a_function_with_several_tasks_is_suspended_without_waiting():
         await until_async(lambda: is_suspended(kit, handle))
         may_end.set()
         await running
+
+
+LOOP = """
+from coord.workers import App, Flow
+app = App()
+
+@app.job
+async def ping() -> None: ...
+
+@app.job
+def echo(number: int) -> int:
+    return number
+
+@app.job
+def loop(flow: Flow) -> int:
+    return sum(echo.enqueue(number).result() for number in range(15))
+"""
+
+
+@pytest.mark.integration
+@in_loop
+async def test_a_function_does_not_wait_for_a_child_that_needs_its_process(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "shop.py").write_text(LOOP)
+    waits = Mock(side_effect=recorder.until_gone)
+    monkeypatch.setattr(recorder, "until_gone", waits)
+    store = JobStore(LocalCluster().client())
+    async with working(store.client, "shop", slots=4, crew={"processes": 1}):
+        assert result(await ended(store, Job("loop"))) == sum(range(15))
+    waits.assert_not_called()

@@ -45,7 +45,7 @@ from coord.workers.child_protocol import (
 )
 from coord.workers.errors import AppNotLoaded
 from coord.workers.jobs.fleet.functions import KnownFunctions
-from coord.workers.jobs.job import Job
+from coord.workers.jobs.job import Job, JobId
 from coord.workers.worker.attempt_stop import AttemptStop
 from coord.workers.worker.children.child_group import ChildGroup
 from coord.workers.worker.children.child_process import IN_CHILD as IN_CHILD
@@ -392,6 +392,16 @@ class ChildPool:
         ):
             return self.slots
         return sum(not child.assigned for child in children)
+
+    def lacks_room_for(self, job_id: JobId, name: str) -> bool:
+        """Tell whether a claimed job can start only after a running one has ended."""
+        for child in self._children:
+            running = islice(child.assigned.values(), None if child.concurrent else 1)
+            if any(held.id == job_id for each in running for held in jobs_of(each)):
+                return False
+        needs_process = self.functions.get(name, IN_CHILD) == IN_CHILD
+        has_no_process = needs_process and all(child.assigned for child in self._plain.ready)
+        return has_no_process or self.running >= self.slots
 
     @property
     def allows_overtaking(self) -> bool:
