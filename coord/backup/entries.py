@@ -1,4 +1,10 @@
-"""The content of a log, the hashes that tie logs into one history, and their merge. No I/O."""
+"""The content of a log, the hashes that tie logs into one history, and their merge. No I/O.
+
+A backup consists of immutable objects. A *log* is an object with consecutive Raft entries, and its
+name has their indexes, `first` to `last`. Logs may overlap. They belong to one *history* if they
+have the same entry at each index. Each log also has a `Link` to an earlier entry, so that logs can
+be compared even if they do not overlap.
+"""
 
 import hashlib
 from collections.abc import Mapping, Sequence
@@ -11,7 +17,10 @@ from coord.errors import Corruption
 
 
 class Link(msgspec.Struct, frozen=True, array_like=True):
-    """An entry that is not empty, by its hash. It has a time, so it is in only one history."""
+    """The index and hash of an entry that is not empty.
+
+    Such an entry contains the cluster time, so a different history has a different hash there.
+    """
 
     index: int
     digest: bytes
@@ -29,7 +38,7 @@ def last_link(payloads: Sequence[bytes], first: int) -> Link | None:
 
 
 class Entries(msgspec.Struct, frozen=True, array_like=True):
-    """Payloads as in a LogReply, and the term of the object's last index; stored as msgpack."""
+    """The content of an object: one payload per entry, and the last entry's term; as msgpack."""
 
     last_term: int
     payloads: tuple[bytes, ...] = ()
@@ -52,25 +61,30 @@ class Chain:
         for index, digest in own.items():
             if self._hashes.setdefault(index, digest) != digest:
                 raise Corruption(f"{log} belongs to a different history: its entry {index} differs")
+        # The following objects begin no earlier, so forget older hashes to bound the memory.
         oldest = min(own, default=0)
         self._hashes = {index: digest for index, digest in self._hashes.items() if index >= oldest}
 
 
 def merge_logs(run: Mapping[ObjectName, Entries]) -> tuple[ObjectName, Entries]:
-    """Return the one log that has all of a run, which is ordered as by `catalog.runs_of`.
+    """Merge a run of logs into one log, and return its name and content.
+
+    The logs must be sorted by their first index, and have no gap; see `catalog.runs_of`.
 
     Raises:
         Corruption: they are not of one history.
     """
     start = next(iter(run))
-    end = max(run, key=lambda log: log.reach)
+    end = max(run, key=lambda log: log.reach)  # the log that extends furthest
     chain = Chain()
     payloads = list[bytes]()
     for log, entries in run.items():
         chain.add(log, entries)
-        at = log.first - start.first
-        payloads += entries.payloads[len(payloads) - at :]
-        if tuple(payloads[at : at + log.last + 1 - log.first]) != entries.payloads:
+        offset = log.first - start.first
+        entry_count = log.last + 1 - log.first
+        # Append the entries that are new, and check that the overlapping ones are the same.
+        payloads += entries.payloads[len(payloads) - offset :]
+        if tuple(payloads[offset : offset + entry_count]) != entries.payloads:
             raise Corruption(f"{log} belongs to a different history than the logs before it")
     name = attrs.evolve(end, first=start.first, size_bytes=sum(map(len, payloads)))
     return name, Entries(run[end].last_term, tuple(payloads), run[start].link)

@@ -4,6 +4,9 @@ Not thread safe. A new file gets its final name only when it is complete and dur
 only once it is recorded in the log. The caller writes the mark to the log, then calls adopt(),
 which removes the previous file. A file that a peer is still reading stays open.
 
+A snapshot consists of its own file and of *part files*. Those hold data of the store that is
+written once and shared by consecutive snapshots. The snapshot's header lists their IDs and sizes.
+
 The part files of a snapshot become durable with it, and are removed when no snapshot uses them.
 A peer gets one stream: the snapshot file, and then its part files in the order of its header. It
 skips the part files that it already has. A member that fell behind during a long transfer therefore
@@ -71,7 +74,7 @@ class _PendingSnapshot:
     file: File
     new_parts: NewPartFiles
     parts: dict[int, OpenPartFile] = attrs.Factory(dict)
-    """All that it uses."""
+    """All part files that it uses, new and reused."""
     writer: SnapshotWriter | None = None
     """None while its parts arrive."""
 
@@ -98,7 +101,10 @@ class _IncomingSnapshot:
         return {file_id: files[file_id] for file_id, _ in self.parts or () if file_id in files}
 
     def needed_offset(self, total_bytes: int) -> int:
-        """Return the next offset to request. Reused files are skipped, but never the last byte."""
+        """Return the next offset to request. Reused files are skipped.
+
+        The last byte is never skipped, because only the last chunk completes the transfer.
+        """
         offset = self.size_bytes
         start = self._own_bytes(total_bytes)
         for file_id, size_bytes in self.parts or ():
@@ -281,6 +287,10 @@ class SnapshotSaver:
         self, meta: SnapshotMeta, chunk: SnapshotChunk, last: bool
     ) -> SnapshotMark | SnapshotSaved | None:
         """Append to the snapshot being saved; start one if there is none.
+
+        The chunks come in this order: `NewParts` with the data of new part files, one `UsedFiles`
+        that names all part files and so determines the header, and the bytes of the snapshot file
+        itself. A snapshot without part files may have only those bytes.
 
         Returns:
             None before the last chunk. Then the mark to write to the log, because the file is
@@ -527,6 +537,7 @@ class SnapshotServer:
         self._close_unused()
 
     def _close_unused(self) -> None:
+        # The current snapshot stays open, and during the grace period also the previous one.
         for mark, file in self._readable[: -2 if self._grace_checks else -1]:
             if not self._is_pinned(mark):
                 self._readable.remove((mark, file))

@@ -1,4 +1,9 @@
-"""Collects the jobs that an attempt spawns: in memory while they are few, and then in pages."""
+"""Collects the jobs that an attempt spawns: in memory while they are few, and then in pages.
+
+A few jobs are enqueued *inline*, in the transaction that completes their parent. If they do not fit
+into it, all of them become a *fan-out*: they are compressed in *batches*, and the batches are sent
+to the worker in *pages*. The steward enqueues them after the parent has succeeded.
+"""
 
 import threading
 from collections.abc import Callable
@@ -47,15 +52,20 @@ class SpawnedJobs:
         self._lock = threading.Lock()  # the threads of a job share its context
         self._count = 0
         self._jobs: list[tuple[PagedJob, Job]] = []
+        """The jobs that are not yet packed into a batch."""
         self._jobs_bytes = 0
         self._fillings: dict[tuple[str, str, str], str] = {}
+        """By group, unique key and key template: the `key_filling` of the first such job."""
         self._page: list[bytes] = []
         self._page_bytes = 0
         self._sent_pages = 0
         self._packed_bytes = 0
         self._functions: dict[str, set[str]] = {}
-        self._line: tuple[object, ...] = ()
+        """By queue, the names of the job functions."""
+        self._first_traits: tuple[object, ...] = ()
+        """The queue, priority, function and limits of the first job."""
         self._is_uniform = True
+        """Whether all jobs share those and have no delay, so that they start in their order."""
 
     def __len__(self) -> int:
         return self._count
@@ -72,9 +82,11 @@ class SpawnedJobs:
         with self._lock:
             self._check_limits(queue, size_bytes)
             if (filling := job.key_filling) and job.group not in ("", self._parent.group):
-                # One transaction can write the page of a key only once.
-                page = (job.group, job.unique, template_hash(filling))
-                if clashes(filling, self._fillings.setdefault(page, filling)):
+                # `key_filling` has a hash of the values in a unique key. Different values can fill
+                # the template of a key to the same text. Find that here, because one transaction
+                # can write the entry of a group for that key only once.
+                key = (job.group, job.unique, template_hash(filling))
+                if clashes(filling, self._fillings.setdefault(key, filling)):
                     raise KeyClash(job)
             if self._is_full(size_bytes):
                 with self._guarded():
@@ -86,14 +98,15 @@ class SpawnedJobs:
             self._jobs_bytes += size_bytes
             self._count += 1
             self._functions.setdefault(queue, set()).add(job.name)
-            line = (queue, new_job.priority, job.name, job.limits)
-            self._line = self._line or line
-            self._is_uniform = self._is_uniform and line == self._line and not job.due_unix_ms
+            traits = (queue, new_job.priority, job.name, job.limits)
+            self._first_traits = self._first_traits or traits
+            if traits != self._first_traits or job.due_unix_ms:
+                self._is_uniform = False
 
     def finish(self) -> tuple[tuple[Spawned, ...], FanOut | None]:
         """Return the jobs if they fit into one transaction; else send the last page."""
         with self._lock:
-            if not self._packed_bytes:
+            if not self._is_fan_out:
                 inline_jobs = (
                     Spawned(
                         paged.queue,
@@ -111,15 +124,20 @@ class SpawnedJobs:
             self._flush_page()
             return (), FanOut(self._count, self._sent_pages, self._functions, self._is_uniform)
 
+    @property
+    def _is_fan_out(self) -> bool:
+        """Whether the jobs have become too many to be enqueued inline."""
+        return self._packed_bytes > 0
+
     def _is_full(self, added_bytes: int) -> bool:
-        jobs_max = fan_outs.BATCH_JOBS if self._packed_bytes else INLINE_JOBS_MAX
+        jobs_max = fan_outs.BATCH_JOBS if self._is_fan_out else INLINE_JOBS_MAX
         return len(self._jobs) >= jobs_max or self._jobs_bytes + added_bytes > INLINE_BYTES_MAX
 
     def _check_limits(self, queue: str, size_bytes: int) -> None:
         if size_bytes > INLINE_BYTES_MAX:
             excess = f"a job of more than {INLINE_BYTES_MAX} bytes"
             raise SpawnLimitExceeded(excess, "pass a reference to the data")
-        if not (self._packed_bytes or self._is_full(size_bytes)):
+        if not (self._is_fan_out or self._is_full(size_bytes)):
             return
         if self._parent.is_staged:
             excess = f"more than {INLINE_JOBS_MAX} jobs or {INLINE_BYTES_MAX} bytes in a pipeline"

@@ -1,5 +1,8 @@
 """Finds corrections for days that only a removed schedule has processed, as after a rename.
 
+A *correction* is a change to a run's input after the run has used it, such as a late job in a queue
+that its gate waited for. A schedule with `recompute` then repeats that run.
+
 The *successor* of a removed schedule has `recompute` and waits for the same input. It only repeats
 its own runs, so it misses a correction for a day from before its creation. Input that no run has
 ever used is not reported.
@@ -61,7 +64,10 @@ class MissedCorrections:
 
 @define
 class _LastCheck:
-    """The result of the previous search, and the period in which it may be reused."""
+    """The result of the previous search, and the period in which it may be reused.
+
+    `progress` says, for each removed schedule, which of its runs the next search checks.
+    """
 
     result: tuple[MissedCorrections, ...] = ()
     reused_unix_ms: range = range(0)
@@ -75,7 +81,11 @@ _last_checks: WeakKeyDictionary[object, dict[bytes, _LastCheck]] = WeakKeyDictio
 async def read_missed_corrections(
     job_space: JobSpace, schedules: Sequence[Listed], *, all_runs: bool
 ) -> tuple[MissedCorrections, ...]:
-    """Return one entry for each schedule that has missed a correction; see `read_outdated`."""
+    """Return one entry for each schedule that has missed a correction.
+
+    With `all_runs`, check every run now. Otherwise, limit the cost for callers that poll: check a
+    long history in slices over several calls, and reuse the last result for a while.
+    """
     recomputed = [listed.schedule for listed in schedules if listed.schedule.recompute_ms]
     if not recomputed:
         return ()
@@ -93,6 +103,7 @@ async def read_missed_corrections(
                 progress = check.progress.setdefault(removed.name, SearchProgress())
                 await search.check(removed, successors, progress)
     now_unix_ms = job_space.timer.now_unix_ms()
+    # The more runs were checked, the longer the result is reused. A few give an empty range.
     reuse_ms = 0 if all_runs else (search.checked_count - RUNS_WITHOUT_REUSE) * REUSE_MS_PER_RUN
     check.reused_unix_ms = range(now_unix_ms, now_unix_ms + reuse_ms)
     check.result = tuple(filter(None, map(search.summarize, recomputed)))
@@ -136,6 +147,8 @@ class _Search:
         """Return a successor's times that match a run, predate the successor, and have not run."""
         job_space = self._job_space
         history = RunHistory(job_space.client, job_space.places, successor.name, self._rules)
+        # Ask which of the successor's times a gate of `run` would wait for. Periods can be matched
+        # only if the successor has `covers`. "early" means that the successor did not exist yet.
         matches = await history.awaited(run if successor.covers else replace(run, covered=None))
         return [match.due_unix_ms for match in matches or () if match.state == "early"]
 
@@ -159,6 +172,7 @@ async def _iter_removed(job_space: JobSpace, live_names: set[str]) -> AsyncItera
         start = ops.prefix_end(places.openings(name))
         if name not in live_names:
             edits = await read_last_edits(job_space.client, SchedulePlaces(places), name, 2)
+            # The last edit is the removal, and the one before it has the definition.
             if edits and edits[0].schedule and edits[-1].schedule is None:
                 yield edits[0].schedule
 

@@ -1,4 +1,15 @@
-"""Handles of jobs: their state and result, of one or of many, and cancelling them."""
+"""Handles of jobs: their state and result, of one or of many, and cancelling them.
+
+`AsyncJobHandle` does the work, and `JobHandle` blocks on it.
+
+The *body* of a durable function is its code outside steps, which every replay runs again. While it
+runs, `body_here` holds its context. A handle then waits and cancels through that context, which
+records the answer in the journal, so that each replay gets the same one. Signals, states, streams
+and logs are not recorded, so their methods call `refuse_in_body`.
+
+A value is stored in *plain form*, as data without classes. Its *type note* records the classes that
+this form loses. `driven` matters only in the test kit, where jobs run while somebody waits.
+"""
 
 import sys
 import warnings
@@ -162,6 +173,7 @@ class AsyncJobHandle(Generic[R]):
             UnknownJob: the job does not exist, or its result has expired.
         """
         if (body := body_here.get()) is not None and body._is_async:
+            # `_once` calls this method again as a step, in which `body_here` is None.
             return cast(
                 "State",
                 await body._once(f"cancel.{self.id.item}", partial(self.cancel, reason, now=now)),
@@ -654,12 +666,15 @@ def restore_result_type(job_id: JobId, name: str, noted: NotedValue, returns: An
     """Convert a plain result to the type `returns`; leave it plain if it does not match."""
     plain, note = noted
     body = body_here.get()
+    # A replay must get the same value as the run that recorded the outcome. With an older journal
+    # format, that run validated the value, and did not restore the objects as they were sent.
     if note and body is not None and not body._restores_result(job_id):
         note = without_sent_objects(note)
     if note:
         value = read_with_note(note, plain, returns, f"job {name}: the result")
         if value is not UNREAD:
             return value
+    # Without a usable note, the annotation decides. A body may infer the class from the fields.
     if returns is not Any:
         returns = allowed_by(returns).checked
     if body is not None:

@@ -9,6 +9,19 @@ admit their own jobs (`direct_admission`), once this chore has invited them.
 Only jobs that could start are admitted (`backlog`), and those that turn out not to are parked again
 (`revoker`). Jobs that are ready when their queue comes under a limit are parked, and parked ones
 come under it when their turn comes. Jobs that are running then are not counted.
+
+Terms:
+
+- A job is *parked* while it waits for its limits, and *admitted* once workers may claim it.
+- A *ticket* identifies a parked job, and sorts by priority and then by arrival. `ticket[0]` is the
+  rank of its priority, `ticket[:ITEM_CHARS]` its key within its queue, and the rest is its queue.
+- A *lane* has the parked jobs with the same priority and limits. Lanes take turns.
+- A *line* has the jobs with one order key, of which only the oldest may start.
+- A limit's *room* is how many more jobs or cost units it admits.
+- A *bucket* holds the tokens of a rate limit. Its *ledger* records the tokens that producers have
+  taken. The admission of a *metered* job is marked as pending until its worker reports the start.
+- A *permit* lets workers give the slot of a finished job to the next job of its lane.
+- The *fence* is a condition that stops the transactions of an earlier start of this chore.
 """
 
 import asyncio
@@ -120,12 +133,7 @@ async def _establish_fence(tenure: Tenure, *, is_restart: bool) -> tuple[Compare
 
 
 class _Admission:
-    """The admission loop, which runs for as long as its mirror can be kept up to date.
-
-    The fence is a condition that stops the transactions of an earlier start of this loop; see
-    `_establish_fence`. A bucket holds the tokens of a rate limit, and its ledger records the tokens
-    that producers have taken. A limit's room is how many more jobs or cost units it admits.
-    """
+    """The admission loop, which runs for as long as its mirror can be kept up to date."""
 
     def __init__(self, tenure: Tenure, timer: Timer, mirror: LimitMirror, fence: Compare) -> None:
         self._tenure = tenure
@@ -134,7 +142,9 @@ class _Admission:
         self._fence = fence
         self._permits = Permits(tenure.places, mirror.lanes, mirror.usage)
         self._limits = WorkQueue(timer)
+        """The limits that need a round, now or at a set time; also _LANES and _CHECK."""
         self._queues = WorkQueue(timer)
+        """The queues whose limit has changed, so that their ready jobs may need parking."""
         self._changed = asyncio.Event()
         self._access = QueueAccess(tenure, mirror, lambda: self._limits.call([_LANES]))
         self._revoker = Revoker(tenure, timer, mirror, self._access, fence)
@@ -183,6 +193,7 @@ class _Admission:
         now_unix_ms = self._timer.now_unix_ms()
         for name, has_spent in self._mirror.metered.items():
             is_crowded = usage.is_crowded(name, now_unix_ms)
+            # A crowded ledger would soon deny producers tokens that exist, so settle it now.
             if has_spent and is_crowded:
                 self._limits.call([name])
             elif usage.has_rate(name) or usage.list_limits_with_ledgers(name):
@@ -328,6 +339,7 @@ class _Round:
         self._backlog = mirror.backlog
         self._queues: dict[bytes, _Queue] = {}
         self._metered: dict[Ticket, tuple[str, ...]] = {}
+        """The limits of each job that this round admits as metered."""
         self._lanes = mirror.lanes
         self._usage = mirror.usage
         self._revision = mirror.revision
@@ -338,10 +350,15 @@ class _Round:
         self._looked_at: dict[str, None] = {}
         """The limits whose buckets may need attention."""
         self._rooms: dict[str, int | None] = {}
+        """By limit, its room before this round; None if it is unlimited."""
         self._refills: dict[str, int] = {}
+        """By limit, when its bucket next needs a round, in Unix milliseconds."""
         self._used: dict[str, int] = {}
+        """By limit, the room that this round has reserved."""
         self._used_by_cost: dict[str, None] = {}
+        """The limits that count costs, and in which this round has reserved room."""
         self._costs: dict[Ticket, dict[str, int]] = {}
+        """By job and limit, the costs above 1."""
         self._saving: set[str] = set()
         """The limits that save their room for a costly job, so that no later job overtakes it."""
         self.served: dict[LaneKey, None] = {}
@@ -350,7 +367,10 @@ class _Round:
         """The served lanes in which a chosen job had left or changed."""
 
     async def run(self, refilled: list[str]) -> bool:
-        """Admit the next jobs; return False if the copy has turned out to be stale."""
+        """Admit the next jobs; return False if the mirror has turned out to be stale.
+
+        `refilled` names the limits that may have gained room.
+        """
         # Choose jobs from the mirror, and read them.
         for name in refilled:
             self._looked_at[name] = None
@@ -390,6 +410,7 @@ class _Round:
         ]
         for name in (*underused_limits, *self._used_by_cost):
             self._lanes.wake(name)
+        # A failure shows that the mirror is stale, unless releasing a debounce key has resolved it.
         return sum(successes) == len(failed_tickets)
 
     def _plan_admissions(
@@ -553,6 +574,7 @@ class _Round:
         """Reserve room for a job in all its limits, or put the job back and return False."""
         used = self._used
         for name in job.limits:
+            # The job may have a limit that its lane lacks. Others that wait for it go first.
             overtakes = name not in chosen_for and self._lanes.needs(name)
             room = self._get_room(name)
             if (

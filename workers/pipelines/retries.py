@@ -1,6 +1,14 @@
 """Prepares the retry of a pipeline: reads its state, and builds the transaction that resumes it.
 
-Special cases:
+A retry is also called a *repair*. `prepare_retry` works in three steps:
+
+1. Choose the definition with which the run continues. A `Correction` is a new definition that was
+   adapted to the run. A stage is *outworn* if it keeps jobs that the new definition no longer has.
+2. Plan an action for each stage, such as "keep", "continue" (its failed jobs run again), "start",
+   or "redo" (it restarts, and loses its results). `RetryRequest.scope` says what the user selected.
+3. Build the new `Run`, and the operations and warnings that go with it.
+
+Special cases, which this module and its callers handle together:
 
 - If a durable function failed because of dead child jobs, it continues after those children have
   been retried. Restarting its stage replaces the children. If another job holds the function's
@@ -203,6 +211,43 @@ class PreparedRetry:
         return PendingTxn(tuple(guards), (*txn_ops, *self.notes))
 
 
+class _Scheduled(msgspec.Struct, frozen=True):
+    """The fields of a stored schedule that a retry needs."""
+
+    rule: Rule
+    pipeline: Pipeline | None = None
+    params: dict[str, Any] = {}
+    covers: str = ""
+
+    def complete(self, run: RunInfo) -> RunInfo:
+        """Add the parameters and the period that the current jobs need and an older run lacks."""
+        if self.covers and run.covered is None:
+            period = parse_covers(self.covers).period_of(self.rule, run.due_unix_ms)
+            run = with_added_period(run, period)
+        return replace(run, params=self.params | run.params)
+
+
+@frozen
+class _Choice:
+    """The definition with which a run continues, and what follows from it.
+
+    Attributes:
+        definition: the caller's or the schedule's definition; None if the stored one stays.
+        is_from_schedule: whether it was taken from the schedule.
+        schedule: the run's schedule, if it has an edit that the run may lack.
+        correction: the definition, adapted to the run.
+        request: the request, with the run's stage names and the stages that have changed.
+        restarted_stages: the stages whose action is "redo".
+    """
+
+    definition: Pipeline | None
+    is_from_schedule: bool
+    schedule: _Scheduled | None
+    correction: Correction
+    request: RetryRequest
+    restarted_stages: set[str]
+
+
 async def prepare_retry(
     job_space: JobSpace,
     pipeline: str,
@@ -226,11 +271,115 @@ async def prepare_retry(
         job_space, pipeline, stored_definition, run, request, definition
     )
     has_explicit_definition = definition is not None
-    original_request = request
-    stages_to_rerun = set[str]()
     if definition is not None:
         check(definition)
         await start.check_gates(job_space.client, job_space.places, definition)
+    choice = await _choose_definition(
+        job_space,
+        pipeline,
+        run=run,
+        spec_kv=spec_kv,
+        stored_definition=stored_definition,
+        job_counts=job_counts,
+        original_request=request,
+        definition=definition,
+        codecs=codecs,
+    )
+    correction = choice.correction
+    request = choice.request
+    schedule = choice.schedule
+    restarted_stages = choice.restarted_stages
+    # Plan once more, now that it is known which restarted stages have recorded durable steps.
+    spec = correction.spec
+    is_corrected = has_explicit_definition or correction.spec != stored_definition
+    durable_stages = [
+        name for name in restarted_stages if await has_journals(job_space, pipeline, name)
+    ]
+    plan = _explain_kept_jobs(
+        plan_retry(spec, correction.run, request, evolve(job_counts, durable=durable_stages)),
+        correction,
+    )
+    now_unix_ms = job_space.timer.now_unix_ms()
+    # Build the new run, and the warnings and operations that go with it.
+    new_run = apply_retry_plan(spec, correction.run, plan, now_unix_ms, revision)
+    new_run = _with_decision(new_run, request, now_unix_ms)
+    new_run = _with_baseline(new_run, run, request)
+    new_run = _with_repetitions(new_run, run, spec, plan, request)
+    await _check_continued_jobs(job_space, pipeline, plan, request)
+    remarks: list[str] = []
+    extra_ops = build_revoke_ops(
+        PipelinePlaces(job_space.places), pipeline, spec, new_run, restarted_stages
+    )
+    extra_ops += _build_forget_openings_ops(job_space, pipeline, run, spec, plan)
+    if request.scope == "done":
+        with if_permitted():
+            marked_stage = spec.stage(request.stage)
+            extra_ops += await build_skip_wait_ops(
+                job_space.client, job_space.places, correction.run, marked_stage, now_unix_ms
+            )
+        await check_no_empty_list(job_space, pipeline, spec, run, request.stage)
+        remarks = await missing_inputs(job_space, pipeline, spec, run, request.stage)
+    remarks += await _collect_signal_warnings(job_space, pipeline, spec, new_run, restarted_stages)
+    if is_corrected:
+        new_run = with_new_jobs(new_run, spec, hooked=hooked and not choice.is_from_schedule)
+    if schedule and new_run.info:
+        new_run = replace(new_run, info=schedule.complete(new_run.info))
+    new_run = _record_deviations(
+        new_run, plan, correction, job_counts, has_definition=choice.definition is not None
+    )
+    is_adopted = choice.definition is not None and request.scope != "alone"
+    has_own_definition = run.has_own_definition
+    if is_adopted:
+        has_own_definition = bool(run.schedule) and has_explicit_definition
+    new_run = replace(new_run, has_own_definition=has_own_definition)
+    extra_ops += await _build_signal_usage_ops(
+        job_space=job_space, pipeline=pipeline, spec=spec, run=run, plan=plan, job_counts=job_counts
+    )
+    # Record all restarted stages, not only the durable ones: a deleted durable function may have
+    # left children.
+    if restarted_stages:
+        extra_ops += build_restart_note_ops(
+            job_space, pipeline, revision, Restart(tuple(sorted(restarted_stages)))
+        )
+    children = (
+        await check_old_children(job_space, pipeline, sorted(restarted_stages))
+        if request.again
+        else []
+    )
+    scheduled_definition = schedule.pipeline if schedule else None
+    options_source = scheduled_definition if choice.definition is None else spec
+    new_run = await _with_current_options(job_space, new_run, stored_definition, options_source)
+    return PreparedRetry(
+        pipeline=pipeline,
+        kv=run_kv,
+        run=run,
+        after=new_run,
+        plan=plan,
+        spec=spec,
+        is_corrected=is_corrected,
+        done=job_counts.done,
+        notes=extra_ops,
+        remarks=remarks,
+        old_children=children,
+    )
+
+
+async def _choose_definition(
+    job_space: JobSpace,
+    pipeline: str,
+    *,
+    run: Run,
+    spec_kv: KeyValue,
+    stored_definition: Pipeline,
+    job_counts: Leftovers,
+    original_request: RetryRequest,
+    definition: Pipeline | None,
+    codecs: Codecs | None,
+) -> _Choice:
+    """Choose the given `definition`, else that of an edited schedule, else the stored one."""
+    has_explicit_definition = definition is not None
+    is_from_schedule = False
+    stages_to_rerun = set[str]()
     # A stage that restarts takes its jobs from the new definition, which can restart more stages.
     # Repeat until the set of restarted stages stops growing.
     while True:
@@ -249,7 +398,7 @@ async def prepare_retry(
             definition = schedule.pipeline and replace(
                 schedule.pipeline, name=stored_definition.name
             )
-            hooked = False
+            is_from_schedule = True
         if definition is not None:
             new_definition = await _resolve_run_times(job_space, definition, run)
             stages_with_progress = (
@@ -287,81 +436,10 @@ async def prepare_retry(
         plan = plan_retry(correction.spec, correction.run, request, job_counts)
         restarted_stages = {step.stage for step in plan if step.action == "redo"}
         if has_explicit_definition or restarted_stages <= stages_to_rerun:
-            break
-        stages_to_rerun |= restarted_stages
-    # Plan once more, now that it is known which restarted stages have recorded durable steps.
-    spec = correction.spec
-    is_corrected = has_explicit_definition or correction.spec != stored_definition
-    durable_stages = [
-        name for name in restarted_stages if await has_journals(job_space, pipeline, name)
-    ]
-    plan = _explain_kept_jobs(
-        plan_retry(spec, correction.run, request, evolve(job_counts, durable=durable_stages)),
-        correction,
-    )
-    now_unix_ms = job_space.timer.now_unix_ms()
-    # Build the new run, and the warnings and operations that go with it.
-    new_run = apply_retry_plan(spec, correction.run, plan, now_unix_ms, revision)
-    new_run = _with_decision(new_run, request, now_unix_ms)
-    new_run = _with_baseline(new_run, run, request)
-    new_run = _with_repetitions(new_run, run, spec, plan, request)
-    await _check_continued_jobs(job_space, pipeline, plan, request)
-    remarks: list[str] = []
-    extra_ops = build_revoke_ops(
-        PipelinePlaces(job_space.places), pipeline, spec, new_run, restarted_stages
-    )
-    extra_ops += _build_forget_openings_ops(job_space, pipeline, run, spec, plan)
-    if request.scope == "done":
-        with if_permitted():
-            marked_stage = spec.stage(request.stage)
-            extra_ops += await build_skip_wait_ops(
-                job_space.client, job_space.places, correction.run, marked_stage, now_unix_ms
+            return _Choice(
+                definition, is_from_schedule, schedule, correction, request, restarted_stages
             )
-        await check_no_empty_list(job_space, pipeline, spec, run, request.stage)
-        remarks = await missing_inputs(job_space, pipeline, spec, run, request.stage)
-    remarks += await _collect_signal_warnings(job_space, pipeline, spec, new_run, restarted_stages)
-    if is_corrected:
-        new_run = with_new_jobs(new_run, spec, hooked=hooked)
-    if schedule and new_run.info:
-        new_run = replace(new_run, info=schedule.complete(new_run.info))
-    new_run = _record_deviations(
-        new_run, plan, correction, job_counts, has_definition=definition is not None
-    )
-    is_adopted = definition is not None and original_request.scope != "alone"
-    has_own_definition = run.has_own_definition
-    if is_adopted:
-        has_own_definition = bool(run.schedule) and has_explicit_definition
-    new_run = replace(new_run, has_own_definition=has_own_definition)
-    extra_ops += await _build_signal_usage_ops(
-        job_space=job_space, pipeline=pipeline, spec=spec, run=run, plan=plan, job_counts=job_counts
-    )
-    # Record all restarted stages, not only the durable ones: a deleted durable function may have
-    # left children.
-    if restarted_stages:
-        extra_ops += build_restart_note_ops(
-            job_space, pipeline, revision, Restart(tuple(sorted(restarted_stages)))
-        )
-    children = (
-        await check_old_children(job_space, pipeline, sorted(restarted_stages))
-        if original_request.again
-        else []
-    )
-    scheduled_definition = schedule.pipeline if schedule else None
-    options_source = scheduled_definition if definition is None else spec
-    new_run = await _with_current_options(job_space, new_run, stored_definition, options_source)
-    return PreparedRetry(
-        pipeline=pipeline,
-        kv=run_kv,
-        run=run,
-        after=new_run,
-        plan=plan,
-        spec=spec,
-        is_corrected=is_corrected,
-        done=job_counts.done,
-        notes=extra_ops,
-        remarks=remarks,
-        old_children=children,
-    )
+        stages_to_rerun |= restarted_stages
 
 
 async def _with_outdated_stages(
@@ -422,7 +500,7 @@ async def _check_continued_jobs(
 def _build_forget_openings_ops(
     job_space: JobSpace, pipeline: str, run: Run, spec: Pipeline, plan: Sequence[StageRetry]
 ) -> list[TxnOp]:
-    """Build the operations that delete the own openings of the stages that will open again."""
+    """Build operations that delete the record of when a stage opened, if it will open again."""
     if not run.schedule or run.info is None:
         return []
     deletes = [
@@ -434,7 +512,10 @@ def _build_forget_openings_ops(
 
 
 def _with_baseline(new_run: Run, run: Run, request: RetryRequest) -> Run:
-    """Let data versions end an automatic recomputation. A manual repair runs everything."""
+    """Give an automatic recomputation a baseline: the data versions of the earlier results.
+
+    If a stage repeats its version, the later stages are skipped. A manual repair runs everything.
+    """
     baseline = carry_baseline(run, new_run.retries) if request.is_automatic else None
     return replace(new_run, _baseline=baseline) if baseline else new_run
 
@@ -653,20 +734,6 @@ async def _read_job_counts(job_space: JobSpace, pipeline: str, run: Run) -> Left
             if (jobs := await find_jobs_with_lost_journals(job_space, pipeline, name))
         },
     )
-
-
-class _Scheduled(msgspec.Struct, frozen=True):
-    rule: Rule
-    pipeline: Pipeline | None = None
-    params: dict[str, Any] = {}
-    covers: str = ""
-
-    def complete(self, run: RunInfo) -> RunInfo:
-        """Add the parameters and the period that the current jobs need and an older run lacks."""
-        if self.covers and run.covered is None:
-            period = parse_covers(self.covers).period_of(self.rule, run.due_unix_ms)
-            run = with_added_period(run, period)
-        return replace(run, params=self.params | run.params)
 
 
 async def _read_edited_schedule(job_space: JobSpace, run: Run, revision: int) -> _Scheduled | None:

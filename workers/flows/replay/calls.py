@@ -1,4 +1,10 @@
-"""A call of a durable function, and the sequence of calls that one task makes."""
+"""A call of a durable function, and the sequence of calls that one task makes.
+
+A *call* is something that the function asks of its flow, such as a step, a sleep or an enqueue. Its
+*record* in the journal is named ROUND/TASK/LABEL#COUNT. A *round* is one iteration of a durable
+loop, and a *task* is the function itself or a concurrent task that it starts. On a replay,
+`matching` finds each call's record by the call's identity and position, not by that name.
+"""
 
 import random
 from collections import Counter
@@ -22,6 +28,9 @@ class TaskCalls:
 
     Attributes:
         prefix: begins the names of their records: the round, and the path of the task.
+        is_subtask: False for the task of the function itself.
+        counts: how often `name` was called with each label. Matched calls use `numbers` instead.
+        chance: the generator of `flow.random`; None until its first use.
         position: the position of the latest call.
         is_in_timeout: whether the latest call has claimed the record of a timeout.
         occurrences: how many calls of each identity were made.
@@ -58,16 +67,28 @@ class TaskCalls:
 
 @define(eq=False)
 class Call:
-    """One call; see Record for the fields that it shares with its record.
+    """One call in the current run. `new_record` copies the fields that the journal keeps.
 
     Attributes:
+        kind: what it is, such as a step or a sleep.
+        label: the name of a step; for other calls, a text that starts with "@".
+        line: where it is made, as FILE:LINE.
         code, offset: the function that makes it, and the instruction.
+        digest: a hash of its arguments.
         unkeyed_digest: its digest in records from before the application had codecs.
+        parts: a hash of each argument, so that a difference can be named.
         arguments: the arguments of a step or a child, by name.
-        defaults: returns what `differing_arguments` needs for a record with these names.
+        defaults: given the argument names of a record, returns the hashes of the defaults that the
+            function has now; None for an argument without one.
         former_digests: returns the digests that it has in records of earlier versions.
-        strict: see StepOptions.
+        function: the qualified name of a step's function; "" for other calls, and with a key.
+        keyed_function: the function of a step that has a key. It is not part of the identity.
+        hint: further evidence of its identity, such as the length of a timeout; see `Record`.
+        strict: the step's option for arguments that differ from the record; see `StepOptions`.
         name: the name of its record, once it is matched.
+        prefix: the `TaskCalls.prefix` of its task.
+        occurrence: its number among the identical calls of its task.
+        position: its place among all calls of its task; a fraction if new code has inserted it.
         following: for a call without a record, the record that was next in its task.
         former_timeouts: the records of running timeouts that it is no longer within.
         may_read_key: whether it is a step that may read `flow.key`.

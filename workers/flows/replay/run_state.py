@@ -1,4 +1,17 @@
-"""The parts of a run's state. Any module may read their attributes; only their methods write."""
+"""The parts of a run's state. Any module may read their attributes; only their methods write.
+
+A *run* is one execution of a durable function from its first line. The *journal* has a *record* for
+each call that earlier runs made, such as a step or a sleep. The run replays those records, and then
+continues with new work.
+
+A run *halts* once it is decided which exception it ends with. That can be an error, or for example:
+
+- Snooze: the job sleeps until a time or an event.
+- Suspension, a kind of Snooze: the job waits for a fix, such as new code or a person's decision.
+- Retry: the attempt has failed.
+
+`Suspended` is different: calls raise it inside the function, to unwind it once the run has halted.
+"""
 
 from asyncio import CancelledError
 from collections import Counter
@@ -62,7 +75,7 @@ class Outcome:
             self.wake_on = None
 
     def pause(self) -> None:
-        """Make all calls raise Suspended until `resume`."""
+        """Make all calls raise Suspended until `resume`, so that closing tasks record nothing."""
         self.decide(Suspended())
 
     def resume(self) -> None:
@@ -110,7 +123,8 @@ class OpenCalls:
 
     Attributes:
         count: how many are being performed, excluding the timeouts of asyncio.
-        early_count: how many do their work before the end of the journal.
+        early_count: how many do their work although the replay has yet to reach some records.
+            New work normally waits for that; `divergence` has the exceptions.
     """
 
     def __init__(self) -> None:
@@ -127,7 +141,7 @@ class OpenCalls:
         self.count -= 1
 
     def enter_early(self) -> None:
-        """Count a call that begins its work before the end of the journal."""
+        """Count a call that begins its work before the replay has reached all records."""
         self.early_count += 1
 
     def leave_early(self) -> None:
@@ -171,7 +185,10 @@ class Trail:
         self._cleanups.append((handled, call))
 
     def cleanups_after(self, error: BaseException | None, link: str) -> list[Call]:
-        """Return the calls that have handled a cancellation, or an exception in a `chain`."""
+        """Return the calls made while handling a cancellation, `error`, or an error that led to it.
+
+        `link` is the attribute that leads to those errors: "__cause__" or "__context__".
+        """
         causes = {id(cause) for cause in chain(error, link)} if error else ()
         return [
             call

@@ -1,5 +1,9 @@
 """Plans what an action or its undo does to each schedule. Nothing here writes.
 
+An *action* is one request for many schedules. Each edit in a schedule's history records the ID of
+its action. *Stops* are the pauses and skips of a schedule. Skips, moves and timed pauses are stored
+as *gaps* in the calendar of its rule. A *sheet* is an imported table of schedules.
+
 What an undo does to each schedule:
 
 - pause: ends that pause. The schedule stays paused if another pause still applies.
@@ -72,10 +76,15 @@ class Planned:
         repeats: whether an occurrence that has run would run again; see `next_period`.
         left: why the schedule is left unchanged; "" if it is not.
         error: why the change cannot be made; None if it can.
-        restores, until_unix_ms, withdraws: as in the `Edit` that it would store.
+        restores: for an undo, the number of the restored version; 0 if there was no schedule.
+        until_unix_ms: for a pause, the requested end, or FOR_GOOD.
+        withdraws: the numbers of the edits whose pauses it ends.
         imported: the schedule as an imported row defines it, for comparison with the next import.
         occurrences: if its times change, what happens to each occurrence near the present.
-        next_period, guards: as in `EditAuthor`.
+        next_period: what happens to an occurrence that has run, if the edit gives it a new time.
+            True prevents a second run, and False allows it. None applies the defaults of
+            `ScheduleStore.edit`.
+        guards: the conditions under which the plan was made; the edit fails if one does not hold.
         source: for an import, the name of its sheet, if it has anything to record.
         skipped_unix_ms: for a skip, the scheduled time that it skips.
     """
@@ -160,8 +169,8 @@ async def plan_schedule(context: EditContext, name: str, decide: Decision) -> Pl
 class Planner:
     """Plans the edits of one action, and caches the records of other actions.
 
-    "Stops" are the pauses and skips of a schedule. A "sheet" is an imported table of schedules.
-    `next_period` is as in `EditAuthor`.
+    A method that gets a `plan` starts from one that changes nothing, so it returns that plan if
+    there is nothing to do. See `Planned` for `next_period`.
     """
 
     context: EditContext
@@ -354,6 +363,7 @@ class Planner:
         before_action = history[index - 1].edit.schedule if index else None
         current = plan.before
         if current is None and action_version.edit.schedule is not None:
+            # It was removed since. If the action had created it, there is nothing left to undo.
             return (
                 evolve(plan, left=describe_edit(history[-1], "removed")) if before_action else plan
             )
@@ -369,27 +379,7 @@ class Planner:
             }
             return await self.resume(plan, [action]) if is_in_force else plan
         if action_version.edit.what == "resume":
-            if later_versions := [
-                version
-                for version in history[index + 1 :]
-                if version.edit.what in ("pause", "resume")
-            ]:
-                return evolve(
-                    plan, left=describe_edit(later_versions[-1], f"{later_versions[-1].edit.what}d")
-                )
-            pauses_before = pauses_in_force(history[:index], self._now)
-            pauses_after = pauses_in_force(history[: index + 1], self._now)
-            if not (
-                end := max(
-                    (pause.end_unix_ms for pause in pauses_before if pause not in pauses_after),
-                    default=0,
-                )
-            ):
-                return plan
-            after = stops.with_pause(
-                current, max(end, stops.pause_end(current, self._now)), self._now
-            )
-            return evolve(plan, after=after, what="pause", until_unix_ms=end)
+            return self._undo_resume(plan, current, history, index)
         return await self._undo_gaps(plan, history, index)
 
     async def roll_back(self, plan: Planned, action: str, since_revision: int) -> Planned:
@@ -407,6 +397,22 @@ class Planner:
             plan = evolve(plan, after=previous.edit.schedule, what="undo", restores=previous.number)
             return self._restore_pause_of_sheet(plan, history[index:])
         return evolve(plan, after=None, what=history[index - 1].edit.what if index else "undo")
+
+    def _undo_resume(
+        self, plan: Planned, current: Schedule, history: Sequence[Version], index: int
+    ) -> Planned:
+        """Plan to restore the pauses that `history[index]` ended, unless a later edit conflicts."""
+        for later in reversed(history[index + 1 :]):
+            if later.edit.what in ("pause", "resume"):
+                return evolve(plan, left=describe_edit(later, f"{later.edit.what}d"))
+        pauses_before = pauses_in_force(history[:index], self._now)
+        pauses_after = pauses_in_force(history[: index + 1], self._now)
+        ended_pauses = [pause for pause in pauses_before if pause not in pauses_after]
+        end = max((pause.end_unix_ms for pause in ended_pauses), default=0)
+        if not end:
+            return plan
+        after = stops.with_pause(current, max(end, stops.pause_end(current, self._now)), self._now)
+        return evolve(plan, after=after, what="pause", until_unix_ms=end)
 
     def _restore_pause_of_sheet(self, plan: Planned, versions: Sequence[Version]) -> Planned:
         """Add a pause to the undo of `versions[0]`, if that was an import that ended a pause."""
@@ -435,19 +441,21 @@ class Planner:
             for previous, version in pairwise(history[index:])
             if not stops.has_same_settings(previous.edit.schedule, version.edit.schedule)
         ]
-        if stops.has_same_settings(before_edit, current):
+        if stops.has_same_settings(before_edit, current):  # it was already reverted
             return plan
+        # If the settings are still those of the edit, restore the earlier ones, but keep the stops.
+        # A removed schedule is restored only if no other schedule has had its name since.
         if stops.has_same_settings(after_edit, current) and (current or not later_edits):
             after = before_edit and stops.with_stops_of(
                 before_edit, current or last_schedule(history) or before_edit
             )
-        elif not (
-            before_edit
-            and after_edit
-            and current
-            and (after := self._revert_by_merge(after_edit, current, before_edit))
-        ):
-            return evolve(plan, left=describe_edit((later_edits or history)[-1], "edited"))
+        else:
+            # Only an edit of settings can be merged with later edits, not a creation or a removal.
+            after = None
+            if before_edit and after_edit and current:
+                after = self._revert_by_merge(after_edit, current, before_edit)
+            if after is None:
+                return evolve(plan, left=describe_edit((later_edits or history)[-1], "edited"))
         return await self._plan_restored_settings(plan, after, next_period=next_period)
 
     def _revert_by_merge(
@@ -500,6 +508,8 @@ class Planner:
     async def _undo_gaps(self, plan: Planned, history: Sequence[Version], index: int) -> Planned:
         """Plan to revert the skips and moves of the edit `history[index]`."""
         undone_edit = history[index].edit
+        # Leave a plain skip alone if somebody has since cleared the skips, or requested a skip that
+        # already existed. Such a request is an edit that changed nothing.
         for previous, later in pairwise(() if undone_edit.occurrences else history[index:]):
             is_repeated = later.edit.schedule == previous.edit.schedule
             if later.edit.what == "unskip" or (later.edit.what == "skip" and is_repeated):

@@ -1,7 +1,13 @@
-"""The scheduled times that one schedule has in a period, past and future. Pure functions.
+"""Builds one schedule's lines for the list of a day, past or future. Pure functions.
 
-A run is listed from its record, with the version of the schedule that it was started from. Every
-other scheduled time follows from the version that applied at that time.
+`day_list` reads the data, and combines the lines of all schedules. Each line is an `Entry`. Each
+edit of a schedule creates a version, which is a `Settings`. A line has one of three sources:
+
+1. A recorded run. It is shown with the version that it was started from.
+2. A scheduled time without a run. It follows from the version that applied at that time.
+3. An `Occurrence`, the *record* that an edit stores for a planned run that it moves or drops. Its
+   `was_unix_ms` is the time before the edit, and `due_unix_ms` the time after it. Its *slot* is the
+   time that the rule names for it, before the calendar, skips and moves apply.
 """
 
 from collections.abc import Iterator, Sequence
@@ -274,6 +280,7 @@ def entries(past: ScheduleHistory, period: Period, times: dict[int, Settings]) -
                     run=run,
                 )
             )
+            # An additional run, or one of a single stage, does not count for a scheduled time.
             if stands_for or run.interval.is_decisive:
                 last_number_by_due[due] = max(run.number, last_number_by_due.get(due, 0))
     # Mark the runs whose scheduled time has a later run. If each time has one line, there are none.
@@ -289,7 +296,11 @@ def entries(past: ScheduleHistory, period: Period, times: dict[int, Settings]) -
 
 
 def _shows_former_time(version: Settings, record: Occurrence) -> bool:
-    """Tell whether the list shows where an occurrence was before an edit."""
+    """Tell whether the list shows where an occurrence was before an edit.
+
+    It does after an explicit move, and if the former time had already passed at the edit. Other
+    edits simply replace their future times.
+    """
     former_due = record.was_unix_ms
     return former_due != record.due_unix_ms and (
         version.what == "move" or former_due <= version.since_unix_ms
@@ -363,6 +374,7 @@ def _dropped_outcome(version: Settings, record: Occurrence) -> Outcome:
     timing = version.timing
     if timing is None or timing.paused or is_in_pause(timing.rule, record.due_unix_ms):
         return "skipped"
+    # If the rule without its calendar still has the slot, the calendar has excluded the time.
     is_excluded = is_due(pattern_of(timing.rule), record.slot_unix_ms)
     return "skipped" if is_excluded or is_skipped(timing.rule, record.due_unix_ms) else "missed"
 
@@ -397,6 +409,7 @@ def _explain_time_without_run(
     state = past.state
     current = past.versions[-1]
     assert version_at_due.timing is not None
+    # An owed time is overdue, and its run has yet to start.
     if state.owed and current.timing and is_owed(state, due):
         return current, "waiting", "for the previous run, or for the end of a pause"
     for gap in gaps_of(version_at_due.timing.rule):
@@ -404,6 +417,7 @@ def _explain_time_without_run(
             return version_at_due, "skipped" if gap.kind == "skip" else "paused", ""
     if version_at_due is not current and _was_skipped_late(past, due):
         return version_at_due, "skipped", ""
+    # The scheduler has not yet decided about the times after `settled_unix_ms`.
     if due > state.settled_unix_ms and current.timing:
         if current.timing.paused and owes_all(current.timing.overlap.value, current.timing.covers):
             return current, "paused", "it will run when the schedule is resumed"
@@ -414,5 +428,6 @@ def _explain_time_without_run(
         return version_at_due, "paused", ""
     if version_at_due.timing.overlap is Overlap.MERGE:
         return version_at_due, "skipped", "it was merged into a later run"
+    # The state has only totals, so name each cause that has ever applied to this schedule.
     causes = [_LATE] * bool(state.missed) + [_OVERLAPPED] * bool(state.skipped)
     return version_at_due, "missed", ", or ".join(causes)

@@ -111,6 +111,8 @@ class ScheduleRuns(ScheduleReads):
             Refused: the run cannot continue, recorded steps might be repeated, or the schedule has
                 yet to start `due` itself; the message says what to do.
         """
+        # A receipt has a hash of these options, which a repeated call must match. Add a new option
+        # only when it is set, so that calls without it still match the receipts of older releases.
         options = {
             "overlap": overlap,
             "due": due,
@@ -237,6 +239,7 @@ class ScheduleRuns(ScheduleReads):
             Refused: no scheduled time of that period has failed or is missing.
             Misuse: there is no reason, or the period has more than 10,000 scheduled times.
         """
+        # `_only` restricts the call to these scheduled times of the period.
         times = None if _only is None else run_arguments.unix_times(_only)
         marked = await days.mark_done(self._context, name, first, last or first, reason, by, times)
         return tuple(record.due for record in marked)
@@ -286,6 +289,7 @@ class ScheduleRuns(ScheduleReads):
         """
         if not ((await self._context.read(name))[0] or await self.history(name)):
             raise UnknownSchedule(name)
+        # `_runs` is the number of one run, ALL_RUNS, or the result of `runs_up_to`.
         stopped = await stop_runs.stop_runs(self._context, {name: _runs}, by)
         return stopped.get(name, StoppedRuns())
 
@@ -318,6 +322,8 @@ class ScheduleRuns(ScheduleReads):
         with if_permitted():
             await resume_spawned_jobs(job_space, name, fired, kind)
             return fired.job_id
+        # The user lacks a permission for that, so ask the steward. With `resume`, this request
+        # resumes the jobs instead of stopping them.
         await request_stop(job_space, name, fired.number, "", resume=kind)
         return fired.job_id
 
