@@ -108,6 +108,21 @@ def test_a_scheduled_job_waits_for_its_unique_key_and_holds_it():
     assert events == ["hand", "schedule", "afterwards"]
 
 
+def test_quick_scheduled_jobs_with_one_key_delay_each_other_only_briefly():
+    app = App()
+    sent = []
+
+    @app.job(unique=Unique(key="push"))
+    async def push(number: int) -> None:
+        sent.append(number)
+
+    for number in range(20):
+        app.periodic("0 1 * * *", push.call(number), name=f"push-{number}")
+    with Kit(app, start="2026-01-01T00:00") as kit:
+        kit.advance(hours=1, seconds=5)
+    assert sorted(sent) == list(range(20))
+
+
 def test_a_schedule_can_remove_the_unique_key_and_restore_it():
     app = App()
     events = []

@@ -26,7 +26,8 @@ from coord.workers.worker.held_job import Defer, HeldJob
 from coord.workers.worker.outage_log import warn
 from coord.workers.worker.session_context import SessionContext
 
-RECHECK_MS = 10_000
+RECHECK_MS_MIN = 100
+RECHECK_MS_MAX = 10_000
 
 
 def may_need_key(context: SessionContext, job: Job) -> bool:
@@ -50,7 +51,10 @@ async def take_declared_key(context: SessionContext, held: HeldJob) -> Defer | N
         if not await until_answered(
             take, warn("cluster unavailable", worker=context.settings.name)
         ):
-            return Defer(context.timer.now_unix_ms() + RECHECK_MS)
+            now_unix_ms = context.timer.now_unix_ms()
+            # A tenth of its wait so far: a key that is held briefly then delays it only briefly.
+            pause_ms = (now_unix_ms - held.job.created_unix_ms) // 10
+            return Defer(now_unix_ms + min(max(pause_ms, RECHECK_MS_MIN), RECHECK_MS_MAX))
         held.note_borrowed_key(unique)
     return None
 
