@@ -40,7 +40,7 @@ class PortTls:
 
     @property
     def has_own_files(self) -> bool:
-        """Whether certificates of others are checked."""
+        """Whether any TLS option other than `allow_plain` is set for this port."""
         given = self.cert_file or self.key_file or self.trusted_ca_file
         return bool(given or self.client_cert_auth or self.auto_tls)
 

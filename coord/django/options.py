@@ -1,4 +1,11 @@
-"""The options of coord's jobs for Django's tasks, which have no retries or limits of their own."""
+"""The options of coord's jobs for Django's tasks, which have no retries or limits of their own.
+
+Options come from the backend's defaults, then `@job_options`, then `@task(...)`; the last one wins.
+
+A job stores its task's arguments either by name, or *packed* into `args` and `kwargs`; see
+`signatures`. A unique key, order key, limit or partition that is computed from the arguments must
+be the same in both forms. If it would not be, `needs_packing` allows only the packed form.
+"""
 
 import dataclasses
 from collections.abc import Callable, Iterable
@@ -30,8 +37,9 @@ from coord.workers.jobs.job import PRIORITY_DEFAULT, PRIORITY_MAX
 F = TypeVar("F", bound=Callable[..., Any])
 DEFAULTS = JobOptions(attempts_max=1)  # as Django promises: a task runs once
 _PRIORITY_STEP = 20  # of Django's -100 to 100
-_OF_DJANGO = ("queue", "priority", "delay_ms", "at")  # queue_name, priority and run_after
-_OWN = tuple(name for name in OPTIONS if name not in _OF_DJANGO)
+# A Django task already has these options, as `queue_name`, `priority` and `run_after`.
+_DJANGO_OPTIONS = ("queue", "priority", "delay_ms", "at")
+_ADDED_OPTIONS = tuple(name for name in OPTIONS if name not in _DJANGO_OPTIONS)
 
 OF_FUNCTION = {
     "no_retry_for": (),
@@ -40,7 +48,7 @@ OF_FUNCTION = {
     "plain_result": False,
     "exclusive": False,
 }
-"""The options that stay with the job function, and their defaults."""
+"""The options that belong to the job function and not to `JobOptions`, with their defaults."""
 
 
 def _as_job_type(task: Any) -> Any:
@@ -52,7 +60,8 @@ def _as_job_type(task: Any) -> Any:
 def task_class(framework: Framework) -> type[Any]:
     """Return the class of tasks with the options that `@task(...)` passes on from Django 6.1."""
     fields = [
-        (name, Any, dataclasses.field(default=None, hash=False)) for name in (*_OWN, *OF_FUNCTION)
+        (name, Any, dataclasses.field(default=None, hash=False))
+        for name in (*_ADDED_OPTIONS, *OF_FUNCTION)
     ]
     subclass = dataclasses.make_dataclass(
         "TaskWithOptions",
@@ -99,7 +108,7 @@ def job_options(
     refuse_field_names(options)
     DEFAULTS.changed(options)
     refuse_task_fields(options)
-    own = {
+    function_attributes = {
         "job_name": name if name is None else check_name("job", name),
         "no_retry_for": no_retry_for,
         "restartable": restartable,
@@ -113,7 +122,9 @@ def job_options(
             raise Misuse("write @job_options below @task", code=None)
         noted = vars(function)
         noted["job_options"] = noted.get("job_options", {}) | resolve_options(options)
-        noted.update({option: value for option, value in own.items() if value is not None})
+        noted.update(
+            {option: value for option, value in function_attributes.items() if value is not None}
+        )
         return function
 
     return note
@@ -133,10 +144,12 @@ def options_of(task: Any, defaults: JobOptions) -> JobOptions:
     Raises:
         Misuse: one is invalid.
     """
-    own = {name: value for name in _OWN if (value := getattr(task, name, None)) is not None}
+    from_task = {
+        name: value for name in _ADDED_OPTIONS if (value := getattr(task, name, None)) is not None
+    }
     sign = (task.priority > 0) - (task.priority < 0)
     priority = PRIORITY_DEFAULT + (round(task.priority / _PRIORITY_STEP) or sign)
-    changes = getattr(task.func, "job_options", {}) | own
+    changes = getattr(task.func, "job_options", {}) | from_task
     changes |= {"queue": task.queue_name, "priority": min(max(priority, 0), PRIORITY_MAX)}
     if task.run_after is not None:
         changes |= {"at": _moment(task.run_after), "delay_ms": 0}
@@ -184,7 +197,7 @@ def _moment(run_after: datetime | timedelta) -> datetime:
 
 @attrs.frozen(repr=False)
 class _KeyFunction:
-    """The key function of a task, for arguments in either stored form."""
+    """Calls the user's function for a unique key, whether the arguments are named or packed."""
 
     _task: Any = attrs.field(eq=False)
     _function: Callable[..., str]

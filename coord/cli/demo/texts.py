@@ -1,4 +1,7 @@
-"""The beginnings of some poems in the public domain, as files in UTF-8, UTF-16 and UTF-32."""
+"""The sample files that `coord demo texts` writes, for `coord demo index` to index.
+
+They are the beginnings of some poems in the public domain, in UTF-8, UTF-16 and UTF-32.
+"""
 
 from attrs import frozen
 

@@ -1,7 +1,13 @@
 """Decides whether a job that states a data version has changed its partition.
 
-A job that has changed nothing deletes its own record. The record of the previous success then still
-stands, so no run becomes outdated. The job leaves only its number, to supersede older jobs.
+A partition is the date or time, and the source, that a job's data belongs to, such as one shop's
+sales of one day. With `ctx.data_version`, a job states which data it has written there. If the
+previous success stated the same version, the job is a duplicate, and nothing needs recomputing.
+
+Each job of a partition has a record: a key that holds its state and ends in its number, which is
+its ID without the queue and priority; see `partition_records`. A duplicate deletes its own record.
+The record of the previous success then still stands, so no run becomes outdated. The duplicate
+leaves only its number, to supersede older jobs.
 
 A stored version must describe the data that every run has read. It no longer counts after:
 
@@ -9,7 +15,7 @@ A stored version must describe the data that every run has read. It no longer co
 - a gate that stopped waiting while the partition was running; see `PartitionTally`.
 - the end of any other job of the partition. Its record shows that, so a success without a version
   needs no additional operation.
-- the end of the `data_epoch`.
+- a restore or a copy of a backup, because the data may be newer than that; see `fleet.data_epoch`.
 """
 
 import msgspec
@@ -53,7 +59,11 @@ async def prepare_success_record(
     claim_revision: int,
     may_have_run_twice: bool,
 ) -> TxnOp:
-    """Return the operation that replaces `record_end` for a success with a data version."""
+    """Return the operation that replaces `record_end` for a success with a data version.
+
+    It records the job as a duplicate if the stored version is equal and still counts. Otherwise, or
+    if the job may have run twice, it records a change and stores the new version.
+    """
     key = partition_records.version_key(places, job_id, job)
     prefix, _, number = partition_records.record_key(places, job_id, job).rpartition(b"/")
     version = PartitionVersion(digest, number.decode(), claim_revision)

@@ -4,6 +4,10 @@ The chore watches all schedules, so edits take effect immediately. Each decision
 condition that everything it depends on is unchanged, so a step that is late or repeated changes
 nothing. All state is in the store, where the next steward reads it.
 
+For each schedule that is due, the chore loads a snapshot, `plan.plan` decides what to start, and
+`firing.take` turns that decision into a transaction. The rules for which scheduled times run, wait
+or are skipped belong in `plan`. This module adds what needs I/O.
+
 The clock of the steward's process decides what is due. If that clock is set back a little, no run
 starts twice, not even one that started too early. If scheduled times are settled more than ten
 minutes in the future, a clock must have been wrong. `coord doctor` reports that, and they run again
@@ -69,13 +73,13 @@ from coord.workers.schedules.scheduler.stored_form import encode_state
 from coord.workers.steward.chore import Tenure, commit_txns
 from coord.workers.timetable.intervals import Cause, Interval
 
-AGAIN_MS = 100  # after a refused step, usually because of a concurrent edit
+RETRY_MS = 100  # after a refused step, usually because of a concurrent edit
 CHILDREN_CHECK_MS = 60_000  # while a backfill waits for old child jobs; each check reads all queues
 EXPIRY_CHECK_MS_MIN = 1_000
-PART = 64  # schedules per batch, which is decided in a few milliseconds
-AT_ONCE = 16  # batches that are sent concurrently
-AT_ONCE_SMALL = 2  # the same when few schedules are due, so that the next ones share a batch
-WHY = "the next one is due"  # reason for the cancellation of the previous job
+BATCH_SCHEDULES = 64  # a batch of this size is decided in a few milliseconds
+IN_FLIGHT_MAX = 16  # batches that are sent concurrently
+IN_FLIGHT_MAX_SMALL = 2  # when few schedules are due, so that the next ones share a batch
+CANCEL_REASON = "the next one is due"
 
 log = structlog.get_logger("schedules")
 
@@ -135,11 +139,13 @@ class _Scheduler:
             while True:
                 # Clear the event before reading the agenda, so that no later wakeup is lost.
                 self._wakeup.clear()
-                names = self._agenda.take(self._timer.now_unix_ms(), PART)
+                names = self._agenda.take(self._timer.now_unix_ms(), BATCH_SCHEDULES)
                 if names:
                     in_flight.add(asyncio.ensure_future(self._process_batch(names)))
                     await asyncio.sleep(0)
-                in_flight_max = AT_ONCE if len(names) == PART else AT_ONCE_SMALL
+                in_flight_max = (
+                    IN_FLIGHT_MAX if len(names) == BATCH_SCHEDULES else IN_FLIGHT_MAX_SMALL
+                )
                 if not names or len(in_flight) >= in_flight_max:
                     in_flight = await self._wait(in_flight, for_room=bool(names))
         finally:
@@ -181,13 +187,10 @@ class _Scheduler:
             self._agenda.put_by(name, self._timer.now_unix_ms() + RECHECK_MS)
         names = [name for name in names if name not in postponed]
         # Decide the next step of each schedule, and then commit all steps together.
-        actions_before_read = self._cache.undecided
+        bulk_actions_before_read = self._cache.undecided
         for initial_snapshot in await self._load_snapshots(names):
             await self._register_awaited_input(initial_snapshot)
-            releases = await plan_turn_releases(
-                self._job_space, initial_snapshot, self._turn_watches
-            )
-            if releases and any(await self._try_commit(releases)):
+            if await self._release_turns(initial_snapshot):  # the snapshot is now outdated
                 self._cache.forget(initial_snapshot.schedule.name)
                 self._check_now(initial_snapshot.schedule.name)
                 continue
@@ -200,13 +203,23 @@ class _Scheduler:
                 self._cache.remember(snapshot)
                 self._plan_next_check(snapshot.schedule, snapshot.state)
                 await self._expire(snapshot)
-            elif not await self._cache.holds_back(snapshot, actions_before_read):
-                next_snapshots.append(step[0])
-                txns.append(step[1])
+            elif not await self._cache.holds_back(snapshot, bulk_actions_before_read):
+                # No unfinished bulk action has edited the schedule, so the step may be committed.
+                next_snapshot, txn = step
+                next_snapshots.append(next_snapshot)
+                txns.append(txn)
         for next_snapshot, succeeded in zip(
             next_snapshots, await self._try_commit(txns), strict=True
         ):
             self._finish_step(next_snapshot, done=succeeded)
+
+    async def _release_turns(self, snapshot: ScheduleSnapshot) -> bool:
+        """Stop runs that only await approval, or were replaced, from blocking the schedule.
+
+        Return whether any run has stopped blocking it; see `approval_turns`.
+        """
+        releases = await plan_turn_releases(self._job_space, snapshot, self._turn_watches)
+        return bool(releases) and any(await self._try_commit(releases))
 
     async def _register_awaited_input(self, snapshot: ScheduleSnapshot) -> None:
         """Register what a new or edited pipeline waits for, so that it is counted and kept."""
@@ -255,9 +268,10 @@ class _Scheduler:
         return evolve(snapshot, standing=None) if is_free else snapshot
 
     async def _with_retry_as_holder(self, snapshot: ScheduleSnapshot) -> ScheduleSnapshot:
-        """Return the snapshot with a retried pipeline counted as a run for the past.
+        """If the active run is a retried pipeline, return the snapshot with it as `state.holder`.
 
-        Later scheduled times then wait for the pipeline instead of being skipped.
+        The holder is a run that later scheduled times wait for instead of being skipped. The retry
+        is thus treated like a run that was requested for a past scheduled time.
         """
         active_run = snapshot.standing
         state = snapshot.state
@@ -296,12 +310,13 @@ class _Scheduler:
             and snapshot.backfill
             and await self._waits_for_children(snapshot.schedule.name, planned)
         ):
+            # The backfill must wait, but the regular runs continue.
             regular_plan = plan(snapshot.schedule, state, active_run, None, now)
             planned = evolve(regular_plan, backfill=snapshot.backfill) if regular_plan else None
         if planned is None:
             if snapshot.state is not None:
                 return None
-            planned = Plan(state, backfill=snapshot.backfill)
+            planned = Plan(state, backfill=snapshot.backfill)  # store the schedule's first state
         # Turn the plan into a transaction, and add its events and cancellations.
         planned, retries, refusals = await self._prepare_runs(snapshot.schedule, planned, now)
         try:
@@ -433,7 +448,7 @@ class _Scheduler:
         assert state is not None
         if not done:
             # Cached data may just be outdated. After a fresh read, pause to avoid a busy loop.
-            wait_ms = 0 if self._cache.forget(name) else AGAIN_MS
+            wait_ms = 0 if self._cache.forget(name) else RETRY_MS
             self._check_at(name, self._timer.now_unix_ms() + wait_ms)
         elif snapshot.backfill is not None:
             self._check_now(name)
@@ -485,32 +500,36 @@ class _Scheduler:
 async def cancel_previous(
     tenure: Tenure,
     job_id: str,
-    move: PendingTxn,
+    step_txn: PendingTxn,
     *,
     hard: bool = False,
 ) -> PendingTxn:
-    """Return `move` with the cancellation of the previous job or pipeline added.
+    """Return `step_txn` with the cancellation of the previous job or pipeline added.
 
     A job that is missing or unreadable is left alone, and the next one waits for it.
     """
     if not isinstance(job_id, JobId):
         cancellation = await build_replacement_cancel_txn(
-            tenure.client, PipelinePlaces(tenure.places), job_id, WHY, hard=hard
+            tenure.client, PipelinePlaces(tenure.places), job_id, CANCEL_REASON, hard=hard
         )
-        return PendingTxn((*move.compare, *cancellation.compare), (*move.ops, *cancellation.ops))
+        return PendingTxn(
+            (*step_txn.compare, *cancellation.compare), (*step_txn.ops, *cancellation.ops)
+        )
     job_space = tenure.job_space
     job_status = await find(job_space, job_id)
     if job_status is None or job_status.job is None:
-        return move
+        return step_txn
     if job_status.job.is_durable and job_status.ending is None:
-        cancellation = await build_undo_txn(job_space, job_status, WHY, "its schedule")
+        cancellation = await build_undo_txn(job_space, job_status, CANCEL_REASON, "its schedule")
     elif job_status.state is JobState.RUNNING:
-        cancellation = ask_to_end(tenure.places, job_id, job_status.kv, WHY)
+        cancellation = ask_to_end(tenure.places, job_id, job_status.kv, CANCEL_REASON)
     elif job_status.state in WAITING:
-        cancellation = await cancelled(job_space, job_status, WHY)
+        cancellation = await cancelled(job_space, job_status, CANCEL_REASON)
     else:
-        return move
-    return PendingTxn((*move.compare, *cancellation.compare), (*move.ops, *cancellation.ops))
+        return step_txn
+    return PendingTxn(
+        (*step_txn.compare, *cancellation.compare), (*step_txn.ops, *cancellation.ops)
+    )
 
 
 class CheckTimes:

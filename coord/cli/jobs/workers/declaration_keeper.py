@@ -1,6 +1,10 @@
 """Lets a worker store what its application declares, unless a newer release runs.
 
-That needs the application's hooks and codecs, so a child does it. If no child can, a program does.
+Declarations are schedules, gates and limits. `declarations.releases` explains how a release is
+announced, and which release is newer. `DeclarationKeeper._follow` decides when to store them.
+
+Storing needs the application's hooks and codecs, so a child process does it. If no child can, the
+keeper starts the program `store_declarations`.
 """
 
 import asyncio
@@ -81,7 +85,8 @@ class TaggedWorker(Worker):
 class DeclarationKeeper:
     """Stores the declarations for one worker.
 
-    `options` are those of the program. `connection` is for a child; without it, the program runs.
+    `options` are the command-line options for `store_declarations`. A child uses `connection` to
+    reach the cluster; if it is None, `store_declarations` runs instead.
     """
 
     def __init__(
@@ -104,15 +109,16 @@ class DeclarationKeeper:
         self._application = pool.application
         self._lock = asyncio.Lock()
         self._release: Release | None = None
-        self._lease = 0
-        self._announced = 0
-        """The revision of its release's announcement; a store with an earlier one has gone back."""
+        """The release of the last `_switch_to`; None makes the next step switch again."""
+        self._announcement_lease = 0
+        self._announced_revision = 0
+        """The revision of that announcement; a store with an earlier one has been restored."""
         self._checked_lease = 0
-        """The worker's lease when that was last compared."""
+        """The worker's session lease at the last check for a restore."""
         self._held_up_s: float | None = None
         """When another release was last seen in the way; None unless this one waits for that."""
-        self._failed: tuple[int, int] | None = None
-        """What was stored when storing failed; None if it has not."""
+        self._stored_at_failure: tuple[int, int] | None = None
+        """The result of `_read_stored_summary` after a failed attempt; otherwise None."""
         self._level = FormatLevel(client, places)
         self._was_reloaded = False
         self._was_level_low = False
@@ -121,26 +127,35 @@ class DeclarationKeeper:
         """The last change to users and roles before that attempt."""
 
     async def start(self) -> None:
-        """Store them, so that no job starts before its gate or limit; this survives outages."""
+        """Store the declarations, so that no job starts before its gate or limit.
+
+        This waits during an outage.
+        """
         if self._pool.application.digest:
             await until_answered(self._step, _log_outage)
 
     async def run(self, *, follows_reloads: bool) -> None:
-        """Do what is left: remove the last declarations, or store after a rollback or restore."""
+        """Keep the declarations stored after reloads, rollbacks and restores, until cancelled.
+
+        `start` skips a release that declares nothing. The first step here handles that release, so
+        that the declarations of earlier releases are removed.
+        """
         await until_answered(self._step, self._note_outage)
         while True:
             await next_beat(LOOK_S)
             await until_answered(self._notice_restore, self._note_outage)
             is_unstored = (
-                self._held_up_s is not None or self._failed is not None or self._was_level_low
+                self._held_up_s is not None
+                or self._stored_at_failure is not None
+                or self._was_level_low
             )
             if follows_reloads or self._was_reloaded or self._release is None or is_unstored:
                 await until_answered(self._step, self._note_outage)
 
     async def leave(self) -> None:
-        """Stop standing for a starting worker of its release; else that ends by itself."""
-        lease = self._lease
-        self._lease = 0
+        """Withdraw the mark that a worker of this release is starting; otherwise it expires."""
+        lease = self._announcement_lease
+        self._announcement_lease = 0
         with suppress(CoordError, TimeoutError):
             async with asyncio.timeout(LEAVE_S):
                 if lease:
@@ -150,7 +165,7 @@ class DeclarationKeeper:
         """Start over if the store has forgotten the release, and so what it has declared."""
         if self._release is None or (lease := self._worker.lease) == self._checked_lease:
             return
-        if await self._release.announced() < self._announced:
+        if await self._release.announced() < self._announced_revision:
             self._release = None
         self._checked_lease = lease
 
@@ -175,26 +190,17 @@ class DeclarationKeeper:
             await self._follow(self._pool.application)
 
     async def _follow(self, loaded: Loaded) -> None:
+        """Store the declarations of the loaded application, if there is a reason to try.
+
+        The reasons are that its release has changed, that the release in its way has been gone for
+        long enough, or that an earlier attempt may now get further.
+        """
         self._application = loaded
         now_s = asyncio.get_running_loop().time
         application = Owner.here(loaded.functions, loaded.declared_in)
         release = Release(self._client, self._places, loaded.source, loaded.digest, application)
         if release != self._release:
-            has_work = await release.has_work()  # first, because it refuses another application
-            await self.leave()
-            self._worker.release_tags = release.tags
-            self._held_up_s = None
-            self._worker.release_warnings = ()
-            self._failed = None
-            try:
-                self._lease = await release.announce()
-            except Unavailable as error:
-                if error.code is not ErrorCode.NO_SPACE:  # a full cluster needs workers most
-                    raise
-            self._announced = await release.announced()
-            if has_work:
-                await self._store(release)
-            self._release = release
+            await self._switch_to(release)
         elif self._held_up_s is not None:
             if await self._obstacle(release):
                 self._held_up_s = now_s()
@@ -203,21 +209,39 @@ class DeclarationKeeper:
         elif await self._may_store_more():
             await self._store(release)
 
+    async def _switch_to(self, release: Release) -> None:
+        """Announce a release, and make the first attempt to store its declarations."""
+        has_work = await release.has_work()  # first, because it refuses another application
+        await self.leave()
+        self._worker.release_tags = release.tags
+        self._held_up_s = None
+        self._worker.release_warnings = ()
+        self._stored_at_failure = None
+        try:
+            self._announcement_lease = await release.announce()
+        except Unavailable as error:
+            if error.code is not ErrorCode.NO_SPACE:  # a full cluster needs workers most
+                raise
+        self._announced_revision = await release.announced()
+        if has_work:
+            await self._store(release)
+        self._release = release
+
     async def _may_store_more(self) -> bool:
         """Tell whether the format level has risen or, after a failure, its cause may be gone."""
         if self._was_level_low and await self._level.is_reached(NEWEST_LEVEL):
             return True
-        if self._failed is None:
+        if self._stored_at_failure is None:
             return False
         if self._roles_revision != await self._read_roles_revision():
             return True
-        return self._failed != await self._declared()
+        return self._stored_at_failure != await self._read_stored_summary()
 
     async def _read_roles_revision(self) -> int:
         reply = await self._client.get(STAMP)
         return reply.kvs[0].mod_revision if reply.kvs else 0
 
-    async def _declared(self) -> tuple[int, int]:
+    async def _read_stored_summary(self) -> tuple[int, int]:
         """Return how many declarations are stored, and the revision of the last change."""
         with if_permitted():
             last = await self._client.get(
@@ -228,6 +252,7 @@ class DeclarationKeeper:
         return 0, 0
 
     async def _store(self, release: Release) -> None:
+        """Make one attempt, and record what `_follow` needs to decide on the next one."""
         if obstacle := await self._obstacle(release):
             log.warning("the declarations of this release are not stored yet", cause=obstacle)
         self._was_level_low = not await self._level.is_reached(NEWEST_LEVEL)
@@ -237,7 +262,7 @@ class DeclarationKeeper:
             raise Unavailable("the cluster has not answered")
         self._held_up_s = asyncio.get_running_loop().time() if code == HELD_UP else None
         self._worker.release_warnings = ()
-        self._failed = None
+        self._stored_at_failure = None
         if code not in (ExitCode.OK, HELD_UP):
             text = "the declared schedules, gates and limits are not all stored"
             hint = f"run coord apply -A {self._pool.app_path}, as an operator"
@@ -248,7 +273,7 @@ class DeclarationKeeper:
                 )
             log.error(text, hint=hint)
             self._worker.release_warnings = (f"{text}; {hint}",)
-            self._failed = await self._declared()
+            self._stored_at_failure = await self._read_stored_summary()
 
     async def _obstacle(self, release: Release) -> str:
         return await release.obstacle(self._worker.entry().name)
