@@ -20,7 +20,7 @@ from coord.workers.jobs.fields.secret_patterns import hide_secrets
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.lifecycle.error_kinds import last_failure
+from coord.workers.jobs.lifecycle.error_kinds import kind_of, last_failure
 from coord.workers.jobs.operations.cancellation import WAITING
 from coord.workers.jobs.operations.purge import end_each, find_readable
 from coord.workers.jobs.queries.error_groups import jobs_of
@@ -351,17 +351,23 @@ class _Selection:
 
 
 def _count_errors(jobs: Iterable[JobStatus]) -> list[str]:
-    """Return a line for each of the most frequent errors of the dead jobs."""
-    errors = Counter(
-        hide_secrets(short_headline(last_failure(status.job).cause, ERROR_CHARS_MAX))
-        for status in jobs
-        if status.state is State.DEAD and status.job
-    )
-    return [
-        f"{count_text(count, 'job')} failed with {error}"
-        for error, count in errors.most_common(LINES_MAX)
-        if error
-    ]
+    """Count the dead jobs by their error, or by its kind if there are too many messages."""
+    by_kind = defaultdict[str, Counter[str]](Counter)
+    for job in (status.job for status in jobs if status.state is State.DEAD and status.job):
+        if error := hide_secrets(short_headline(last_failure(job).cause, ERROR_CHARS_MAX)):
+            by_kind[kind_of(job).text][error] += 1
+    groups = [Counter({text: count}) for kind in by_kind.values() for text, count in kind.items()]
+    if len(groups) > LINES_MAX:
+        groups = [*by_kind.values()]
+    groups.sort(key=Counter.total, reverse=True)
+    lines = []
+    for errors in groups[:LINES_MAX]:
+        example, _ = errors.most_common(1)[0]
+        cause = f"errors such as {example}" if len(errors) > 1 else example
+        lines.append(f"{count_text(errors.total(), 'job')} failed with {cause}")
+    if other_count := sum(errors.total() for errors in groups[LINES_MAX:]):
+        lines.append(f"{count_text(other_count, 'job')} failed with other errors")
+    return lines
 
 
 def _list_durable(jobs: Iterable[JobStatus]) -> list[JobStatus]:

@@ -224,6 +224,25 @@ def test_an_engineer_finds_when_an_error_began_and_which_messages_it_has(user):
     user.see("dialog", "1 job failed with KeyError: 'vat'")
 
 
+def test_a_retry_counts_all_errors_and_the_page_drops_the_messages_of_retried_jobs(user):
+    def fail(customer):
+        user.enqueue("receipt", customer="ann")
+        user.served.do(lambda jobs: bury(jobs, f"OSError: no reply for customer {customer}", "ops"))
+
+    for customer in range(10, 22):
+        fail(customer)
+    user.open("errors")
+    user.page.click("summary", "OSError")
+    user.see(".error .counts", "customer 10")
+    user.page.click("button", "Retry these 12")
+    user.see("dialog", "12 jobs failed with errors such as OSError: no reply for customer")
+    job_id = user.served.do(lambda jobs: jobs.enqueue("ops", Job("receipt")))
+    user.served.do(lambda jobs: bury(jobs, "OSError: no reply for customer 99", "ops"))
+    user.page.click("dialog button", "Retry these 12")
+    user.see(f".error a[href$='{job_id}']", "Show this job")
+    assert not user.page.shows(".error", "customer 10")
+
+
 @pytest.mark.parametrize("is_typed", [False, True], ids=["button", "typed"])
 def test_a_manager_approves_a_durable_function(user, is_typed):
     served = user.served

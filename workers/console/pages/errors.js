@@ -105,20 +105,27 @@ function errorLine(group, times, unsent, { refresh, draw }) {
     );
   const act = (verb, action, rights) => button(`${verb} ${these}`, verb, action, rights);
   const wake = button(`Run ${plural(group.retrying, "retrying job")} now`, "Run now", "wake", "/api/v1/jobs/wake");
-  const ontoggle = async (event) => {
-    if (!event.currentTarget.open) return;
+  const readSample = async () => {
     const [found, messages] = await Promise.all([
       get(`/api/v1/jobs/${group.sample}/cause`).catch((error) => ({ cause: error.message })),
       hasVariants(group) ? readMessages().catch(() => ({})) : {},
     ]);
     causes.set(group.id, {
       job: group.sample,
+      failedAt: group.last_unix_ms,
+      dead: group.dead,
       cause: found.cause || "This job has changed in the meantime.",
       messages,
     });
     draw();
   };
+  const ontoggle = (event) => (event.currentTarget.open ? readSample() : causes.delete(group.id));
   const sample = causes.get(group.id);
+  // New failures do not replace a traceback that somebody is reading, but its job may be gone after a retry.
+  if (sample && group.dead < sample.dead) {
+    sample.dead = group.dead;
+    readSample();
+  }
   const [main, ...others] = [
     group.dead > 0 && (unsent ? unsentLink([unsent]) : act("Retry", "retry", "/api/v1/jobs/retry")),
     group.retrying > 0 && wake,
@@ -147,7 +154,12 @@ function errorLine(group, times, unsent, { refresh, draw }) {
         { class: "part" },
         placeOf(group),
         group.origin && h("p", { class: "quiet" }, group.origin),
-        h("h3", null, "Traceback of the latest failure ", h("small", null, relativeTime(group.last_unix_ms))),
+        h(
+          "h3",
+          null,
+          "Traceback of the latest failure ",
+          h("small", null, relativeTime(sample?.failedAt ?? group.last_unix_ms)),
+        ),
         sample ? h("pre", { tabindex: 0 }, coloured(sample.cause)) : h("p", { class: "quiet" }, "Loading…"),
         hasVariants(group) && [
           h("p", { class: "quiet" }, "Numbers, paths and quoted names can differ between these jobs."),

@@ -15,7 +15,7 @@ import {
 import { h, morph } from "./dom.js";
 import { plural, sentence } from "./format.js";
 
-const CHANGED = "Something has changed, and nothing was done. Check the new plan before you confirm it.";
+const CHANGED = "Something has changed, and nothing was done.";
 
 /**
  * @typedef {object} PlanOptions
@@ -180,7 +180,7 @@ async function askUntilDone(label, body, preview, confirm, { fields = null, deta
         resolve({ ...confirmed, response });
       } catch (error) {
         if (error.plan) {
-          problem.textContent = CHANGED;
+          problem.textContent = error.plan.refusal ? CHANGED : `${CHANGED} Check the new plan before you confirm it.`;
           await show(error.plan).catch((failure) => (problem.textContent = failure.message));
           backButton.focus();
           box.scrollTop = 0;
