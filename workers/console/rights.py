@@ -4,15 +4,16 @@ This is calculated from the keys that each action writes. The cluster checks eve
 test compares the two.
 """
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from fnmatch import fnmatchcase
 
-from coord.auth.records import Permission
 from coord.auth.rights import Rights, span_of
 from coord.client import ops
 from coord.workers.console.console import Console
 from coord.workers.jobs.interfaces import permissions_of
 from coord.workers.jobs.keys import Places
+from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.schedules.edits.editable import find_editable_names
 from coord.workers.schedules.keys import SchedulePlaces
 
 Allowed = dict[str, bool | list[str]]
@@ -77,10 +78,11 @@ async def find_rights(console: Console) -> Allowed:
         action: _may_write(rights, keys(places)) for action, keys in _ACTIONS.items()
     }
     if not allowed["schedules"]:
-        allowed["schedules"] = (
-            sorted({*_find_editable_schedules(rights, permissions, SchedulePlaces(places))})
-            or False
-        )
+        allowed["schedules"] = find_editable_names(permissions, SchedulePlaces(places)) or False
+    # A reviewer may write single keys of any pipeline, but no prefix.
+    pipelines = PipelinePlaces(places)
+    allowed["pipelines/signal"] = rights.may_write(*span_of(pipelines.signal("any", "any"), b""))
+    allowed["pipelines/reject"] = rights.may_write(*span_of(pipelines.run("any"), b""))
     # A user who may edit a schedule can ask the steward to run it.
     allowed["schedules/run"] = allowed["schedules/run"] or allowed["schedules"]
     if _may_write(
@@ -110,20 +112,6 @@ async def offered_functions(console: Console, known: set[str]) -> set[str]:
         and any(fnmatchcase(schedule.name, pattern) for pattern in patterns)
     }
     return used_functions or known  # a role must be able to create its first schedule
-
-
-def _find_editable_schedules(
-    rights: Rights, permissions: Iterable[Permission], places: SchedulePlaces
-) -> Iterator[str]:
-    """Yield the single schedules that may be edited; "NAME*" for all that begin with NAME."""
-    for permission in permissions:
-        name = permission.key.removeprefix(places.specs).decode(errors="replace")
-        keys = (places.spec(name), places.state(name))
-        if permission.key.startswith(places.specs) and rights.may_append(places.history(name)):
-            if _may_write(rights, keys):
-                yield f"{name}*"
-            elif all(rights.may_write(*span_of(key, b"")) for key in keys):
-                yield name
 
 
 def _may_write(rights: Rights, prefixes: Iterable[bytes]) -> bool:

@@ -456,11 +456,13 @@ class SheetLayout(msgspec.Struct, frozen=True, omit_defaults=True):
         job: the function of new rows that name none.
         columns: the column that a heading stands for; "" ignores it.
         name_from: the headings of the cells that identify a row, and give its schedule a name.
+        name_prefix: what those names begin with, so that the first importer's role covers them.
     """
 
     job: Annotated[str, Since(8, is_optional=True)] = ""
     columns: Annotated[dict[str, str], Since(8, is_optional=True)] = {}
     name_from: Annotated[tuple[str, ...], Since(8, is_optional=True)] = ()
+    name_prefix: Annotated[str, Since(8, is_optional=True)] = ""
 
 
 class Edit(msgspec.Struct, frozen=True, omit_defaults=True):

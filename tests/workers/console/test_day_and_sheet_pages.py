@@ -197,9 +197,13 @@ def test_a_workbook_with_its_own_headings_is_matched_on_the_page(with_app, page,
         page.choose(field, "args.text" if column == "text" else column)
         page.wait_for(".changes:not([data-key=progress])")
     page.wait_for("button", "Apply to 3 schedules")
+    page.wait_for(".sending", "Mittagstisch")
     assert faults(page, axe) == []
+    page.run("document.querySelector('#apply').remove()")  # only the next preview brings it back
+    choose_file(page, WORKBOOK.read_bytes(), "plan.xlsx")  # as after a correction
     page.click("button", "Apply to 3 schedules")
     page.wait_for(".changes h2", "Done: 3 created")
+    assert faults(page, axe) == []
     choose_file(page, WORKBOOK.read_bytes(), "plan (1).xlsx")
     page.wait_for(".changes h2", "Nothing would change")
 

@@ -1,6 +1,7 @@
 """Log-ins to a console on a cluster with users."""
 
 import asyncio
+import base64
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
@@ -36,6 +37,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalProcesses
         with coord.connect(cluster.endpoints) as client:
             people = (
                 *user_ops("viewer", "viewer", *roles.viewer(at)),
+                *user_ops("reviewer", "reviewer", *roles.reviewer(at)),
                 *user_ops("stranger", "stranger", *roles.viewer(b"other/")),
                 *user_ops("enqueuer", "enqueuer", *roles.enqueuer(at)),
                 *user_ops("mailer", "mailer", *roles.enqueuer(at, ("mail",))),
@@ -122,6 +124,30 @@ def test_a_role_for_some_schedules_changes_only_those(
         for action in ("acknowledge", "withdraw"):
             browser.post(f"/api/v1/problems/{action}", status, problems=seen)
     assert "letter" in str(browser.get("/api/v1/activity?text=mia+remove"))
+
+
+def test_a_reviewer_is_offered_approvals_and_rejections_only(browser):
+    log_in(browser, "reviewer")
+    rights = browser.get("/api/v1/rights")
+    assert {action for action in rights if rights[action]} == {
+        "pipelines/signal",
+        "pipelines/reject",
+    }
+
+
+def test_a_sheet_derives_names_that_the_role_of_its_first_importer_covers(browser):
+    file = base64.b64encode(b"Title,Days,Time\nLunch,daily,11:30").decode()
+    path = "/api/v1/schedule-changes/import"
+    sheet = {"file": file, "source": "plan", "job": "push", "name_from": ["Title"]}
+    log_in(browser, "mia")
+    (change,) = browser.post(f"{path}/preview", **sheet)["changes"]
+    assert change["name"].startswith("push-lunch-")
+    assert browser.post(path, **sheet)["created"] == 1
+    for user in ("ned", "operator", "mia"):  # nobody gets a second push from the same file
+        log_in(browser, user)
+        assert browser.post(f"{path}/recognize", file=file)["source"] == "plan"
+        assert not browser.post(f"{path}/preview", **sheet)["changes"]
+    browser.post(f"/api/v1/schedules/{change['name']}/remove")
 
 
 def test_a_role_for_some_schedules_is_offered_their_functions_but_can_use_any(browser):

@@ -8,10 +8,13 @@ import { sheetName } from "./schedule_sheet_choice.js";
 const NAMES_SHOWN = 3;
 
 /** @param {Schemas["ChangePreview"]} preview */
-export function sendingSummary({ starting, stopping, continuing, absent }) {
+export function sendingSummary({ starting, stopping, continuing, absent, changes }) {
+  const titles = new Map([...changes, ...absent].map(({ name, title }) => [name, title]));
   const some = (names) =>
-    names.slice(0, NAMES_SHOWN).join(", ") +
-    (names.length > NAMES_SHOWN ? ` and ${formatNumber(names.length - NAMES_SHOWN)} more` : "");
+    names
+      .slice(0, NAMES_SHOWN)
+      .map((name) => titles.get(name) || name)
+      .join(", ") + (names.length > NAMES_SHOWN ? ` and ${formatNumber(names.length - NAMES_SHOWN)} more` : "");
   const withoutRow = absent.filter((row) => row.next_unix_ms && !row.is_removed).length;
   const tile = (count, label, remark) =>
     h("li", { class: "card" }, h("strong", null, formatNumber(count)), ` will ${label}`, h("small", null, remark));

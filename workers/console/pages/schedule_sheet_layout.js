@@ -30,12 +30,16 @@ export function layoutQuestion(layout, functions, chosen, choose, disabled) {
     select({ "aria-label": `Read ${heading} as` }, targets, column, (target) =>
       choose({ ...chosen, columns: { ...chosen.columns, [heading]: target } }),
     );
+  // `layout` lags behind `chosen` while the preview is loading.
+  const headings = layout.file_columns.map(({ heading }) => heading);
+  const ticked = headings.filter((heading) => chosen.name_from?.includes(heading));
+  const identifying = ticked.length ? ticked : layout.name_from;
   const identify = ({ heading }) => {
-    const others = layout.name_from.filter((other) => other !== heading);
+    const others = identifying.filter((other) => other !== heading);
     return h("input", {
       type: "checkbox",
       "aria-label": `${heading} identifies a row`,
-      checked: layout.name_from.includes(heading),
+      checked: identifying.includes(heading),
       disabled,
       onchange: ({ target }) => choose({ ...chosen, name_from: target.checked ? [...others, heading] : others }),
     });

@@ -110,7 +110,10 @@ export function importForm({ draw, go }) {
     const { encoding = "", dates = "", sheet = "" } = formValues(event.currentTarget);
     const isSameSheet = event.target.name === "dates" && current?.reading;
     if (!isSameSheet && current) current.file = null;
-    await previewFile({ layout: {}, ...(isSameSheet && reading), file, encoding, sheet, dates }, draw);
+    // Nothing remembers the matched columns until an import succeeds, so a corrected file keeps them.
+    const isCorrected = !current?.result && reading.file?.name === file.name && reading.sheet === sheet;
+    const layout = isCorrected ? reading.layout : {};
+    await previewFile({ layout, ...(isSameSheet && reading), file, encoding, sheet, dates }, draw);
   };
   const reading = current?.reading ?? {};
   const chosen = current?.body ?? {};
@@ -293,10 +296,14 @@ function resultOf({ action, created, changed, removed, warnings }, go) {
   };
   return [
     h(
-      "h2",
+      "div",
       { role: "status" },
-      `Done: ${formatNumber(created)} created, ${formatNumber(changed)} changed`,
-      removed > 0 && `, ${formatNumber(removed)} removed`,
+      h(
+        "h2",
+        null,
+        `Done: ${formatNumber(created)} created, ${formatNumber(changed)} changed`,
+        removed > 0 && `, ${formatNumber(removed)} removed`,
+      ),
     ),
     warningsOf(warnings),
     h(

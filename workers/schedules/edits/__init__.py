@@ -1,6 +1,7 @@
 """Edits of a single schedule, with their checks, history and undo.
 
 edits, history      the transaction of an edit; versions and their undo
+editable            the schedules to which a role is limited
 removed             lists removed schedules
 retries             whether a dead job may still be retried
 occurrence_status   whether an occurrence still needs a run

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Literal, get_args
 
+import msgspec
 from attrs import Factory, evolve, field, frozen
 
 from coord.errors import ERROR_TEXT, CoordError, ErrorCode, Misuse
@@ -14,10 +15,11 @@ from coord.workers.functions.catalog import Catalog
 from coord.workers.jobs.concurrently import AT_ONCE
 from coord.workers.jobs.fields.encoded import split_encoded
 from coord.workers.jobs.fields.secret_patterns import HIDDEN
-from coord.workers.jobs.interfaces import cluster_of
+from coord.workers.jobs.interfaces import cluster_of, permissions_of
 from coord.workers.schedules.bulk_actions.action_plans import Decision, Planned
 from coord.workers.schedules.bulk_actions.action_work import Progress
 from coord.workers.schedules.bulk_actions.actions import Actions
+from coord.workers.schedules.edits.editable import find_editable_names
 from coord.workers.schedules.edits.edits import Change, EditContext, NeverDue, there
 from coord.workers.schedules.message import has_secret, text_of
 from coord.workers.schedules.occurrences.pairing import UPCOMING_SLOTS
@@ -278,6 +280,8 @@ class SheetPlanner:
         remembered = None if options.partial else records.layouts.get(options.source)
         matched = MatchedTable.of(table, options.layout, remembered, stored_schedules, self.catalog)
         request.warnings.extend(matched.check())
+        if matched.identifying and not (remembered and remembered.name_from):
+            matched = await self._with_name_prefix(matched)
         layout = None if options.partial or matched.layout == SheetLayout() else matched.layout
         is_new_layout = layout not in (None, remembered)
         dates = options.dates or matched.date_order()
@@ -296,7 +300,7 @@ class SheetPlanner:
         importer = RowImporter(
             kind=self.actions.planner.kind,
             rows=rows,
-            style=Style(zone, dates, decimal_mark_of(table.separator)),
+            style=Style(zone, dates, decimal_mark_of(table.separator), matched.own_headings()),
             origin=await origin_of(self.actions.context),
             author=(author.by, author.user),
             choices=options.choices,
@@ -345,6 +349,13 @@ class SheetPlanner:
             encoding=table.encoding,
             layout=layout,
         )
+
+    async def _with_name_prefix(self, matched: MatchedTable) -> MatchedTable:
+        """Derive names that the user may edit. The sheet keeps the prefix for all importers."""
+        context = self.actions.context
+        names = find_editable_names(await permissions_of(context.client), context.places)
+        prefix = next((name.removesuffix("*") for name in names if name.endswith("*")), "")
+        return evolve(matched, layout=msgspec.structs.replace(matched.layout, name_prefix=prefix))
 
     async def _absent_rows(
         self,

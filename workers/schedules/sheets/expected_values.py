@@ -1,5 +1,6 @@
 """Says in plain words what a cell must contain. Pure functions."""
 
+import re
 from enum import Enum
 
 from coord.errors import Misuse
@@ -18,6 +19,30 @@ def check_cell(text: str, shape: object) -> None:
     """Raise Misuse if a text evidently does not have a shape; the message says what is allowed."""
     if expected := _unmet_expectation(text, shape):
         raise Misuse(f"{text!r:.50} is not allowed; enter {expected}")
+
+
+def spell_as_declared(text: str, shape: object) -> str:
+    """Return the only allowed value that a text spells, as "New customers" does "new-customers".
+
+    Any other text is returned unchanged.
+    """
+    if not _unmet_expectation(text, shape):
+        return text
+    similar = [value for value in _allowed_texts(shape) if _words(value) == _words(text)]
+    return similar[0] if len(similar) == 1 else text
+
+
+def _allowed_texts(shape: object) -> set[str]:
+    match shape:
+        case ["union", *members]:
+            return {text for member in members for text in _allowed_texts(member)}
+        case ["literal", *values]:
+            return {value for value in values if isinstance(value, str)}
+    return set()
+
+
+def _words(text: str) -> list[str]:
+    return re.split(r"[\s_-]+", text.casefold())
 
 
 def _unmet_expectation(text: str, shape: object) -> str:

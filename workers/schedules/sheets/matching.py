@@ -56,7 +56,8 @@ class LayoutChoice:
             if normalize_heading(heading) not in chosen
         }
         name_from = remembered.name_from if self.name_from is None else tuple(self.name_from)
-        return SheetLayout(self.job or remembered.job, kept | dict(self.columns), name_from)
+        columns = kept | dict(self.columns)
+        return SheetLayout(self.job or remembered.job, columns, name_from, remembered.name_prefix)
 
 
 @frozen
@@ -166,6 +167,11 @@ class MatchedTable:
             for index, (column, cell) in enumerate(zip(self.columns, cells, strict=False))
         )
 
+    def own_headings(self) -> dict[str, str]:
+        """Return the file's heading for each column that the layout has matched."""
+        found = zip(self.columns, self.table.headings, self.matches, strict=True)
+        return {column: heading for column, heading, match in found if match}
+
     def date_order(self) -> DateOrder:
         """Return the order of day and month that the table reveals, if any."""
         return date_order_of(map(self.row_of, self.table.rows.values()))
@@ -199,7 +205,8 @@ class MatchedTable:
         texts = sorted(values.values())
         digest = hashlib.sha256("\n".join((source, *texts)).encode()).hexdigest()
         words = re.findall(r"[a-z0-9]+", " ".join(texts).encode("ascii", "ignore").decode())
-        return f"{'-'.join(words)[:_WORDS_CHARS_MAX].rstrip('-') or 'row'}-{digest[:8]}"
+        stem = "-".join(words)[:_WORDS_CHARS_MAX].rstrip("-") or "row"
+        return f"{self.layout.name_prefix}{stem}-{digest[:8]}"
 
 
 def _function_names(

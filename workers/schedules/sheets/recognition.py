@@ -82,7 +82,7 @@ class RecognizedFile:
         options: the options of an import that may be needed to read the file.
         row_count: how many of its rows were compared; 0 if it cannot be read.
         is_export: whether it has exported rows. Import it with `partial`, unless it is complete.
-        sheets: the sheets with schedules that the user may edit, the most similar one first.
+        sheets: those that the user may edit or that name the file's rows, the most similar first.
         source: the sheet of which it is probably a new version; None if there is none.
         new_source: a name that no sheet has, to import it as a new sheet.
         layout: its function and columns; None if it cannot be read.
@@ -133,7 +133,9 @@ async def recognize_file(
         known: _read_names(match(LayoutChoice(), layout), known, dates)
         for known, layout in records.layouts.items()
     }
-    denied = await context.denied([*by_name])
+    # Imported as a new sheet, another team's file would get new names, and be sent twice.
+    derived = (names_by_sheet[known] for known, each in records.layouts.items() if each.name_from)
+    denied = (await context.denied([*by_name])).difference(*derived)
     compared = [by_name[name] for name in by_name if name not in denied and name not in ignored]
     sheets = _compare_sheets(compared, records.owners, names_by_sheet, context.timer.now_unix_ms())
     row_count = len(table.rows) - len(ignored)

@@ -12,7 +12,7 @@ from datetime import datetime, time
 from typing import Any, get_origin
 
 import msgspec
-from attrs import frozen
+from attrs import Factory, frozen
 
 from coord.aliases import alias_of, unit_of
 from coord.durations import exact_text
@@ -56,7 +56,11 @@ from coord.workers.schedules.sheets.csv_file import (
     is_marked,
     text_cell,
 )
-from coord.workers.schedules.sheets.expected_values import check_cell, check_setting_cell
+from coord.workers.schedules.sheets.expected_values import (
+    check_cell,
+    check_setting_cell,
+    spell_as_declared,
+)
 from coord.workers.schedules.sheets.times import WHEN_COLUMNS, when_cells, when_settings
 
 ARGS = "args."
@@ -97,11 +101,13 @@ class Style:
         zone: for new schedules that name none.
         dates: the order in dates such as 01/02/2027.
         decimal_mark: the decimal mark that the file normally uses; "" if unknown.
+        headings: what the file calls a column, for messages.
     """
 
     zone: str = "UTC"
     dates: DateOrder = ""
     decimal_mark: str = "."
+    headings: Mapping[str, str] = Factory(dict)
 
 
 def date_order_of(rows: Iterable[Mapping[str, str]]) -> DateOrder:
@@ -172,7 +178,7 @@ def with_cells(
     stored_cells = {column: _normalize_whitespace(cell) for column, cell in stored_cells.items()}
     given_cells = {}
     for column, cell in _with_parameter_names(row, old, catalog).items():
-        with _in_column(column):
+        with _in_column(column, style):
             is_same = _normalize_whitespace(cell) == stored_cells.get(column, "")
             given_cells[column] = (
                 stored_cells.get(column, "") if is_same else canonical_cell(column, cell, style)
@@ -214,7 +220,7 @@ def with_cells(
     # `retry_for` comes last, because its number of attempts depends on the final backoff.
     if not given_cells.get(RETRY_FOR):
         return new
-    with _in_column(RETRY_FOR):
+    with _in_column(RETRY_FOR, style):
         if given_cells.get("max_attempts"):
             raise Misuse("retry_for and max_attempts cannot both be set; clear one of them")
         return with_retry_for(new, guess(cell_text(given_cells[RETRY_FOR])), catalog)
@@ -321,7 +327,7 @@ def _parse_settings(changed: Mapping[str, str], style: Style) -> dict[str, Any]:
         if cell and column in _SETTINGS and column not in WHEN_COLUMNS:
             kind = SETTING_TYPES[_SETTINGS[column]]
             text = cell_text(cell)
-            with _in_column(column):
+            with _in_column(column, style):
                 value = (
                     cell_text(read_text(cell)) if kind is str else guess(_number_text(cell, style))
                 )
@@ -385,7 +391,7 @@ def _parse_arguments(
             continue
         old_value = readable.get(name, ABSENT)
         type_names = _type_names(shapes.get(name)) or _infer_type_names(old_value, cell)
-        with _in_column(column):
+        with _in_column(column, style):
             value = _parse_argument(
                 function=function,
                 name=name,
@@ -416,7 +422,7 @@ def _parse_argument(
     if _ROUNDED.fullmatch(cell) and "float" not in type_names:
         raise Misuse(f"the spreadsheet has rounded {cell}; type ' before a long number")
     if "str" in type_names:
-        text = cell_text(read_text(cell))
+        text = spell_as_declared(cell_text(read_text(cell)), shape)
         check_cell(text, shape)
         return text
     if type_names & {"int", "float", "Decimal"}:
@@ -461,9 +467,10 @@ def _infer_type_names(old_value: object, cell: str) -> set[str]:
 
 
 @contextmanager
-def _in_column(column: str) -> Iterator[None]:
-    """Prefix the message of a Misuse raised in the block with the column's name."""
+def _in_column(column: str, style: Style) -> Iterator[None]:
+    """Prefix the message of a Misuse raised in the block with the column's heading."""
     try:
         yield
     except Misuse as error:
-        raise Misuse(f"column {column}: {str(error).partition(' - at `$')[0]}") from None
+        heading = style.headings.get(column, column)
+        raise Misuse(f"column {heading}: {str(error).partition(' - at `$')[0]}") from None

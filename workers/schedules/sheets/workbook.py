@@ -132,7 +132,7 @@ def _choose_sheet(sheets: list[Any], name: str) -> Any:
         raise Misuse(f"in {_titles(candidates)}, {NO_HEADINGS}")
     tables = [sheet for sheet in found if found[sheet].has_name] or [*found]
     if len(tables) > 1:
-        raise Misuse(f"several sheets have schedules; choose one sheet of {_titles(tables)}")
+        raise Misuse(f"the file has several sheets; choose the worksheet from {_titles(tables)}")
     return tables[0]
 
 

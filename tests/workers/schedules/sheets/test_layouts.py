@@ -8,6 +8,7 @@ import pytest
 from coord.errors import Misuse
 from coord.workers import App, Kit, Once
 from coord.workers.schedules.schedule import Edit, decode, encode
+from coord.workers.schedules.sheets.expected_values import spell_as_declared
 from coord.workers.timetable.times import parse_time
 
 WORKBOOK = Path(__file__).with_name("saved_by_libreoffice.xlsx")
@@ -129,6 +130,28 @@ def test_a_wrong_cell_lists_what_is_allowed(store, column, allowed):
     sheet = f"name,job,days,time,text,{column}\na,push,daily,9:00,Hi,some"
     (bad_row,) = store.plan_import(sheet.encode()).bad_rows
     assert bad_row.error == f"column {column}: 'some' is not allowed; enter {allowed}"
+
+
+def test_an_allowed_value_may_be_capitalized_and_errors_name_the_heading(store):
+    sheet = "Title,Days,Time,Text,Group\nA,daily,9:00,Hi,Members"
+    load(store, sheet, job="push", columns={"Group": "to"}, name_from=["Title"])
+    assert store.list()[0].schedule.job.args["to"] == "members"
+    assert load(store, sheet).unchanged == 1
+    with pytest.raises(Misuse, match="column Group: 'Member' is not allowed; enter one of all, "):
+        load(store, sheet.replace("Members", "Member"))
+
+
+@pytest.mark.parametrize(
+    ("text", "shape", "value"),
+    [
+        ("New customers", ["union", ["literal", "new-customers"], "NoneType"], "new-customers"),
+        ("Members", ["union", ["literal", "members"], "str"], "Members"),
+        ("MB", ["literal", "Mb", "mb"], "MB"),
+        ("a", ["literal", "-a"], "a"),
+    ],
+)
+def test_only_an_unambiguous_spelling_is_corrected(text, shape, value):
+    assert spell_as_declared(text, shape) == value
 
 
 def test_the_stored_format_is_stable():
