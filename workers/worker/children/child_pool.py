@@ -16,6 +16,7 @@ a reload with `--overlap-hooks`.
 """
 
 import asyncio
+import heapq
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -66,6 +67,7 @@ from coord.workers.worker.held_job import Answer, HeldJob
 from coord.workers.worker.settings import SLOTS_MAX, PoolSettings
 
 LOOKAHEAD = 32  # jobs that may wait for a process while async jobs behind them are claimed
+SOON_US = 10_000  # about as long as a slow write of a job's start
 RESTART_S = 1.0  # delay after a child that ended before it had done anything
 RESTART_S_MAX = 30.0  # the delay grows while children keep failing to start
 ASK_S = 5.0  # interval of checks whether a busy child still has its jobs
@@ -381,17 +383,24 @@ class ChildPool:
         """Tell whether a job needs a child of its own, unlike async and thread jobs."""
         return self.functions.get(job.name, IN_CHILD) == IN_CHILD
 
-    def count_startable(self) -> int:
-        """Return how many jobs that need a process could get one now, or within moments."""
+    def starting_soon(self, waiting: Iterable[HeldJob]) -> Iterator[HeldJob]:
+        """Yield waiting jobs in order, while they are likely to get a process within SOON_US."""
+        if not self.has_few_processes:
+            yield from waiting
+            return
         stuck_before_s = asyncio.get_running_loop().time() - STUCK_S
-        children = self._plain.ready
-        if not self.has_few_processes or any(
-            child.busy_since_s >= stuck_before_s and not self.pace.is_long(held.job.name)
-            for child in children
-            for held in islice(child.assigned.values(), 1)
-        ):
-            return self.slots
-        return sum(not child.assigned for child in children)
+        expected_us = self.pace.expected_us
+        loads_us = sorted(
+            sum((expected_us(held.job.name) for held in child.assigned.values()), 0.0)
+            for child in self._plain.ready
+            if not child.assigned or child.busy_since_s >= stuck_before_s
+        )
+        for held in waiting:
+            if self.needs_process(held.job):
+                if not loads_us or loads_us[0] >= SOON_US:
+                    return
+                heapq.heapreplace(loads_us, loads_us[0] + expected_us(held.job.name))
+            yield held
 
     def lacks_room_for(self, job_id: JobId, name: str) -> bool:
         """Tell whether a claimed job can start only after a running one has ended."""
@@ -455,15 +464,23 @@ class ChildPool:
                 child.watch_loop(asyncio.get_running_loop().time())
         self.stopper.kill_due()
 
-    def watch_demand(self, waiting: Iterable[HeldJob]) -> None:
+    def watch_demand(
+        self, waiting: Iterable[HeldJob], is_being_recorded: Callable[[HeldJob], bool]
+    ) -> None:
         """Start more plain children if they start on demand and jobs wait; call this often."""
         if not (self._plain.is_needed and self._demand.can_grow):
             return
         size = self._plain.size
-        waiting_count = sum(self.needs_process(held.job) for held in waiting)
+        jobs = [held for held in waiting if self.needs_process(held.job)]
+        waiting_count = len(jobs)
         waiting_count += sum(max(0, len(child.assigned) - 1) for child in self._plain.ready)
+        # Shorter jobs mostly wait for writes, which more children would not speed up.
+        starting_count = sum(
+            is_being_recorded(held) and self.pace.expected_us(held.job.name) >= SOON_US
+            for held in jobs
+        )
         free_slots = max(0, self.slots - self.running)
-        self._demand.observe(min(waiting_count, free_slots), self._loop_time())
+        self._demand.observe(min(waiting_count, free_slots), self._loop_time(), starting_count)
         if self._plain.size > size:
             log.info("starting more child processes for waiting jobs", processes=self._plain.size)
             self._spawn_missing()

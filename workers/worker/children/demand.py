@@ -85,12 +85,14 @@ class Demand:
         loop = asyncio.get_running_loop()
         self._idle_timer = loop.call_later(IDLE_CHECK_S, self._ask_idle_extras) if extras else None
 
-    def observe(self, waiting_count: int, now_s: float) -> None:
+    def observe(self, waiting_count: int, now_s: float, starting_count: int = 0) -> None:
         """Enlarge the group if all its children have been busy for a while; call this often.
 
         Args:
             waiting_count: how many jobs have a free slot, but no child.
             now_s: the time on the clock of the event loop.
+            starting_count: how many of those jobs have their starts being recorded. An idle child
+                that waits for such a job counts as busy.
         """
         group = self._group
         children = group.ready
@@ -98,11 +100,13 @@ class Demand:
             self._child_bytes = max(_estimate_bytes(child.application) for child in children)
         # A child that is being replaced counts as busy, as with `jobs_per_child_max`.
         is_growing = group.ready_count < self._awaited_count or group.start_error
-        if is_growing or not all(child.assigned for child in children):
+        idle_count = sum(not child.assigned for child in children)
+        if is_growing or idle_count > starting_count:
             self._busy_since_s = math.inf
             return
         self._busy_since_s = min(self._busy_since_s, now_s)
-        if not waiting_count or now_s - self._busy_since_s < BUSY_S_MIN:
+        waiting_count -= idle_count
+        if waiting_count <= 0 or now_s - self._busy_since_s < BUSY_S_MIN:
             return
         # It doubles at most, because the jobs may end before many children have started.
         wanted_count = min(waiting_count, group.size, self._size_max - group.size)

@@ -40,6 +40,10 @@ class RunTimes:
         for name, samples_us in times_us.items():
             self.record(name, sum(samples_us) / len(samples_us), len(samples_us))
 
+    def expected_us(self, name: str) -> float:
+        """Return the mean run time of jobs of this name; infinite until one has ended."""
+        return self._by_name_us.get(name, float("inf"))
+
     def is_long(self, name: str) -> bool:
         """Tell whether a job of this name may keep its slot for longer than others should wait."""
         return self._by_name_us.get(name, LONG_US) >= LONG_US

@@ -260,11 +260,8 @@ class Dispatcher:
         A record is sent with the outcome of the slot's previous job, and never further ahead. A
         job that still waits for a process gets none, or a crash would count as its attempt.
         """
-        process_count = self._pool.count_startable()
-        for job_or_call in islice(waiting, max(0, self._pool.slots - self._pool.running)):
-            process_count -= self._pool.needs_process(job_or_call.job)
-            if process_count < 0:
-                return
+        free_slots = max(0, self._pool.slots - self._pool.running)
+        for job_or_call in islice(self._pool.starting_soon(waiting), free_slots):
             for held in jobs_of(job_or_call):
                 if not held.needs_record or held in self._records.pending:
                     continue
@@ -292,7 +289,7 @@ class Dispatcher:
         self._pool.take_back()
         self._pool.watch_loops()
         self._pool.watch_memory()
-        self._pool.watch_demand(chain(self.backlog, self._gatherer.calls))
+        self._pool.watch_demand(chain(self.backlog, self._gatherer.calls), self._is_being_recorded)
         if self._has_waiting:
             self._review_waiting()
         if self._has_waiting or self._pool.running:

@@ -19,6 +19,8 @@ from coord.workers.limits.store import LimitStore
 from coord.workers.testing.running_worker import ended, result, shows, working
 from coord.workers.worker.children import demand
 from coord.workers.worker.children.child_group import ChildGroup
+from coord.workers.worker.children.child_pool import ChildPool
+from coord.workers.worker.running.claim_records import ClaimRecords
 from coord.workers.worker_registry import send_slots
 from tests.waiting import until_async
 from tests.workers.worker.test_neighbours import APP
@@ -38,7 +40,7 @@ class Fleet:
         self.demand = demand.Demand(self.group, PoolSettings("app", slots, processes=processes))
         self.now_s = 0.0
 
-    def observe(self, seconds, *, waiting, is_busy=True, starts=True):
+    def observe(self, seconds, *, waiting, is_busy=True, starts=True, starting=0):
         while starts and len(self.children) < self.group.size:
             application = SimpleNamespace(rss_bytes=CHILD_BYTES, inherited_bytes=0)
             self.children.append(
@@ -49,7 +51,7 @@ class Fleet:
             child.assigned = is_busy
         for _ in range(round(10 * seconds)):
             self.now_s += 0.1
-            self.demand.observe(waiting, self.now_s)
+            self.demand.observe(waiting, self.now_s, starting)
         return self.group.size
 
 
@@ -74,6 +76,13 @@ def test_short_bursts_start_nothing():
     for _ in range(20):
         fleet.observe(0.2, waiting=100)
         assert fleet.observe(0.1, waiting=0, is_busy=False) == 1
+
+
+def test_a_child_that_waits_for_the_start_record_of_its_job_counts_as_busy():
+    fleet = Fleet()
+    assert fleet.observe(5, waiting=1, is_busy=False, starting=1) == 1
+    assert fleet.observe(5, waiting=100, is_busy=False, starting=1) == 2
+    assert fleet.observe(5, waiting=100, is_busy=False, starting=1) == 2
 
 
 def test_nothing_more_starts_while_a_child_is_not_ready():
@@ -168,6 +177,10 @@ def hold() -> None:
     wait_for("release")
 
 @app.job
+def mail() -> None:
+    time.sleep(0.02)
+
+@app.job
 def leave(kind: str) -> int:
     if kind == "pool":
         pool.submit(finish_later)
@@ -217,6 +230,30 @@ async def test_no_start_is_recorded_while_a_job_waits_for_a_process(store, shop,
         assert starts.call_count == 1
         (shop / "release").touch()
         assert {(await store.wait(job_id)).state for job_id in job_ids} == {State.DONE}
+
+
+@pytest.mark.integration
+@in_loop
+async def test_starts_of_short_jobs_are_recorded_by_process_not_by_slot(store, shop, monkeypatch):
+    monkeypatch.setattr(demand, "available_bytes", lambda: 0)
+    recorded, unstarted_counts = set(), []
+    add, give = ClaimRecords.add, ChildPool._assign
+
+    def record(self, held, **options):
+        recorded.add(held.id)
+        unstarted_counts.append(len(recorded))
+        add(self, held, **options)
+
+    def assign(self, held, *arguments):
+        recorded.discard(held.id)
+        return give(self, held, *arguments)
+
+    monkeypatch.setattr(ClaimRecords, "add", record)
+    monkeypatch.setattr(ChildPool, "_assign", assign)
+    job_ids = [await store.enqueue("default", Job("mail", attempts_max=1)) for _ in range(20)]
+    async with working(store.client, "shop", slots=16):
+        assert {(await store.wait(job_id)).state for job_id in job_ids} == {State.DONE}
+    assert max(unstarted_counts) == 1
 
 
 @pytest.mark.integration
