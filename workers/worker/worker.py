@@ -10,7 +10,7 @@ import contextlib
 import os
 import random
 import socket
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Iterable
 from typing import Any, TypeVar
 
 import structlog
@@ -95,6 +95,7 @@ class Worker:
         self._started_unix_ms = self._timer.now_unix_ms()
         self._clock = ClockCheck(client, timer or WallTimer(), steady)
         self._session: WorkerSession | None = None
+        self._registration: Registration | None = None
         self._lease = 0
         """The lease of the last session, until it has surely ended in the cluster, too."""
         self._unserved_functions: dict[str, str] = {}
@@ -189,6 +190,29 @@ class Worker:
     def restart_children(self) -> None:
         """Replace each child as soon as it has finished its jobs."""
         self._pool.restart()
+
+    async def _follow_release(self, queues: Iterable[str]) -> None:
+        """After a reload, also serve `queues`, and publish the new functions.
+
+        All queues are then served equally. An outage is only logged.
+        """
+        if added := [queue for queue in queues if queue not in self._settings.queues]:
+            self._add_queues(added)
+        if self._registration is not None:
+            with contextlib.suppress(SessionLost):  # the next session publishes them
+                await self._registration.update()
+
+    def _add_queues(self, queues: list[str]) -> None:
+        settings = self._settings
+        log_fields = {"worker": settings.name, "queues": ", ".join(queues)}
+        try:
+            self._settings = evolve(settings, queues=(*settings.queues, *queues), fair=True)
+        except ValueError as error:  # there are too many
+            log.error("cannot serve new queues", **log_fields, cause=str(error))
+            return
+        log.info("serving new queues", **log_fields)
+        if self._session is not None:
+            self._session.claimer.add_queues(self._settings)
 
     async def run(self) -> None:
         """Work until told to stop; return once all held jobs have ended or were returned.
@@ -297,7 +321,7 @@ class Worker:
                 raise
             raise refusal from None  # every task reports the same
         finally:
-            self._session = None
+            self._session = self._registration = None
 
     async def _end_lease(self) -> None:
         """End the lease of a lost session, which the cluster may still keep after an outage.
@@ -315,11 +339,11 @@ class Worker:
     async def _run_session(self, session: KeptLease) -> None:
         """Revoke the previous lease, register the worker, and run jobs under `session`."""
         client = self._client
-        settings = self._settings
         await self._unless_stopped(self._end_lease())
         self._lease = session.lease
         # The steward's chores must not start with a wrong clock.
         await self._unless_stopped(self._clock.compared.wait())
+        settings = self._settings
         self._session = WorkerSession(
             client=client,
             session=session,
@@ -331,7 +355,7 @@ class Worker:
             draw=self._draw,
             statistics=self._statistics,
         )
-        registration = Registration(
+        self._registration = registration = Registration(
             client=client,
             session=session,
             places=settings.places,

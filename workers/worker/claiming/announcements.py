@@ -79,6 +79,15 @@ class Announcements:
             for left_jobs in list(self.left.values()):
                 await left_jobs.quiet()
 
+    def add_queues(self, settings: WorkerSettings) -> None:
+        """Also watch the queues that these settings add."""
+        added = [queue for queue in settings.queues if queue not in self._settings.queues]
+        self._settings = settings
+        self.unread.update(dict.fromkeys(added))
+        if self._group is not None:
+            for queue in added:
+                join(self._group, self._follow(queue))
+
     def _mark_stalled(self, queue: str) -> None:
         """Record that the steward admits no jobs of `queue` until a worker reports room."""
         if self._settings.serves(queue):

@@ -112,6 +112,8 @@ class JobClaimer:
         self._sources = _sources_of(settings)
         self._target = f"held/{settings.name}/".encode()
         self._claim = open_claim(client, self._sources, session.lease, self._target)
+        self._has_new_queues = False
+        """Whether the claim must be replaced after its next answer, when it can take no job."""
         self._backlogs: Collection[str] | None = None
         """The queues that still had jobs after the last claim; None before the first answer."""
         self._recent_queues: dict[str, None] = {}
@@ -157,6 +159,15 @@ class JobClaimer:
         self._is_open = True
         if self._ranks:
             self._announcements_task = group.create_task(self._announcements.run())
+
+    def add_queues(self, settings: WorkerSettings) -> None:
+        """Adopt settings with more queues. The old and new queues must all have one rank."""
+        self._settings = settings
+        self._ranks = {queue: position for position, queue in enumerate(settings.queues)}
+        self._patterns = tuple(filter(is_pattern, settings.queues))
+        self._announcements.add_queues(settings)
+        self._has_new_queues = True
+        self.update_soon()
 
     def update_soon(self) -> None:
         """Tell the member at the end of this loop iteration how much room there is."""
@@ -224,9 +235,9 @@ class JobClaimer:
     # --- asking ---
 
     def _update(self) -> None:
-        """Send the current demand to the member or, when stopping, end the waiting claim."""
+        """Send the current demand to the member, or end the waiting claim if it is obsolete."""
         self._is_scheduled = False
-        if self._is_open:
+        if self._is_open and not self._has_new_queues:
             if self._linger_timer is not None:
                 return
             demand = self._build_demand()
@@ -327,6 +338,8 @@ class JobClaimer:
         finally:
             self._is_reading = False
         if isinstance(answer, TxnReply):
+            if self._has_new_queues:
+                self._replace_claim()
             if not self._receive(answer):
                 await asyncio.sleep(RETRY_S)
             self._claim_max = (
@@ -336,6 +349,12 @@ class JobClaimer:
                 self._settled.set_result(None)
         else:
             self._on_drained()
+
+    def _replace_claim(self) -> None:
+        self._has_new_queues = False
+        self._claim.close()
+        self._sources = _sources_of(self._settings)
+        self._claim = open_claim(self._client, self._sources, self._session.lease, self._target)
 
     def _receive(self, reply: TxnReply) -> bool:
         """Give a reply's jobs to the owner; return False if jobs exist but none was claimed."""

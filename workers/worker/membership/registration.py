@@ -1,5 +1,6 @@
 """Keeps a worker's registry entry under its session, and receives its commands."""
 
+import asyncio
 from collections.abc import Callable
 
 import msgspec
@@ -79,6 +80,7 @@ class Registration:
         self._key = places.workers + self._name.encode()
         self._command_key = places.order(self._name)
         self._published = b""
+        self._updating = asyncio.Lock()
         self._revision = 0
         self._entered = (0, 0)
         """The revision that created the entry, and one at which it existed."""
@@ -216,9 +218,18 @@ class Registration:
         """
         while True:
             await next_beat(UPDATE_S)
+            await self.update()
+
+    async def update(self) -> None:
+        """Write the entry and the functions if they have changed; an outage is only logged.
+
+        Raises:
+            SessionLost: the session ended.
+        """
+        async with self._updating:
             encoded_entry = msgspec.json.encode(self._current_entry())
-            if encoded_entry == self._published:
-                continue
+            if self._published in (b"", encoded_entry):  # only `enter` may create the entry
+                return
             steps: list[TxnOp] = [ops.put(self._key, encoded_entry, lease=self._session.lease)]
             functions_key, function_ops = self._build_functions_update()
             if functions_key != self._functions_key:

@@ -10,7 +10,7 @@ keeper starts the program `store_declarations`.
 import asyncio
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from functools import cached_property
 
@@ -67,6 +67,14 @@ class TaggedWorker(Worker):
 
     def _on_reload(self) -> None:
         self.asked_to_reload.set()
+
+    async def follow_release(self, queues: Iterable[str]) -> None:
+        """Also serve `queues`, and publish the functions of a new release."""
+        await self._follow_release(queues)
+
+    def serves(self, queue: str) -> bool:
+        """Tell whether it takes jobs from a queue, which a reload may have added."""
+        return self._settings.serves(queue)
 
     @property
     def lease(self) -> int:

@@ -88,14 +88,22 @@ def report_result(answer: bytes, worker: str = "the worker") -> bool:
 class Reloader:
     """The worker's side of reloads. A new reload cancels one that is still in progress."""
 
-    def __init__(self, folder: str | None, switch: Switch) -> None:
+    def __init__(
+        self,
+        folder: str | None,
+        switch: Switch,
+        on_switched: Callable[[], Awaitable[None]] | None = None,
+    ) -> None:
         """Prepare to reload.
 
         Args:
             folder: the path of the application, which may lead to another folder at each reload.
             switch: switches to the release in the current folder, or raises an error. It calls its
                 argument if it has to wait for a long job.
+            on_switched: is awaited before success is reported. The switch is then final, even if
+                a later reload cancels this call.
         """
+        self._on_switched = on_switched
         self._folder = folder
         self._switch = switch
         self._lock = asyncio.Lock()
@@ -204,6 +212,8 @@ class Reloader:
             except (AppNotLoaded, CoordError, OSError) as error:
                 log.error(_KEPT, cause=str(error))
                 return Result(str(error), is_temporary=isinstance(error, CoordError))
+            if self._on_switched is not None:
+                await self._on_switched()
             log.info("the new release is running")
             return Result()
 

@@ -212,7 +212,7 @@ async def _work(
     beside: Beside | None,
     takes_declared_queues: bool,
 ) -> WorkerCounters:
-    given_queues = settings.queues
+    given_queues, may_serve = settings.queues, settings.serves
     shutdown = Shutdown()
     pool = _create_pool(settings, reload=reload)
     shut_down_on_signals(shutdown)
@@ -262,7 +262,12 @@ async def _work(
         )
         has_reloaded = asyncio.Event()
         switch = partial(_switch_release, pool, keeper, relays, has_reloaded)
-        reloader = Reloader(supervisor.folder, switch)
+
+        async def follow_release() -> None:
+            declared = set(pool.application.queues.values()) if takes_declared_queues else ()
+            await worker.follow_release(sorted(filter(may_serve, declared)))
+
+        reloader = Reloader(supervisor.folder, switch, follow_release)
         stop = partial(shutdown.request, Urgency.STOP)
         listening = reloader.listening(is_service=supervisor.is_present, stop=stop)
         await stack.enter_async_context(listening)
@@ -292,7 +297,7 @@ async def _work(
             )
         )
         store = JobStore(client, places)
-        tasks.append(replay_after_reloads(store, settings.serves, has_reloaded))
+        tasks.append(replay_after_reloads(store, worker.serves, has_reloaded))
         tasks.append(expect_relays(store, pool.application.outboxes))
         tasks.append(clear_import_failure(store.job_space, given_queues))
         if applying:

@@ -198,6 +198,32 @@ def test_a_command_and_a_signal_reload_a_worker_without_a_service_manager(site):
     site.run_job()
 
 
+@pytest.mark.parametrize(
+    ("options", "queues"),
+    [
+        ([], {"default", "mail", "video"}),
+        (["-X", "video"], {"default", "mail"}),
+        (["-Q", "default"], {"default"}),
+    ],
+)
+def test_a_reload_is_reported_once_its_functions_and_queues_are_published(site, options, queues):
+    site.write()
+    worker = site.start(*options)
+    site.run_job()
+    (before,) = site.app.workers()
+    more = "@app.job(queue='mail')\ndef send(): return 7\n@app.job(queue='video')\ndef cut(): ..."
+    site.write(more=more)
+    worker.send_signal(signal.SIGHUP)
+    until(lambda: "the new release is running" in site.log(), site.log)
+    (after,) = site.app.workers()
+    assert after.functions != before.functions
+    assert set(after.queues) == queues
+    if "mail" in queues:
+        send = site.app.job(name="send", queue="mail")(lambda: None)
+        assert send.enqueue().result(timeout=TIMEOUT_S) == 7
+    site.run_job()
+
+
 def test_an_edit_during_development_needs_one_import(site):
     site.write()
     site.start("--reload")
