@@ -32,7 +32,7 @@ def listen(address: str, *, allow_remote: bool) -> socket.socket:
     """
     host, colon, port = address.rpartition(":")
     host = host.removeprefix("[").removesuffix("]")
-    if not colon or not host or not port.isdecimal() or int(port) > 65_535:
+    if not colon or not host or "/" in host or not port.isdecimal() or int(port) > 65_535:
         raise Misuse(f"--listen {address!r:.200} is not HOST:PORT, such as 127.0.0.1:7480")
     if not allow_remote and not _is_loopback(host):
         raise Misuse(

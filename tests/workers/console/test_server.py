@@ -34,7 +34,10 @@ def test_an_address_that_others_can_reach_needs_an_option(address: str) -> None:
         listen(address, allow_remote=False)
 
 
-@pytest.mark.parametrize("address", ["", "7480", "localhost", "localhost:http", "localhost:99999"])
+@pytest.mark.parametrize(
+    "address",
+    ["", "7480", "localhost", "localhost:http", "localhost:99999", "http://127.0.0.1:7480"],
+)
 def test_an_invalid_address_is_refused(address: str) -> None:
     pytest.importorskip("uvicorn")
     from coord.workers.console.server import listen
