@@ -60,7 +60,7 @@ def test_a_stale_page_does_not_approve_recomputed_results(page, shop, path):
     pipelines(lambda store: store.retry(run_id, "sum", again=True))
     until(needs_approval)
     page.click("dialog button", "Approve payout")
-    page.wait_for("dialog", "Something has changed")
+    page.wait_for("dialog:not([aria-busy])", "Something has changed")
     with guaranteed():
         assert needs_approval()
     page.click("dialog button", "Approve payout")

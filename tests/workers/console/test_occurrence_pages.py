@@ -126,6 +126,6 @@ def test_enter_moves_but_does_not_send_and_a_changed_text_is_rejected(served, pa
     assert page.shows("dialog", "Sale")
     served.do(lambda jobs: ScheduleStore(jobs.client, jobs.places).edit("sale", args={"text": "x"}))
     page.click("dialog button.strong")
-    page.wait_for("dialog", "Something has changed")
+    page.wait_for("dialog:not([aria-busy])", "Something has changed")
     with guaranteed():
         assert served.do(lambda jobs: count_jobs(jobs, State.READY)) == 0

@@ -31,7 +31,7 @@ def test_messages_keep_names_quotes_and_time_zones(served, page):
     page.open(f"{served.address}/gates")
     unchanged = ["push-1 has no row", "The row's text is 'until 2098-03-04T09:00:00Z'"]
     messages = [*unchanged, "it runs at 2098-03-04T09:00:00+08:45"]
-    shown = in_module(page, "schedule_questions.js", "argument.map(module.sentence)", messages)
+    shown = in_module(page, "format.js", "argument.map(module.sentence)", messages)
     assert shown == [*unchanged, "It runs at Tue 4 Mar 2098, 09:00 UTC+08:45"]
     approval = {"condition": "ok", "holds": True, "by": "ann: took 90 s", "parts": []}
     expression = "module.conditions(argument).textContent"
@@ -68,7 +68,7 @@ def test_four_clicks_lead_from_an_alert_to_its_cause_and_a_retry(served, page):
     page.click(".error summary", "503")
     page.wait_for("pre", 'File "shop.py", line 7')
     page.confirm("button", "Retry these 3")
-    page.wait_for("#message", "done")
+    page.wait_for("#message", "3 ")
     counts = served.do(lambda jobs: jobs.counts("payments"))
     assert (counts[State.READY], counts[State.DEAD], page.run("return clicks")) == (3, 2, 4)
 

@@ -90,7 +90,7 @@ def test_an_edit_during_the_confirmation_is_not_undone_resumed_or_run(page, serv
         edit(label)
         page.wait_for(".history", f"{number}. edited")
         page.click("dialog button", label)
-        page.wait_for("dialog", "Something has changed")
+        page.wait_for("dialog:not([aria-busy])", "Something has changed")
         page.click("dialog button", "Go back")
     history = schedules(served, lambda store: store.history("push"))
     assert ({each.edit.what for each in history}, listed(served, State.READY)) == ({"set"}, [])
@@ -122,7 +122,7 @@ def test_an_approval_does_not_pass_to_the_next_batch(page, served):
         gates("open", "truck")
         gates("shut", "truck")
         page.click("dialog button", label)
-        page.wait_for("dialog", "Something has changed")
+        page.wait_for("dialog:not([aria-busy])", "Something has changed")
     assert list(gates("explain", "truck").signals) == ["go"]
 
 

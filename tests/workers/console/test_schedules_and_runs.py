@@ -159,12 +159,12 @@ def test_last_week_runs_again_and_the_right_day_is_approved(shop, page):
     week = [monday + timedelta(each) for each in range(7)]
     page.type("[name=max_running]", "7")
     page.click("button", "Backfill these days")
-    page.wait_for("dialog", "Start 7 runs?")
+    page.wait_for("dialog", "Start 7 runs of nightly?")
     page.click("dialog button", "Start the backfill")
     page.wait_for(f"[data-day='{week[6]}'] [data-state=gate]")
     page.click(f"[data-day='{week[2]}'] [data-state=gate]")
     page.click("button", "Approve go")
-    page.wait_for("dialog", f"Approve go for etl of Wed {week[2].day} {week[2]:%b}")
+    page.wait_for("dialog", f"Approve go for etl of {week[2]} 00:30")
     page.click("dialog button", "Approve go")
     page.wait_for("h1", "done")
     assert page.run("return clicks") == 8

@@ -106,7 +106,7 @@ def test_a_draft_survives_a_pause_a_reload_and_edits_of_other_settings(served, p
     page.wait_for("dialog", "新年快乐")
     do(served, lambda it: it.edit("offer", title="While the question is open"))
     page.click("dialog button", "Save")
-    page.wait_for("dialog", "Something has changed")
+    page.wait_for("dialog:not([aria-busy])", "Something has changed")
     page.click("dialog button", "Save")
     page.wait_for("#message", "is saved")
     saved = do(served, lambda it: it.find("offer")).schedule
