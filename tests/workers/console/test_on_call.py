@@ -68,7 +68,7 @@ def test_four_clicks_lead_from_an_alert_to_its_cause_and_a_retry(served, page):
     page.click(".error summary", "503")
     page.wait_for("pre", 'File "shop.py", line 7')
     page.confirm("button", "Retry these 3")
-    page.wait_for("#message", "3 ")
+    page.wait_for("#message", "3 jobs")
     counts = served.do(lambda jobs: jobs.counts("payments"))
     assert (counts[State.READY], counts[State.DEAD], page.run("return clicks")) == (3, 2, 4)
 
