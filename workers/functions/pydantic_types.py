@@ -48,7 +48,7 @@ class Validator:
         try:
             instance = self._adapter.validate_python(plain, **self._options)
             if "sqlmodel" in sys.modules:
-                _validate_tables(instance)
+                _validate_tables(instance, {})
             return instance
         except ValueError as error:
             field_errors: Any = getattr(error, "errors", tuple)()
@@ -76,8 +76,11 @@ class Validator:
         return self._adapter.json_schema()
 
 
-def _validate_tables(instance: Any) -> None:
+def _validate_tables(instance: Any, visited: dict[int, object]) -> None:
     """Validate the table models of SQLModel within a value, whose constructors do not."""
+    if id(instance) in visited:  # a validator may have linked an object to its parent
+        return
+    visited[id(instance)] = instance  # the reference keeps its ID from being reused
     kind = type(instance)
     if hasattr(kind, "model_validate"):
         if kind.model_config.get("table"):
@@ -96,7 +99,7 @@ def _validate_tables(instance: Any) -> None:
         instance = [getattr(instance, field.name, None) for field in dataclasses.fields(kind)]
     if isinstance(instance, dict | list | tuple):
         for part in instance.values() if isinstance(instance, dict) else instance:
-            _validate_tables(part)
+            _validate_tables(part, visited)
 
 
 def validator_of(hint: Any) -> Validator | None:

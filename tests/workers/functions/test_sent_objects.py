@@ -224,7 +224,10 @@ class Branch:
 
 
 @pytest.mark.parametrize("cls", [Folder, Branch])
-def test_children_point_to_their_parent_on_arrival(app, kit, cls):
+def test_children_point_to_their_parent_on_arrival(app, kit, cls, monkeypatch):
+    # If SQLModel is imported, coord searches each value for its tables.
+    monkeypatch.setitem(sys.modules, "sqlmodel", sys.modules.get("sqlmodel"))
+
     @app.job
     def walk(root: cls) -> list[object]:
         (child,) = root.children
