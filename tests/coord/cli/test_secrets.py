@@ -1,5 +1,6 @@
 """No error or log prints a secret, even if the secret is malformed or in the wrong setting."""
 
+import logging
 import shlex
 import socket
 import traceback
@@ -101,6 +102,8 @@ def fail(
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(tmp_path)
     caplog.set_level("DEBUG", "coord")
+    # As in a new process. pytest would otherwise capture the log that an earlier test has cut off.
+    monkeypatch.setattr(logging.getLogger("apprise"), "propagate", True)
     Path("empty").touch()
     Path("plain").write_text(SECRET)
     Path("latin1").write_bytes(latin1)

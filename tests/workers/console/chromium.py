@@ -180,9 +180,12 @@ class Page:
         until(lambda: self.run(f"return Boolean({condition})"), condition, pause_s=_POLL_S)
 
     def confirm(self, selector: str, text: str) -> None:
-        """Press a button, and agree to its question."""
+        """Press a button, agree to its question, and wait for the dialog to close."""
         self.click(selector, text)
+        dialog = self.wait_for("dialog")
         self.click("dialog button", text)
+        # Until then, its plan shows the same texts as the changed page will.
+        until(lambda: self.run(_FIND, "dialog", "") != dialog, "the dialog stays", pause_s=_POLL_S)
 
     def type(self, selector: str, text: str) -> None:
         """Replace the text of a field."""

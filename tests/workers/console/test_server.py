@@ -14,6 +14,7 @@ from click.testing import CliRunner
 from coord.cli.jobs.console import console
 from coord.errors import Misuse, NotDone
 from coord.testing.local_cluster import started_cluster
+from tests.waiting import until
 
 pytestmark = pytest.mark.quick
 
@@ -62,7 +63,7 @@ def test_a_local_cluster_can_start_a_console(tmp_path: Path) -> None:
     pytest.importorskip("uvicorn")
     with started_cluster(tmp_path, nodes=1, options=("--console",)) as cluster:
         address = cluster.state["console"]
-        assert f"console at {address}" in cluster.log()
+        until(lambda: f"console at {address}" in cluster.log(), cluster.log)
         with urlopen(f"{address}/api/v1/overview") as reply:
             assert [member["name"] for member in json.load(reply)["members"]] == ["n1"]
     with pytest.raises(URLError):
