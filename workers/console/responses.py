@@ -32,6 +32,7 @@ from coord.workers.jobs.fields.depth import (
     is_too_deep,
 )
 from coord.workers.jobs.fields.secret_patterns import hide_url_secrets
+from coord.workers.jobs.job import JobId
 
 BODY_BYTES_MAX = 2_000_000
 IDLE_S = 15.0  # proxies usually end a response after 60 s without data
@@ -198,9 +199,18 @@ async def read_bytes(request: Request) -> bytes:
 
 def json_response(value: object, status: int = 200) -> Response:
     """Return a response with a value as JSON."""
-    return Response(
-        msgspec.json.encode(value), status, _HEADERS.get(status), media_type="application/json"
-    )
+    return Response(_encode(value), status, _HEADERS.get(status), media_type="application/json")
+
+
+def _encode(value: object) -> bytes:
+    return msgspec.json.encode(value, enc_hook=_encode_job_id)
+
+
+def _encode_job_id(value: object) -> str:
+    """Convert a `JobId`, which fits any field of type `str`, but which msgspec does not encode."""
+    if not isinstance(value, JobId):
+        raise TypeError(f"a response cannot contain a {type(value).__name__}")
+    return str(value)
 
 
 def error_response(text: str, status: int, outcome: Outcome = "not done") -> Response:
@@ -230,7 +240,7 @@ def event_stream(events: AsyncGenerator[bytes, None]) -> Response:
 
 def server_event(name: str, value: object) -> bytes:
     """Return one server-sent event with a value as JSON."""
-    return f"event: {name}\ndata: ".encode() + msgspec.json.encode(value) + b"\n\n"
+    return f"event: {name}\ndata: ".encode() + _encode(value) + b"\n\n"
 
 
 async def _add_keepalives(events: AsyncGenerator[bytes, None]) -> AsyncIterator[bytes]:

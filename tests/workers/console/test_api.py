@@ -83,6 +83,13 @@ def test_a_job_says_why_it_waits(browser: Browser) -> None:
     assert browser.post("/api/v1/queues/mail/resume")["shut"] == {}
 
 
+def test_a_job_behind_another_with_its_order_key_names_that_job(browser: Browser) -> None:
+    job = Job("send", limits=("@order.account",))
+    first_id, second_id = enqueue(browser, job, job)
+    reason = browser.get(f"/api/v1/jobs/{second_id}/details")["waits_for"][0]
+    assert (reason["what"], reason["name"]) == ("order", first_id)
+
+
 def test_the_demand_counts_running_jobs_and_those_that_could_start(browser: Browser) -> None:
     enqueue(browser, Job("a"), Job("b"), Job("c"), Job("later", due_unix_ms=1 << 42))
     enqueue(browser, Job("d"), queue="other")
