@@ -33,7 +33,10 @@ _CONDITION = re.compile(
     re.VERBOSE,
 )
 _SEPARATOR = re.compile(r"[\s,;]+")
-_REWRITTEN = re.compile(r'[\s"\\:,{}\x00-\x1f]+')  # these may differ between a page and the store
+# Phones and word processors replace straight quotes, and differently in each language.
+_STRAIGHT_QUOTES = str.maketrans("\u201c\u201d\u201e\u2018\u2019\u201a", '"' * 3 + "'" * 3)
+# These may differ between a page and the store.
+_REWRITTEN = re.compile(r"""[\s"'\\:,{}\x00-\x1f]+""")
 _NAME_FIELD = '"name":"'  # the first such field of a stored job or outcome names its function
 Argument = Annotated[str, msgspec.Meta(pattern="^[^=]+=", examples=["customer=42"])]
 Defaults = Callable[[str], Mapping[str, object]]
@@ -125,7 +128,7 @@ class JobFilter:
         self._text = _fold(match.text) or match.text
         self._arguments = [
             _Condition(name, ((value, ""),))
-            for name, _, value in (text.casefold().partition("=") for text in match.argument)
+            for name, _, value in (_casefold(text).partition("=") for text in match.argument)
         ]
         search = _fold(match.search)
         self._conditions, self._phrases = _parse_search(search)
@@ -218,9 +221,14 @@ class JobFilter:
         return bool(self._pasted_error and self._pasted_error.search(errors()))
 
 
+def _casefold(text: str) -> str:
+    """Return a text in lower case, and with straight quotes."""
+    return text.casefold().translate(_STRAIGHT_QUOTES)
+
+
 def _fold(text: str) -> str:
     """Return a text as it is compared: case-folded, with single spaces, and without "(hidden)"."""
-    return " ".join(text.casefold().replace(HIDDEN, _GAP).split())
+    return " ".join(_casefold(text).replace(HIDDEN, _GAP).split())
 
 
 def _parse_search(search: str) -> tuple[list[_Condition], list[str]]:
@@ -256,13 +264,13 @@ def _unquote(text: str) -> str:
 
 def _split_stored(*texts: str) -> list[str]:
     """Return the parts of texts that a matching job stores literally, the longest first."""
-    parts = {part for text in texts for part in _REWRITTEN.split(text.casefold()) if part}
+    parts = {part for text in texts for part in _REWRITTEN.split(_casefold(text)) if part}
     return sorted(parts, key=len, reverse=True)
 
 
 def _is_wanted(value: object, wanted: str) -> bool:
     """Compare a plain value with case-folded text. A number also matches with trailing zeros."""
-    text = (value if isinstance(value, str) else msgspec.json.encode(value).decode()).casefold()
+    text = _casefold(value if isinstance(value, str) else msgspec.json.encode(value).decode())
     if wanted.endswith("*"):
         return text.partition(HIDDEN)[0].startswith(wanted[:-1])
     if HIDDEN in text:
@@ -284,7 +292,7 @@ def _iter_values(value: object, path: str = "") -> Iterator[tuple[str, object]]:
         for element in value:
             yield from _iter_values(element, path)
     else:
-        yield path.casefold(), value
+        yield _casefold(path), value
 
 
 def _iter_error_lines(status: JobStatus) -> Iterator[str]:

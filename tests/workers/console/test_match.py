@@ -68,6 +68,31 @@ def test_a_search_finds_what_people_type_and_no_hidden_value(search, names):
     assert [job.name for job in JOBS if wanted.may_match(job.kv) and wanted(job)] == names.split()
 
 
+@pytest.mark.parametrize(
+    ("search", "names"),
+    [
+        ("\u201cdisk full\u201d", "straight"),
+        ("\u201edisk full\u201c", "straight"),
+        ("city=\u201cNew York\u201d disk", "straight"),
+        ("city=\u2018New York\u2019", "straight"),
+        ("KeyError: \u2018total\u2019", "curly"),
+        ("no \u201cSale\u201d today", "curly"),
+        *[(f"{name}O{mark}Brien", "straight curly") for name in ("", "to=") for mark in "'\u2019"],
+    ],
+)
+def test_curly_and_straight_quotes_find_each_other(search, names):
+    jobs = [
+        stored("straight", {"to": "O'Brien", "city": "New York"}, "OSError: disk full"),
+        stored(
+            "curly",
+            {"to": "O\u2019Brien", "text": "No \u201cSale\u201d today"},
+            "KeyError: 'total'",
+        ),
+    ]
+    wanted = JobFilter(Match(search=search))
+    assert [job.name for job in jobs if wanted.may_match(job.kv) and wanted(job)] == names.split()
+
+
 def test_a_filter_is_trimmed_but_a_blank_one_does_not_match_everything():
     assert Match(name="plain ") == Match(name="plain")
     for blank in (Match(tag=" "), Match(name=" "), Match(worker=" ")):
@@ -106,6 +131,7 @@ def test_the_quick_test_never_rejects_a_match():
             "\n",
             "\t",
         ],
+        *"\u2019\u201c",
         " ",
         "u://a:b@c",
         "eu",
