@@ -29,8 +29,10 @@ from coord.aliases import Duration, to_ms, to_seconds
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse
 from coord.protocol.limits import MIB
 from coord.workers.doctor.relays import REPORT_S, RelayReport, write_report
+from coord.workers.functions.catalog import read_catalog
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import DAY_MS, JobId
+from coord.workers.jobs.store import JobStore
 from coord.workers.outbox.connection import GRACE_S, IDLE_FACTOR, TIMEOUT_S, TimedConnection
 from coord.workers.outbox.databases import connector, execute, is_local_engine
 from coord.workers.outbox.outbox import Outbox, report_name
@@ -55,6 +57,7 @@ _NOT_RELAYED = (
     "%s has overdue rows of another space (%d), which this relay cannot enqueue; run "
     "`coord outbox relay -A MODULE DATABASE` with the application that has added them"
 )
+_UNKNOWN_FUNCTION = "no job function named {!r}"
 _ERROR_CHARS_MAX = 1_000
 
 log = logging.getLogger("coord.workers")
@@ -126,6 +129,8 @@ class Relay:
         self._has_warned_of_other_spaces = False
         self._contended_ids: set[str] = set()
         """The rows of the last batch that waited for another relay."""
+        self._published_names: set[str] = set()
+        """The job functions of the space's workers, as last read."""
         self._connection: TimedConnection | None = None
         self._woken = threading.Event()
         self._stopping = Future[None]()
@@ -336,7 +341,30 @@ class Relay:
         """Enqueue the oldest rows and delete them; return their jobs, None without any row."""
         if (rows := self._take(connection, retry_ids)) is None:
             return None
-        return self._settle(connection, rows, self._call_cluster(enqueue_rows, rows))
+        return self._settle(connection, rows, self._call_cluster(self._enqueue_known, rows))
+
+    async def _enqueue_known(self, store: JobStore, rows: list[Row]) -> dict[str, JobId | str]:
+        """Like `enqueue_rows`, but reject the rows whose function no application of the space has.
+
+        Applications can share a table, and any of their relays may take a row.
+        """
+        names = {row.new.job.name for row in rows} - self._published_names
+        if unknown_names := {name for name in names if not self._app._find(name)}:
+            releases = (await read_catalog(store.client, store.places)).published
+            self._published_names = {name for release in releases for name in release.functions}
+            unknown_names -= self._published_names
+        rejected: dict[str, JobId | str] = {}
+        accepted = []
+        blocked_keys: set[str] = set()
+        for row in rows:
+            is_unknown = row.new.job.name in unknown_names
+            if is_unknown:
+                rejected[row.id] = _UNKNOWN_FUNCTION.format(row.new.job.name)
+            if is_unknown or (blocked_keys and not blocked_keys.isdisjoint(row.keys)):
+                blocked_keys |= row.keys
+            else:
+                accepted.append(row)
+        return rejected | await enqueue_rows(store, accepted)
 
     def _take(self, connection: TimedConnection, retry_ids: Sequence[str] = ()) -> list[Row] | None:
         """Lock the oldest rows, and return those that may be enqueued; None without any row."""
@@ -459,8 +487,8 @@ class Relay:
             new_job = with_allowed_keys(self._app, written)
             if reason := refusal(self._app, row_id, new_job):
                 return reason + _OTHER_RELEASE
-        if not self._app._find(new_job.job.name):
-            return f"no job function named {new_job.job.name!r}"
+        if self._app.outbox_queues is not None and not self._app._find(new_job.job.name):
+            return _UNKNOWN_FUNCTION.format(new_job.job.name)
         return Row(row_id, time_us, new_job, "" if new_job is written else keys_of(written))
 
     def _scan(self) -> Iterator[tuple[str, NewJob | None, str]]:

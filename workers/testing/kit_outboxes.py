@@ -23,7 +23,7 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.outbox.connection import TimedConnection
 from coord.workers.outbox.databases import dialect_of, find_joined_session, is_async, library_of
 from coord.workers.outbox.outbox import Outbox
-from coord.workers.outbox.receipts import enqueue_rows, shorten_receipts
+from coord.workers.outbox.receipts import shorten_receipts
 from coord.workers.outbox.relay import Relay
 from coord.workers.outbox.rows import BATCH_ROWS, Table
 
@@ -175,7 +175,7 @@ class _KitRelay(Relay):
         connection = self._new_connection()
         try:
             while not self._contended_ids and (rows := self._take(connection)) is not None:
-                jobs = self._settle(connection, rows, await enqueue_rows(store, rows))
+                jobs = self._settle(connection, rows, await self._enqueue_known(store, rows))
                 connection.commit()
                 self.relayed += len(jobs)
                 # Otherwise a rollback may bring them back, and they must be deleted again.

@@ -245,6 +245,27 @@ def test_rows_that_cannot_be_enqueued_are_set_aside_until_a_release_knows_them(k
         assert Relay(Outbox(later), url).run_once() == 1
 
 
+@pytest.mark.parametrize("outbox_queues", [None, ["default"]])
+def test_a_row_of_another_application_is_enqueued_once_its_worker_has_started(
+    kit, db, url, outbox_queues
+):
+    """The backend of Django and a plain `App` share a table, and either's relay may take a row."""
+    other = App(outbox_queues=outbox_queues)
+    outbox.add(db, ship.call(1))
+    db.commit()
+    kit.run()
+    with other._borrowed(app._connections, app.timer):
+        assert Relay(Outbox(other), url).run_once() == (outbox_queues is None)
+
+
+def test_a_row_waits_behind_one_of_its_order_key_whose_function_is_unknown(kit, db, url):
+    outbox.add(db, App().job(name="gone", order="account")(lambda: 1).call())
+    outbox.add(db, ship.options(order="account").call(1))
+    outbox.add(db, ship.call(2))
+    db.commit()
+    assert (Relay(outbox, url).run_once(), orders(kit)) == (1, [2])
+
+
 def test_the_unique_key_limits_and_delay_of_a_job_apply(kit, db, url):
     own = ship.options(unique=Unique(), limits="order.{order}", delay=60)
     rows = [outbox.add(db, own.call(order)) for order in (1, 1, 2)]
