@@ -59,6 +59,7 @@ from coord.django.schedules import check_schedules, scheduled_tasks
 from coord.django.shortcut import take_shortcut
 from coord.django.signals import send, send_async
 from coord.django.signatures import is_decorated, misfit, pack
+from coord.django.sync_thread import call_on_sync_thread
 from coord.django.task_app import TaskApp
 from coord.errors import Misuse
 from coord.workers.app.app import App
@@ -314,7 +315,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         """Enqueue a task; see `enqueue`."""
         mode = self._shared.mode if body_here.get() is None else "immediate"  # which is recorded
         if mode == "outbox" or (mode == "on_commit" and not self.app._is_borrowed):
-            return await sync_to_async(self.enqueue)(task, args, kwargs)  # where the connection is
+            return await call_on_sync_thread(self.enqueue, task, args, kwargs)
         call = self._dated_call(task, args, kwargs)
         signals = framework_of(task).signals
         result = self._new_result(task, call, (await self.app._enqueue_now(call)).id)

@@ -7,12 +7,13 @@ enqueues on commit, unless it declares an outbox, because no worker would relay 
 from collections.abc import Sequence
 from typing import Any
 
-from asgiref.sync import AsyncToSync, sync_to_async
+from asgiref.sync import AsyncToSync
 from django.apps import apps
 from django.conf import settings
 
 from coord.django.databases import databases_of, mode_of
 from coord.django.deferred_jobs import choose_database, defer
+from coord.django.sync_thread import call_on_sync_thread
 from coord.workers.app.app import App
 from coord.workers.functions.call import Call
 from coord.workers.functions.handle import AsyncJobHandle
@@ -51,8 +52,7 @@ async def enqueue_with_transaction_async(
     has_sync_caller = getattr(AsyncToSync.executors, "current", None) is not None
     if not has_sync_caller and _choose_mode(app)[0] != "outbox":
         return []
-    handles: list[Any] = await sync_to_async(enqueue_with_transaction)(app, calls)
-    return handles
+    return await call_on_sync_thread(enqueue_with_transaction, app, calls)
 
 
 def share_outboxes(app: App) -> None:

@@ -8,7 +8,6 @@ from types import ModuleType
 from typing import Any
 
 import attrs
-from asgiref.sync import sync_to_async
 from msgspec.structs import replace
 
 from coord.django.deferred_jobs import choose_database, defer
@@ -23,6 +22,7 @@ from coord.django.signatures import (
     parameters_text,
     positional_names,
 )
+from coord.django.sync_thread import call_on_sync_thread
 from coord.django.worker_checks import (
     CHECKED,
     check_outbox_tables,
@@ -199,9 +199,7 @@ class TaskApp(App):
     ) -> list[AsyncJobHandle[Any]]:
         if self._mode == "immediate":
             return []
-        # Django's connections belong to the thread that runs its synchronous code.
-        handles: list[Any] = await sync_to_async(self._enqueue_with_transaction)(calls)
-        return handles
+        return await call_on_sync_thread(self._enqueue_with_transaction, calls)
 
     def _prepare_for_worker(self) -> None:
         if not os.environ.pop(CHECKED, ""):

@@ -65,6 +65,61 @@ def test_a_plain_app_does_not_let_a_transaction_commit_without_its_job(start, tm
     assert start("-c", textwrap.dedent(script)).wait() == 0, (tmp_path / "log").read_text()
 
 
+@pytest.mark.parametrize("case", ["loop_in_a_view", "task_after_its_request"])
+def test_a_coroutine_enqueues_although_its_sync_thread_takes_no_calls(start, tmp_path, case):
+    script = f"""
+        import asyncio, django
+        from asgiref.sync import ThreadSensitiveContext, async_to_sync, sync_to_async
+        from django.conf import settings
+        from django.core.management import call_command
+        settings.configure(
+            INSTALLED_APPS=["coord.django"],
+            DATABASES=dict(default=dict(ENGINE="django.db.backends.sqlite3", NAME="db")),
+            TASKS=dict(default=dict(BACKEND="coord.django.Backend")),
+        )
+        django.setup()
+        call_command("migrate", skip_checks=True)
+        from coord.django import get_app
+        from coord.django.framework import MAIN
+        from coord.django.models import OutboxRow
+        from coord.workers import App
+        get_app().configure(space="{tmp_path.name}/")
+        apps = get_app(), App(space="{tmp_path.name}/")
+        jobs = [app.job(name="book", order="account")(lambda: None) for app in apps]
+
+        @MAIN.base.task
+        def mail(): ...
+
+        async def enqueue():
+            async with asyncio.timeout(30):
+                for job in jobs:
+                    await job.enqueue_async()
+                await mail.aenqueue()
+
+        async def loop_in_a_view():
+            async with ThreadSensitiveContext():
+                await sync_to_async(lambda: asyncio.run(enqueue()))()
+
+        async def task_after_its_request():
+            has_ended = asyncio.Event()
+
+            async def enqueue_later():
+                await has_ended.wait()
+                await enqueue()
+
+            async def view():
+                return [asyncio.create_task(enqueue_later())]
+
+            (background_task,) = await sync_to_async(lambda: async_to_sync(view)())()
+            has_ended.set()
+            await background_task
+
+        asyncio.run({case}())
+        assert OutboxRow.objects.count() == 3
+    """
+    assert start("-c", textwrap.dedent(script)).wait() == 0, (tmp_path / "log").read_text()
+
+
 def test_a_worker_starts_only_after_the_migration(start, manage, tmp_path):
     script = str(SITE / "manage.py")
     app = "coord.django.backends:default"
