@@ -31,9 +31,10 @@ from coord.workers.jobs.fields.encoded import (
     marks_of,
 )
 from coord.workers.jobs.fleet.space_rules import SpaceRules
-from coord.workers.jobs.job import is_json, own_args
+from coord.workers.jobs.job import Attempt, JobOutcome, is_json, own_args
 
 R = TypeVar("R")
+E = TypeVar("E", Attempt, JobOutcome)
 RESULT = "the result"
 OUTPUT = "the output"
 _CALL = "the seal"
@@ -220,6 +221,18 @@ class Codecs:
                 return f"({error})"
 
         return ENCODED.sub(decode_match, without_outlines(text))
+
+    def with_decoded_output(self, outcome: JobOutcome) -> JobOutcome:
+        """Apply `decode_output` to the error and the log of each attempt in an outcome."""
+
+        def decoded(ended: E) -> E:
+            cause, log = (
+                self.decode_output(outcome.name, text) for text in (ended.cause, ended.log)
+            )
+            return msgspec.structs.replace(ended, cause=cause, log=log)
+
+        history = tuple(map(decoded, outcome.history))
+        return msgspec.structs.replace(decoded(outcome), history=history)
 
     def encode_error(self, job: str, text: str, error: BaseException) -> str:
         """Encode the text of an error, after a readable outline by which errors are grouped."""

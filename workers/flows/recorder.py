@@ -59,6 +59,7 @@ from coord.workers.flows.suspensions import index_op
 from coord.workers.jobs.admission.quota_guard import accepted_work
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.calls.order import build_hold_debounce_op, debounce_limit_in
+from coord.workers.jobs.fields.encoded import end_of_text
 from coord.workers.jobs.fields.tracebacks import failure_fields
 from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_job, decode_outcome, encode_job
 from coord.workers.jobs.job import encode_outcome as encode_whole
@@ -854,9 +855,9 @@ def _encode_short_outcome(outcome: JobOutcome) -> bytes:
     return encode_whole(
         JobOutcome(
             outcome.state, outcome.name, attempt=outcome.attempt, result=outcome.result,
-            result_msgpack=outcome.result_msgpack, cause=outcome.cause[-CAUSE_CHARS_MAX:],
-            ended_unix_ms=outcome.ended_unix_ms, _type_note=outcome._type_note,
-            cause_code=outcome.cause_code,
+            result_msgpack=outcome.result_msgpack, ended_unix_ms=outcome.ended_unix_ms,
+            cause=end_of_text(outcome.cause, CAUSE_CHARS_MAX), cause_code=outcome.cause_code,
+            _type_note=outcome._type_note,
         )
     )  # fmt: skip
 

@@ -698,10 +698,7 @@ def _build_result_error(
         )
     if outcome.state is State.DONE:
         return None
-    if codecs is not None:
-        cause = codecs.decode_output(outcome.name, outcome.cause)
-        outcome = msgspec.structs.replace(outcome, cause=cause)
-    return JobFailed(job_id, outcome)
+    return JobFailed(job_id, codecs.with_decoded_output(outcome) if codecs else outcome)
 
 
 def missing(handle: AsyncJobHandle[Any] | JobHandle[Any], error: UnknownJob) -> CoordError:

@@ -4,8 +4,21 @@ from datetime import timedelta
 
 import pytest
 
-from coord.workers import App, Context, Encryption, JobFailed, Kit, NoRetry, Snooze
-from coord.workers.codecs.chain import Codecs
+from coord.workers import (
+    App,
+    Cancelled,
+    Context,
+    Encryption,
+    Flow,
+    JobFailed,
+    JobOutcome,
+    Kit,
+    NoRetry,
+    Snooze,
+    State,
+)
+from coord.workers.codecs.chain import OUTPUT, Codecs
+from coord.workers.functions.handle import result_of
 from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.fleet.space_rules import SpaceRules
 from coord.workers.jobs.lifecycle.error_kinds import kind_of
@@ -30,6 +43,27 @@ def scan(ctx: Context, card: str) -> object:
         ctx.progress(1, 2, card)
         raise Snooze(after=timedelta(minutes=1))
     return ctx.position
+
+
+@app.job
+def check_out(flow: Flow, card: str) -> str:
+    try:
+        charge.enqueue(card, 402).result()
+    except JobFailed as error:
+        return str(error)
+    return "paid"
+
+
+reasons = []
+
+
+@app.job
+def wait_for_payment(flow: Flow) -> None:
+    try:
+        flow.sleep("1h")
+    except Cancelled as error:
+        reasons.append(str(error))
+        raise
 
 
 def stored(kit):
@@ -80,3 +114,35 @@ def test_the_reason_of_a_cancellation_is_hidden_and_the_application_reads_it():
         assert b"secret" not in stored(kit)
         with pytest.raises(JobFailed, match="secret reason"):
             handle.result()
+
+
+@pytest.mark.parametrize("repeats", [1, 200, 2_000])
+def test_a_durable_function_reads_the_error_of_its_child(repeats):
+    with Kit(app) as kit:
+        assert "ValueError: status 402" in check_out.enqueue("secret " * repeats).result()
+        assert b"secret" not in stored(kit)
+
+
+def test_a_durable_function_reads_the_reason_of_its_cancellation():
+    reasons.clear()
+    with Kit(app) as kit:
+        handle = wait_for_payment.enqueue()
+        kit.run()
+        handle.cancel("secret")
+        kit.run()
+        assert reasons == ["secret"]
+        assert b"secret" not in stored(kit)
+
+
+def test_the_error_of_a_failed_job_has_the_causes_and_logs_of_its_attempts():
+    with Kit(app) as kit:
+        handle = charge.options(max_attempts=2).enqueue("secret", 503)
+        kit.advance(minutes=1)
+        with pytest.raises(JobFailed) as failed:
+            handle.result()
+    assert "status 503" in failed.value.ending.history[0].cause
+    codecs = app.codecs
+    outcome = JobOutcome(State.DEAD, "charge", log=codecs.encode("charge", OUTPUT, "printed"))
+    with pytest.raises(JobFailed) as failed:
+        result_of(handle.id, outcome, None, codecs)
+    assert failed.value.ending.log == "printed"

@@ -493,7 +493,7 @@ class Run:
         self.check()
         if record.status is Status.CANCELLED:
             self.cancellation.note_raised()
-            raise Cancelled(record.error)
+            raise Cancelled(self.values.unseal_text(record.error))
         return record
 
     def _work(

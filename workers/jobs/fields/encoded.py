@@ -28,6 +28,13 @@ def is_encoded(value: object) -> bool:
     return isinstance(value, str) and ENCODED.fullmatch(value) is not None
 
 
+def end_of_text(text: str, chars: int) -> str:
+    """Return the last characters of a text; more if the cut would destroy an encoded value."""
+    cut = max(0, len(text) - chars)
+    encoded = ENCODED.match(text, max(0, text.rfind(START, 0, cut + len(START))))
+    return text[encoded.start() if encoded and cut < encoded.end() else cut :]
+
+
 def is_marked(args: Iterable[str]) -> bool:
     """Tell whether a job's argument names include a `@codec.NAME` marker."""
     return any(name.startswith(MARK) for name in args)

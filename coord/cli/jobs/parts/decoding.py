@@ -16,8 +16,7 @@ def decoded_outcome(outcome: JobOutcome, chain: Codecs) -> JobOutcome:
     if is_encoded(result := plain_result(outcome)):
         plain = chain.decode(outcome.name, RESULT, result)
         outcome = replace(outcome, result=msgspec.Raw(msgspec.json.encode(plain)))
-    cause, log = (chain.decode_output(outcome.name, text) for text in (outcome.cause, outcome.log))
-    return replace(outcome, cause=cause, log=log)
+    return chain.with_decoded_output(outcome)
 
 
 def codecs_for(status: JobStatus, app: str | None) -> Codecs | None:
