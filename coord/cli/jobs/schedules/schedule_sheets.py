@@ -282,9 +282,10 @@ async def _show_and_apply(
     action = ""
 
     async def planner(_revision: int) -> Plan:
-        nonlocal shown, is_fresh
+        nonlocal changes, shown, is_fresh
         if not is_fresh:
-            earlier, shown = shown, await plan_for(await read_changes())
+            changes = await read_changes()
+            earlier, shown = shown, await plan_for(changes)
             if shown.token != earlier.token:
                 _print_changes(shown.prepared, form)
         is_fresh = False
@@ -307,7 +308,7 @@ async def _show_and_apply(
         elif changes.recorded and not dry_run:
             await store.apply_plan(changes, **how)
     finally:
-        print_result(form, lambda: _plan_json(shown.prepared, action), None)
+        print_result(form, lambda: _plan_json(changes, action), None)
     if action:
         print_note(form, f"done; to undo it: coord schedule undo --action {action}")
 

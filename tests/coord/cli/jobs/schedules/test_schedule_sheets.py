@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from coord.workers.schedules.edits.edits import OLD_RUNS
 from tests.coord.cli.jobs.declarations.test_apply import coord  # noqa: F401
 
 pytestmark = pytest.mark.quick
@@ -116,3 +117,11 @@ def test_a_sheet_with_its_own_headings_is_matched_once(coord):  # noqa: F811
     said = coord("schedule", "import", "p.csv", code=2)  # not confirmed
     assert "'Soup' -> 'Stew'" in said
     assert "1 unfinished run will continue" in said
+
+
+def test_a_preview_in_json_warns_of_runs_that_keep_the_old_text(coord):  # noqa: F811
+    Path("p.csv").write_text(HEAD + ROWS)
+    coord("schedule", "import", "p.csv", "--yes")
+    coord("schedule", "run", "a")
+    plan = coord.json("schedule", "edit", "a", "b", "args.text=new", "--dry-run")
+    assert [change["warnings"] for change in plan["changes"]] == [[OLD_RUNS], []]
