@@ -50,9 +50,10 @@ def print_preview(snapshot: Iterable[bytes], *, is_held: bool, prefix: bytes = b
         lines.append(f"schedules at that point: {schedules}; later pauses and edits are undone")
         lines.append(
             "scheduled runs since that point, including pushes that were already sent, will run "
-            "again if their schedule catches up on them (by default, for one hour). During a hold, "
-            "list them with `coord schedule day DAY --overdue`, and skip them with "
-            "`coord schedule occurrences skip DAY --overdue`"
+            "again. By default, a schedule from code, a file or a command runs however late it is, "
+            "and any other for one hour. During a hold, list these runs with `coord schedule day "
+            "DAY --overdue`, and skip them with `coord schedule occurrences skip DAY --overdue`, "
+            "for each day since that point"
         )
     when = "after `coord backup release`" if is_held else "immediately, because of --no-hold"
     lines.append(f"jobs and steps that have run since this backup run again {when}")

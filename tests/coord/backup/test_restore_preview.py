@@ -29,5 +29,6 @@ def test_a_restore_lists_unfinished_work_and_holds_it(tmp_path, options, is_rest
     assert "coord/queue/mail/ at that point: 2" in done.stderr
     assert "schedules at that point: 1" in done.stderr
     assert "already sent, will run again" in done.stderr
+    assert "however late" in done.stderr  # as the default policy does
     assert (tmp_path / "n1").exists() == is_restored
     assert ("jobs are held" in done.stdout) == is_held

@@ -67,6 +67,19 @@ async def test_many_consecutive_occurrences_can_be_skipped(world):
     assert await world.dues() == [at(150)]
 
 
+@pytest.mark.parametrize(("first_skipped", "runs"), [(2, []), (60, [59])])
+def test_a_merging_schedule_runs_however_late_unless_all_its_times_are_skipped(first_skipped, runs):
+    @in_world
+    async def check(world):
+        await hold_until(world, 150, Overlap.MERGE)
+        assert await overdue(world) == [at(minute) for minute in range(2, 151)]
+        assert not (await act(world, "skip", *range(first_skipped, 151))).rejected
+        await world.steward()
+        assert await world.dues() == [at(minute) for minute in runs]
+
+    check()
+
+
 @in_world
 async def test_skips_that_do_not_fit_are_rejected(world):
     await hold_until(world, 50)
