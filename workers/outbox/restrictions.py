@@ -37,7 +37,7 @@ def check_and_encode_row(app: App, row: str, new: NewJob) -> str:
         raise Misuse(f"row_id {row!r:.100}: must be 32 hexadecimal digits")
     text = encode_row(new, app.places.space)
     as_relayed = (decode_row(text) if keys_of(new) else None) or new
-    if reason := refusal(app, row, as_relayed):
+    if reason := refusal(app, row, replace(as_relayed, legacy_unique=None)):
         raise Misuse(f"job {new.job.name}: {reason}")
     return text
 
@@ -51,6 +51,10 @@ def refusal(app: App, row: str, new: NewJob) -> str:
     """
     if (queues := app.outbox_queues) is None:
         return ""
+    if new.legacy_unique:  # the job may get either key
+        jobs = (new.job, replace(new.job, unique=new.legacy_unique[0]))
+        reasons = (refusal(app, row, replace(new, job=job, legacy_unique=None)) for job in jobs)
+        return next(filter(None, reasons), "")
     if not is_row_id(row):  # it becomes part of a key
         return "its id is not 32 hexadecimal digits"
     if best_match(queues, new.queue) is None:
@@ -79,6 +83,7 @@ def with_allowed_keys(app: App, new: NewJob) -> NewJob:
 
     With explicit `outbox_queues`, no release could add such a row, so the job is unchanged.
     """
+    new = replace(new, legacy_unique=None)
     if app._outbox_queues is not None:
         return new
     job = new.job

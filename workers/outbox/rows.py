@@ -278,7 +278,7 @@ def _placeholders(count: int) -> str:
 
 
 class _Row(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The text of a row. Exactly one of the last seven fields has the stored job.
+    """The text of a row. Exactly one of the fields from `job` to `level_8` has the stored job.
 
     Attributes:
         job: the job, if it is JSON.
@@ -287,6 +287,7 @@ class _Row(msgspec.Struct, frozen=True, omit_defaults=True):
         level_8: the job in Base64, if it needs that format level. The writer of a row cannot ask
             the cluster for its level, and an older relay would enqueue the job without checking.
             Such a relay does not know this field, so it finds no job and sets the row aside.
+        legacy_unique: see `NewJob`.
     """
 
     queue: str
@@ -300,12 +301,15 @@ class _Row(msgspec.Struct, frozen=True, omit_defaults=True):
     level_6: str = ""
     level_7: str = ""
     level_8: Annotated[str, Since(8)] = ""
+    legacy_unique: Annotated[tuple[str, str] | None, Since(8, is_optional=True)] = None
 
 
 def encode_row(new: NewJob, space: bytes) -> str:
     """Return a job as JSON in ASCII, which a database of any character set keeps as it is."""
     value = encode_job(new.job)
-    row = _Row(new.queue, new.priority, new.when_taken, new.wait_max_ms)
+    row = _Row(
+        new.queue, new.priority, new.when_taken, new.wait_max_ms, legacy_unique=new.legacy_unique
+    )
     if any(newer_parts(new.job)):
         row = replace(row, level_8=base64.b64encode(value).decode())
     elif value[:1] == b"{":
@@ -328,7 +332,14 @@ def decode_row(text: str) -> NewJob | None:
         return None
     if job is None:
         return None
-    return NewJob(row.queue, job, row.priority, row.when_taken, row.wait_max_ms)
+    return NewJob(
+        row.queue,
+        job,
+        row.priority,
+        row.when_taken,
+        row.wait_max_ms,
+        legacy_unique=row.legacy_unique,
+    )
 
 
 def decode_selected_rows(selected_rows: Sequence[Sequence[Any]]) -> dict[str, Row]:
