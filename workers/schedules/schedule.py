@@ -19,6 +19,7 @@ from coord.durations import parse_ms
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers.jobs.calls.new_job import NewJob
+from coord.workers.jobs.fields.encoded import MARK
 from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.type_notes import (
     add_note_headers,
@@ -251,7 +252,8 @@ class Schedule(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, metac
     def starts_the_same(self, other: "Schedule") -> bool:
         """Tell whether the runs of two schedules get the same calls and parameters."""
         own_calls, other_calls = (
-            (schedule.runs, _job_args_of(schedule), schedule.params) for schedule in (self, other)
+            (schedule.runs, _args_without_marks(schedule), schedule.params)
+            for schedule in (self, other)
         )
         own_notes, other_notes = map(_type_notes_of, (self, other))
         # A schedule without notes may be from 0.10.0, which did not record classes.
@@ -569,6 +571,13 @@ def _type_notes_of(schedule: Schedule) -> list[dict[str, object]]:
     stages = schedule.pipeline.stages if schedule.pipeline else ()
     headers = [schedule.job.headers, *(call.headers for stage in stages for call in stage.calls)]
     return [comparable_notes(notes_in_headers(call_headers)) for call_headers in headers]
+
+
+def _args_without_marks(schedule: Schedule) -> list[dict[str, object]]:
+    """Return the arguments of each call in a schedule, without seals and other marks of codecs."""
+    stages = schedule.pipeline.stages if schedule.pipeline else ()
+    all_args = [schedule.job.args, *(call.args for stage in stages for call in stage.calls)]
+    return [{name: args[name] for name in args if not name.startswith(MARK)} for args in all_args]
 
 
 def _job_args_of(record: Kept) -> object:

@@ -8,8 +8,22 @@ from datetime import timedelta
 
 import pytest
 
-from coord.workers import App, AsyncKit, Cron, Job, Kit, Overlap, Pipeline, Schedule, Stage, State
+from coord.workers import (
+    App,
+    AsyncKit,
+    Cron,
+    Encryption,
+    Job,
+    Kit,
+    Overlap,
+    Pipeline,
+    Schedule,
+    Stage,
+    State,
+)
+from coord.workers.codecs.chain import Codecs
 from coord.workers.jobs.errors import NotReplayable
+from coord.workers.jobs.fields.encoded import SEAL
 from coord.workers.pipelines.spec import JobTemplate
 from coord.workers.recovery.bulk_retry import replay_unseen
 from coord.workers.schedules.schedule import Cause, ScheduleState
@@ -63,6 +77,30 @@ def test_retrying_a_run_of_a_changed_schedule_needs_force(shop, change, reason):
     shop.app.jobs.replay(run.id, force=True)
     shop.kit.advance(minutes=1)
     assert shop.sent == ["1 euro"]
+
+
+def test_an_import_that_only_adds_a_seal_is_no_correction(monkeypatch):
+    app, sent = App(codecs=[Encryption({1: bytes(32)}, required=False)]), []
+
+    @app.job(max_attempts=1)
+    async def push(text: str) -> None:
+        sent.append(text)
+        raise ConnectionError("503")
+
+    def import_sheet():
+        plan = app.schedules.plan_import(b"name,job,cron,text\noffer,push,0 9 * * *,Hello")
+        app.schedules.apply_plan(plan)
+        return app.schedules.get("offer").schedule.job.args
+
+    with Kit(app, start="2031-03-03T08:59:00Z") as kit:
+        with monkeypatch.context() as before_the_upgrade:
+            before_the_upgrade.setattr(Codecs, "with_seal", lambda _, job, args, added=(): args)
+            assert SEAL not in import_sheet()
+            kit.advance(minutes=2)
+        assert SEAL in import_sheet()
+        app.jobs.replay(app.schedules.runs("offer")[0].id)
+        kit.advance(minutes=1)
+    assert sent == ["Hello", "Hello"]
 
 
 def test_other_edits_and_an_ended_pause_leave_a_retry_free(shop):
