@@ -224,7 +224,7 @@ class EditContext:
         if await FormatLevel(self.client, self.places.space).is_reached(DEFAULTS_LEVEL):
             return new
         log.warning(
-            "schedule %s: it skips late runs and gives jobs five attempts by default, because a "
+            "schedule %s: it keeps the previous defaults for overlap and attempts, because a "
             "worker is below format level %d; declare it again after the upgrade",
             new.name,
             DEFAULTS_LEVEL,

@@ -53,3 +53,13 @@ def test_definitions_get_the_new_defaults_only_if_all_workers_know_them(level):
         app.schedule("job", "0 3 * * *", send)
         schedule = kit.schedules.get("job").schedule
         assert (schedule.overlap, schedule.job.backoff) == (Overlap.MERGE, DEFAULT_BACKOFF)
+
+
+def test_a_schedule_that_runs_every_time_is_not_said_to_skip_runs(caplog):
+    app = App()
+    send = app.job(name="send")(lambda: None)
+    with Kit(app) as kit:
+        kit.client.put(app.places.workers + b"old", b"")
+        app.schedule("job", "0 3 * * *", send, overlap="queue_all")
+    assert "keeps the previous defaults" in caplog.text
+    assert "skips" not in caplog.text
