@@ -8,6 +8,7 @@ import msgspec
 from attrs import Factory, define, evolve, frozen
 
 from coord.errors import ErrorCode, Refused
+from coord.recipes.parts.paging import read_keys
 from coord.workers.actions.plan import Change, Plan
 from coord.workers.actions.rehearsal import rehearse
 from coord.workers.flows.records import Kind
@@ -20,6 +21,7 @@ from coord.workers.jobs.fields.secret_patterns import hide_secrets
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
+from coord.workers.jobs.lifecycle.durable import WITH_NEW_KEYS, FlowKeys, is_undone
 from coord.workers.jobs.lifecycle.error_kinds import kind_of, last_failure
 from coord.workers.jobs.operations.cancellation import WAITING
 from coord.workers.jobs.operations.purge import end_each, find_readable
@@ -27,6 +29,7 @@ from coord.workers.jobs.queries.error_groups import jobs_of
 from coord.workers.jobs.queries.lookup import find_moved
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.queries.undos import skipped_by_removal
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.job_repair import plan_job_retry
@@ -378,8 +381,23 @@ async def _describe_retry(
     job_space: JobSpace, action: JobAction, jobs: Sequence[JobStatus]
 ) -> AsyncIterator[str]:
     yield "Each job runs again and repeats what it did before it failed."
-    if _list_durable(jobs):
-        yield "Finished steps of durable functions are not repeated."
+    durable_jobs = _list_durable(jobs)
+    keys = [FlowKeys(job_space.places, status.id).undoing for status in durable_jobs]
+    records = None
+    with if_permitted():
+        records = await read_keys(job_space.client, keys)
+    if records is None:
+        yield "A durable function repeats its finished steps only if its work was undone."
+        return
+    undone_count = sum(is_undone(record.value) for record in records if record)
+    if undone_count:
+        yield (
+            f"The work of {count_text(undone_count, 'job')} was undone. Such a job starts from the "
+            f"beginning and repeats all its steps, such as a payment, {WITH_NEW_KEYS}."
+        )
+    if len(durable_jobs) > undone_count:
+        other = "other " if undone_count else ""
+        yield f"Finished steps of {other}durable functions are not repeated."
 
 
 async def _describe_wake(

@@ -162,7 +162,7 @@ class Leave(msgspec.Struct, frozen=True, array_like=True, tag=8):
         sleep: what it waits for, if it is suspended.
         cancelled: the reason, if it ends as cancelled.
         lines: its last records, for the job's outcome.
-        has_pending_undos: whether planned undos have not run; None if that is not known.
+        has_pending_undos: whether planned undos have not succeeded; None if that is not known.
         is_interrupted: whether the worker has ended the run, for example at its soft limit.
     """
 

@@ -196,8 +196,8 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
 
     @property
     def is_pending_undo(self) -> bool:
-        """Whether this is an undo that has neither succeeded nor failed permanently."""
-        return self.kind is Kind.UNDO and not self.is_final
+        """Whether this is an undo that has not succeeded. A retry repeats one that has failed."""
+        return self.kind is Kind.UNDO and self.status is not Status.DONE
 
     @property
     def has_mistake(self) -> bool:

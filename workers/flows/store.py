@@ -140,7 +140,7 @@ class FlowView:
 
     @property
     def skipped_undos(self) -> list[str]:
-        """The names of the planned undos that have not run, if the job is dead."""
+        """The names of the planned undos that have not succeeded, if the job is dead."""
         records = self.records if self.found.state is State.DEAD else {}
         return [short_name(name) for name, record in records.items() if record.is_pending_undo]
 

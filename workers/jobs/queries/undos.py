@@ -1,4 +1,4 @@
-"""Finds the durable functions that have planned undos which have not run."""
+"""Finds the durable functions that have planned undos which have not succeeded."""
 
 from collections.abc import Collection, Sequence
 
@@ -17,9 +17,9 @@ from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.states import State
 
 PAGE_KEYS = 2_000
-# `Kind.UNDO` and `Status.CANCELLED` of `flows.records`, a higher layer.
+# `Kind.UNDO` and `Status.DONE` of `flows.records`, a higher layer.
 _UNDO = 8
-_LAST_FINAL = 2
+_DONE = 0
 
 
 class _Head(msgspec.Struct, array_like=True):
@@ -30,12 +30,12 @@ class _Head(msgspec.Struct, array_like=True):
 
 
 def is_pending_undo(record: bytes) -> bool:
-    """Tell whether a journal record is an undo that has no final status yet."""
+    """Tell whether a journal record is an undo that has not succeeded."""
     try:
         head = msgspec.msgpack.decode(record, type=_Head)
     except UNREADABLE:
         return False
-    return head.kind == _UNDO and head.status > _LAST_FINAL
+    return head.kind == _UNDO and head.status != _DONE
 
 
 async def find_jobs_with_pending_undos(

@@ -9,7 +9,8 @@ from typing import Any
 
 import pytest
 
-from coord.workers import App, Encryption, Flow, JobStore, Kit, State, Unique
+from coord.workers import App, Encryption, Flow, JobStore, Kit, NoRetry, State, Unique
+from coord.workers.actions.jobs import JobAction, plan_for_ids
 from coord.workers.doctor.flow_findings import find_flow_findings, flow_findings
 
 pytestmark = pytest.mark.quick
@@ -111,6 +112,67 @@ def test_skipped_undos_are_named_until_they_have_run(
     assert coord_command("job", "retry", "--undo", paid.id).exit_code == 0
     assert (paid.wait().state, shop.effects) == (State.CANCELLED, ["refund"])
     assert "undos" not in coord_command("queue", "purge", "default", "--state=dead").stderr
+
+
+def declare_refunded_order(shop: Shop, refused: set[int]) -> Any:
+    """Declare an order that always fails, and whose refund fails too while it is in `refused`."""
+
+    def refund(number: int) -> None:
+        if number in refused:
+            raise NoRetry("the bank refuses")
+        shop.effects.append(f"refund {number}")
+
+    @shop.app.job
+    def order(flow: Flow, number: int) -> None:
+        flow.step(shop.effects.append, f"charge {number}")
+        flow.undo(refund, number)
+        raise NoRetry("no such address")
+
+    return order
+
+
+@pytest.mark.parametrize("option", [[], ["--undo"]])
+def test_a_failed_undo_is_named_until_it_has_succeeded(
+    shop: Shop, coord_command: Any, option: list[str]
+) -> None:
+    def find_reported() -> list[str]:
+        findings = asyncio.run(find_flow_findings(JobStore(coord_command.cluster.client())))
+        return [finding.about for finding in findings]
+
+    refused = {2}
+    order = declare_refunded_order(shop, refused)
+    with Kit(shop.app) as kit:
+        coord_command.cluster = kit._world.cluster
+        refunded, unpaid = order.enqueue(1), order.enqueue(2)
+        assert (refunded.wait().state, unpaid.wait().state) == (State.DEAD, State.DEAD)
+        assert find_reported() == [f"job {unpaid.id}"]
+        warning = f"warning: this skips the planned undos of {unpaid.id}. "
+        assert warning in coord_command("job", "delete", refunded.id, unpaid.id).stderr
+
+        refused.clear()
+        shop.effects.clear()
+        assert coord_command("job", "retry", *option, unpaid.id).exit_code == 0
+        unpaid.wait()
+        assert (shop.effects, find_reported()) == (["refund 2"], [])
+
+
+def test_the_plan_of_a_retry_says_which_jobs_repeat_their_steps(shop: Shop) -> None:
+    def plan_retry(*handles: Any) -> str:
+        job_space = JobStore(kit._world.cluster.client()).job_space
+        ids = [handle.id for handle in handles]
+        return " ".join(asyncio.run(plan_for_ids(job_space, JobAction("retry"), ids)).lines)
+
+    order = declare_refunded_order(shop, refused={2})
+    with Kit(shop.app) as kit:
+        refunded, unpaid = order.enqueue(1), order.enqueue(2)
+        assert (refunded.wait().state, unpaid.wait().state) == (State.DEAD, State.DEAD)
+        restart = "The work of 1 job was undone. Such a job starts from the beginning"
+        assert restart in plan_retry(refunded)
+        assert "not repeated" not in plan_retry(refunded)
+        assert "undone" not in plan_retry(unpaid)
+        assert "Finished steps of durable functions are not repeated" in plan_retry(unpaid)
+        assert restart in plan_retry(refunded, unpaid)
+        assert "of other durable functions are not repeated" in plan_retry(refunded, unpaid)
 
 
 def test_a_purge_without_a_question_warns_of_undos_too(
