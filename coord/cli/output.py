@@ -22,6 +22,7 @@ from coord.protocol.model import KeyValue
 T = TypeVar("T")
 
 PIPED_WIDTH = 200  # width of a table if the output is not a terminal
+WRAPPED_WIDTH_MIN = 12  # of a column whose text is wrapped
 
 
 class Format(StrEnum):
@@ -127,17 +128,43 @@ def warn_cut(is_cut: bool, limit: int, what: str, advice: str = "raise --limit")
 
 
 def print_table(columns: Iterable[str], rows: Iterable[Iterable[object]]) -> None:
-    """Write a table; in colour only on a terminal."""
+    """Write a table; in colour only on a terminal.
+
+    Nothing is cut off, and a value without spaces, such as an ID, stays on one line so that it can
+    be copied. If the table then does not fit, each row is written as a line for each column.
+    """
     # Only here, because importing it takes longer than most commands.
+    from rich.cells import cell_len
     from rich.table import Table
+    from rich.text import Text
 
     from coord.cli.rich_console import EscapingConsole
 
-    table = Table(*columns, header_style="bold")
-    for row in rows:
-        table.add_row(*(_cell(value) for value in row))
-    width = None if sys.stdout.isatty() else PIPED_WIDTH
-    EscapingConsole(width=width).print(table)
+    headings = list(columns)
+    cells = [[_cell(value) for value in row] for row in rows]
+    table = Table(header_style="bold")
+    needed_width = 3 * len(headings) + 1  # borders and padding
+    for heading, *values in zip(headings, *cells, strict=True):
+        may_wrap = any(" " in value for value in values)
+        table.add_column(heading, no_wrap=not may_wrap, overflow="fold")
+        width = max(map(cell_len, (heading, *values)))
+        needed_width += min(width, WRAPPED_WIDTH_MIN) if may_wrap else width
+    console = EscapingConsole(width=None if sys.stdout.isatty() else PIPED_WIDTH)
+    if cells and needed_width > console.width:
+        _print_rows_as_lines(headings, cells)
+        return
+    for row in cells:
+        table.add_row(*map(Text, row))
+    console.print(table)
+
+
+def _print_rows_as_lines(headings: list[str], rows: list[list[str]]) -> None:
+    width = max(map(len, headings))
+    for number, row in enumerate(rows):
+        if number:
+            click.echo()
+        for heading, value in zip(headings, row, strict=True):
+            click.echo(f"{heading:{width}}  {value}".rstrip())
 
 
 def print_kvs_table(kvs: Iterable[KeyValue]) -> None:
@@ -186,4 +213,4 @@ def _lease(lease: int) -> str:
 
 def _cell(value: object) -> str:
     text = readable(value) if isinstance(value, bytes) else str(value)
-    return escaped(text).replace("[", "\\[")
+    return escaped(text)

@@ -49,3 +49,17 @@ def test_only_the_chosen_format_is_read(capsys, form, expected):
         read_and_print(form, lambda: read("data"), lambda: read("text"), lambda: read("table"))
     )
     assert (capsys.readouterr().out, len(reads)) == (expected + "\n", 1)
+
+
+GROUP, SAMPLE = "default:811fab53d2bcc5f6", "default:50006645937bfedd1000c"
+
+
+@pytest.mark.parametrize("width", [40, 80, 100, 130, 200])
+def test_a_narrow_table_keeps_its_ids_whole_and_cuts_nothing(capsys, monkeypatch, width):
+    monkeypatch.setattr("coord.cli.output.PIPED_WIDTH", width)
+    row = [GROUP, 3, f"no answer from {'q' * 70} [bold]", "2027-01-05 21:24:12Z", SAMPLE]
+    print_result(Format.TABLE, unused, Table(["id", "dead", "error", "last", "sample"], [row]))
+    shown = capsys.readouterr().out
+    assert {GROUP, SAMPLE, "21:24:12Z", "[bold]"} <= {*shown.split()}
+    assert shown.count("q") == 70
+    assert ("│" in shown) == (width >= 100)
