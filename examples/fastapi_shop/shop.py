@@ -66,11 +66,15 @@ def set_state(order: int, state: str) -> None:
         session.get_one(Order, order).state = state
 
 
-def charge(flow: Flow, cents: int, card: str) -> str:
-    return bank.charge(card, cents, idempotency_key=flow.key)
+def charge(flow: Flow, order: int, cents: int, card: str) -> str:
+    return bank.charge(card, cents, reference=f"order-{order}", idempotency_key=flow.key)
 
 
-def refund(order: int, payment: str) -> None:
+def refund(order: int) -> None:
+    payment = bank.find_payment(f"order-{order}")
+    if payment is None:
+        set_state(order, "cancelled")
+        return
     # Not flow.key: this is both a step and an undo, and each of those has a key of its own.
     bank.refund(payment, idempotency_key=f"refund-{payment}")
     set_state(order, "refunded")
@@ -81,16 +85,16 @@ def refund(order: int, payment: str) -> None:
     no_retry_for=[bank.Declined],  # but a declined card is tried once
 )
 def fulfil(flow: Flow, order: int, cents: int, card: str) -> None:
+    flow.undo(refund, order)  # if somebody cancels the job
     try:
-        payment = flow.step(charge, flow, cents, card)
+        flow.step(charge, flow, order, cents, card)
     except bank.Declined:
         flow.step(set_state, order, "declined")
         return
-    flow.undo(refund, order, payment)  # if somebody cancels the job
     if cents > APPROVE_ABOVE:
         flow.step(set_state, order, "waits for approval")
         if not flow.wait("approved", bool, days=3, default=False):
-            flow.step(refund, order, payment)
+            flow.step(refund, order)
             return
     flow.step(set_state, order, "shipped")
 

@@ -18,6 +18,7 @@ from coord.workers import Kit
 def client(kit: Kit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[TestClient]:
     monkeypatch.setattr(shop, "engine", create_engine(f"sqlite:///{tmp_path}/shop.db"))
     bank.payments.clear()
+    bank.references.clear()
     bank.refunds.clear()
     with TestClient(shop.web) as entered:
         yield entered
@@ -39,7 +40,7 @@ def test_a_declined_card_is_tried_once(client: TestClient, kit: Kit) -> None:
     assert charge.call_count == 1
 
 
-def test_a_payment_whose_answer_is_lost_is_made_once(client: TestClient, kit: Kit) -> None:
+def order_while_answers_are_lost(client: TestClient, kit: Kit) -> None:
     real = bank.charge
 
     def without_answer(*args: Any, **kwargs: Any) -> None:
@@ -49,9 +50,23 @@ def test_a_payment_whose_answer_is_lost_is_made_once(client: TestClient, kit: Ki
     client.post("/", data={"item": "tea"})
     with mock.patch.object(bank, "charge", without_answer):
         kit.advance(minutes=1)
+
+
+def test_a_payment_whose_answer_is_lost_is_made_once(client: TestClient, kit: Kit) -> None:
+    order_while_answers_are_lost(client, kit)
     kit.advance(minutes=2)
     assert "tea: shipped" in client.get("/").text
     assert len(bank.payments) == 1
+
+
+def test_a_payment_whose_answer_is_lost_can_be_refunded(client: TestClient, kit: Kit) -> None:
+    order_while_answers_are_lost(client, kit)
+    job = shop.fulfil.find(order=1)
+    assert job is not None
+    job.cancel()
+    kit.run()
+    assert "tea: refunded" in client.get("/").text
+    assert list(bank.refunds.values()) == list(bank.payments)
 
 
 @pytest.mark.parametrize(("approved", "state"), [(True, "shipped"), (False, "refunded")])

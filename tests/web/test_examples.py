@@ -67,7 +67,7 @@ def test_an_order_is_shipped_by_a_job_in_the_trace_of_its_request(shop, start, t
 def test_the_tests_of_the_complete_order_pass(start, tmp_path):
     shutil.copytree(EXAMPLES / "fastapi_shop", folder := tmp_path / "shop")
     code = start("-m", "pytest", "-q", cwd=folder, PYTEST_ADDOPTS="").wait(300)
-    assert (code, "7 passed" in (log := (tmp_path / "log").read_text())) == (0, True), log
+    assert (code, "8 passed" in (log := (tmp_path / "log").read_text())) == (0, True), log
     assert not (folder / "shop.db").exists()
 
 
