@@ -3,20 +3,26 @@
 The run is for the last of these times, and its interval begins where that of the first begins.
 Times are merged only if their intervals touch, so a pause stays a gap. With `covers`, they must
 also have the same period.
+
+A pipeline that waits for partitions, runs or signals gets at least one run for each day. Its gates
+describe the input of one day, and would open for a merged run that has only a part of its input.
 """
 
 from msgspec.structs import replace
 
-from coord.workers.schedules.schedule import Owed, ScheduleState
+from coord.workers.pipelines.gating.run_gates import can_be_outdated
+from coord.workers.schedules.schedule import Owed, Schedule, ScheduleState
 from coord.workers.schedules.scheduler.pending_intervals import without_first_owed
 from coord.workers.timetable.coverage import parse_covers
 from coord.workers.timetable.intervals import Interval
-from coord.workers.timetable.rules import Rule
 
 
-def take_merged(state: ScheduleState, rule: Rule, covers: str) -> tuple[ScheduleState, Interval]:
+def take_merged(state: ScheduleState, schedule: Schedule) -> tuple[ScheduleState, Interval]:
     """Remove the oldest waiting times that can share a run; return the new state and that run."""
     first = state.owed[0].first
+    rule = schedule.rule
+    stages = schedule.pipeline.stages if schedule.pipeline else ()
+    covers = schedule.covers or ("same day" if any(map(can_be_outdated, stages)) else "")
     coverage = parse_covers(covers) if covers else None
 
     def has_same_period(span: Owed) -> bool:

@@ -286,7 +286,7 @@ def _plan_merge(
         state = _owe_until(state, schedule.rule, max(times[-1], now_unix_ms - schedule.jitter_ms))
     if active_run is not None or not state.owed:
         return Plan(state) if state != old_state else None
-    state, interval = take_merged(state, schedule.rule, schedule.covers)
+    state, interval = take_merged(state, schedule)
     cause = Cause.BUFFERED if old_state.owed else Cause.DUE
     state = msgspec.structs.replace(state, asked_to_end="", skipped_in_a_row=0)
     return Plan(state, (msgspec.structs.replace(interval, cause=cause),))

@@ -1,6 +1,6 @@
 """By default a schedule drops no work, and a pause stops the retries of its job."""
 
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta
 from functools import partial
 from itertools import pairwise
 
@@ -18,6 +18,7 @@ from coord.workers import (
     RunDone,
     Snooze,
     State,
+    all_done,
 )
 
 pytestmark = pytest.mark.quick
@@ -238,6 +239,49 @@ def test_each_period_runs_once_oldest_first():
         without_workers(kit, days=2, hours=8)
         kit.run()
     assert [run.period.day.day for run in loader.runs] == [1, 2, 3]
+    loader.assert_no_gaps()
+
+
+def test_a_late_upload_costs_no_later_night():
+    loader = Loader()
+
+    @loader.app.job(queue="uploads", partition="{day}/{shop}", latest_wins=True)
+    def upload(day: date, shop: str) -> None: ...
+
+    def deliver(day, *shops):
+        for shop in shops:
+            upload.enqueue(date(2026, 1, day), shop)
+        kit.run()
+
+    night = PipelineBuilder("nightly")
+    night.stage(loader.load, gate=all_done("uploads", 2))()
+    with Kit(loader.app, start=START) as kit:
+        loader.app.schedule("nightly", "30 23 * * *", night.build())
+        deliver(1, "north")
+        deliver(2, "north", "south")
+        deliver(3, "north")
+        kit.advance(days=3)
+        deliver(1, "south")
+        assert [run.day.day for run in loader.runs] == [1, 2]
+        deliver(3, "south")
+        assert [run.day.day for run in loader.runs] == [1, 2, 3]
+
+
+@pytest.mark.parametrize(("gate", "days"), [(None, [3]), (RunDone("load"), [1, 2, 3])])
+def test_a_pipeline_with_input_merges_only_the_times_of_one_day(gate, days):
+    loader = Loader()
+
+    @loader.app.job
+    def upstream() -> None: ...
+
+    report = PipelineBuilder("report")
+    report.stage(loader.load, gate=gate)()
+    with Kit(loader.app, start=START) as kit:
+        loader.app.schedule("load", "0 * * * *", upstream)
+        loader.app.schedule("report", "0 * * * *", report.build())
+        without_workers(kit, days=2, hours=8)
+        kit.advance(minutes=1)
+    assert [run.day.day for run in loader.runs] == days
     loader.assert_no_gaps()
 
 
