@@ -21,6 +21,7 @@ from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.run_info import local_time
 from coord.workers.schedules.bulk_actions.action_plans import Planned
 from coord.workers.schedules.edits.edits import OLD_RUNS
+from coord.workers.schedules.manual_runs.overdue import STEWARD_DELAY_MS
 from coord.workers.schedules.message import details_of, text_of
 from coord.workers.schedules.occurrences.rescheduling import OccurrenceChange
 from coord.workers.schedules.pauses.gaps import paused_until, skipped_due_times
@@ -31,7 +32,6 @@ from coord.workers.schedules.store import ScheduleStore
 from coord.workers.timetable.times import dues
 
 SHOWN_MAX = 5  # entries per list in a preview
-STEWARD_DELAY_MS = 5_000  # a live steward starts a run within this time
 FREQUENT_MS = 60_000  # the next of more frequent runs could pass while a person reads the plan
 _EFFECTS_ON_MANY = {
     "pause": "Nothing is sent by {} until the pause ends. A longer pause is not shortened.",

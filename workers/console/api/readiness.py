@@ -9,11 +9,11 @@ from starlette.requests import Request
 from coord.recipes.parts.paging import read_keys
 from coord.workers.console.console import console_of
 from coord.workers.console.operation import operation
-from coord.workers.console.schedule_plans import STEWARD_DELAY_MS
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.queries.queues import PAUSE
 from coord.workers.jobs.role_fallback import if_permitted
+from coord.workers.schedules.manual_runs.overdue import STEWARD_DELAY_MS
 from coord.workers.schedules.store import Listed
 from coord.workers.worker_registry import WorkerFunctions, read_worker_functions
 

@@ -50,10 +50,11 @@ from coord.workers.schedules.edits.kind import ScheduleKind
 from coord.workers.schedules.edits.occurrence_edits import OccurrenceEditor
 from coord.workers.schedules.edits.occurrence_status import read_series
 from coord.workers.schedules.manual_runs.lookup import known_schedule
+from coord.workers.schedules.manual_runs.overdue import STEWARD_DELAY_MS
 from coord.workers.schedules.manual_runs.run_arguments import Day, span
 from coord.workers.schedules.occurrences.rescheduling import OccurrenceChange
 from coord.workers.schedules.pauses import gaps, stops
-from coord.workers.schedules.schedule import FOR_GOOD, Once, Schedule
+from coord.workers.schedules.schedule import FOR_GOOD, Once, Schedule, ScheduleState
 from coord.workers.schedules.scheduler.firing import unchanged
 from coord.workers.schedules.scheduler.pending_intervals import count_owed
 from coord.workers.schedules.scheduler.stored_form import decode_state
@@ -245,6 +246,8 @@ class Planner:
                 until = "it is resumed" if old.paused else iso(current_end, old.rule.zone)
                 return evolve(plan, until_unix_ms=end, warnings=(f"it stays paused until {until}",))
             case "skip":
+                if time is None:
+                    await self._check_next_is_upcoming(old)
                 due = _due_to_skip(old, time, now)
                 return evolve(plan, after=gaps.with_skip(old, due, now), skipped_unix_ms=due)
             case "unskip":
@@ -291,8 +294,7 @@ class Planner:
             for pause in ended_pauses
             if is_shared
         ]
-        kv = only(await self.context.client.get(self.context.places.state(plan.name)))
-        if kv and (state := decode_state(kv.value, old.rule)):
+        if state := await self._read_state(old):
             count = count_owed(state)
             if old.owes_all:
                 count += count_due_times(old.rule, state.settled_unix_ms, now)
@@ -532,6 +534,24 @@ class Planner:
     @property
     def _now(self) -> int:
         return self.context.timer.now_unix_ms()
+
+    async def _check_next_is_upcoming(self, schedule: Schedule) -> None:
+        """Raise Refused if a run is overdue, because "the next run" could then mean either."""
+        state = None if stops.is_paused(schedule, self._now) else await self._read_state(schedule)
+        due = next_due(schedule.rule, state.settled_unix_ms) if state else None
+        if due is not None and due < self._now - STEWARD_DELAY_MS:
+            name, zone = schedule.name, schedule.rule.zone
+            time = iso(due, zone)
+            raise Refused(
+                f"the run of {name} at {time} is overdue, because no worker has started it, and "
+                f"nothing was skipped. To skip it, run `coord schedule occurrences skip "
+                f"{time[:10]} --name {name} --zone {zone} --overdue`. To skip a later run, name "
+                "it with --due (due=)"
+            )
+
+    async def _read_state(self, schedule: Schedule) -> ScheduleState | None:
+        kv = only(await self.context.client.get(self.context.places.state(schedule.name)))
+        return decode_state(kv.value, schedule.rule) if kv else None
 
     async def _read_history(self, name: str) -> tuple[Version, ...]:
         return await read_history(self.context.client, self.context.places, name)

@@ -18,6 +18,8 @@ from coord.workers.schedules.scheduler.plan import Plan
 from coord.workers.timetable.intervals import Interval
 from coord.workers.timetable.times import count_due_times, iso, next_due, previous_due
 
+STEWARD_DELAY_MS = 5_000  # a live steward starts a run within this time
+
 
 @frozen
 class Takeover:

@@ -311,7 +311,8 @@ class ScheduleEdits(ScheduleReads):
 
         Raises:
             UnknownSchedule: there is no schedule of this name.
-            Refused: there is no such upcoming scheduled time.
+            Refused: there is no such upcoming scheduled time, or `due` is missing while a run is
+                overdue. Use `act_on_occurrences` to skip an overdue run.
         """
         return await self._act("skip", name, by, why, due)
 

@@ -60,6 +60,22 @@ def test_only_the_skipped_overdue_occurrences_do_not_run(overlap):
 
 
 @in_world
+async def test_skipping_the_next_run_does_not_pass_over_an_overdue_one(world):
+    await hold_until(world, 2)
+    await world.advance(30_000)
+    remedy = "occurrences skip 2026-11-22 --name s --zone UTC --overdue"
+    with pytest.raises(Refused, match=remedy):
+        await world.schedules.skip("s")
+    assert remedy in str((await world.schedules.act_on_many("skip", ["s"])).failed["s"])
+    assert not (await world.schedules.find("s")).skips_unix_ms
+
+    await world.schedules.skip("s", due=at(3))
+    assert not (await act(world, "skip", 2)).rejected
+    await world.schedules.skip("s")
+    assert (await world.schedules.find("s")).skips_unix_ms == (parse_time(at(3)), parse_time(at(4)))
+
+
+@in_world
 async def test_many_consecutive_occurrences_can_be_skipped(world):
     await hold_until(world, 150)
     assert not (await act(world, "skip", 151, *range(149, 1, -1))).rejected

@@ -78,7 +78,7 @@ async def test_a_skip_is_undone_but_sends_nothing_late(world: ScheduleWorld) -> 
 async def test_a_skip_costs_no_earlier_scheduled_time_that_is_late(world: ScheduleWorld) -> None:
     await world.schedules.set(NOON)
     await world.advance_to("2026-11-22T12:10")
-    await world.schedules.skip("s")
+    await world.schedules.skip("s", due="2026-11-23")
     await world.steward()
     assert await sent_within(world, 2) == ["22T12:00", "24T12:00"]
 
