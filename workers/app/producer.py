@@ -23,6 +23,7 @@ from typing import (
 )
 
 from attrs import evolve
+from msgspec.structs import replace
 
 from coord.aliases import Duration, to_seconds
 from coord.client.concurrency.event_loop import refuse_to_stop_loop
@@ -38,7 +39,7 @@ from coord.workers.functions.call import (
     checked_call,
     new_jobs,
 )
-from coord.workers.functions.context import DurableContext, body_here, refuse_in_body
+from coord.workers.functions.context import DurableContext, body_here, job_here, refuse_in_body
 from coord.workers.functions.handle import (
     AsyncJobHandle,
     JobHandle,
@@ -51,6 +52,7 @@ from coord.workers.functions.handle import (
 from coord.workers.functions.job_progress import JobProgress, read_progress
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.errors import NotRelayed
+from coord.workers.jobs.fields.headers import SCHEDULE_RULE, SCHEDULED_CALLER
 from coord.workers.jobs.job import JobId
 
 if TYPE_CHECKING:
@@ -77,6 +79,20 @@ def _takes_a_call(method: F) -> F:
         return method(self, call)
 
     return cast("F", checked)
+
+
+def _with_scheduled_caller(jobs: list[NewJob]) -> list[NewJob]:
+    """Name the calling job, if it is scheduled, in the jobs that may need the key that it holds."""
+    caller = job_here.get()
+    if caller is None or SCHEDULE_RULE not in caller.job.headers:
+        return jobs
+    header = {SCHEDULED_CALLER: str(caller.id)}
+    return [
+        replace(new, job=replace(new.job, headers=new.job.headers | header))
+        if new.job.unique
+        else new
+        for new in jobs
+    ]
 
 
 async def _with_held_legacy_key(store: "JobStore", new_job: NewJob) -> NewJob:
@@ -476,7 +492,7 @@ class Producer(AppBase):
         codecs = self.codecs
         if codecs is not None:  # also for calls that were built by hand
             calls = (call if call.codecs else evolve(call, codecs=codecs) for call in calls)
-        return new_jobs(calls, now_unix_ms)
+        return _with_scheduled_caller(new_jobs(calls, now_unix_ms))
 
     async def _new_jobs_async(self, calls: Sequence[Call[Any]]) -> list[NewJob]:
         """Like `new_jobs`, without letting codecs block the event loop."""
@@ -487,7 +503,7 @@ class Producer(AppBase):
     async def _enqueue(self, call: Call[R]) -> AsyncJobHandle[R]:
         """Encode and enqueue one call, without running hooks."""
         if call.codecs is None and self.codecs is None:
-            new_job = call.new_job(self.timer.now_unix_ms())
+            (new_job,) = _with_scheduled_caller([call.new_job(self.timer.now_unix_ms())])
         else:
             (new_job,) = await self._new_jobs_async([call])
         store = await self.store()

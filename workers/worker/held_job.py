@@ -478,6 +478,8 @@ class Defer:
     """The job cannot start here now. It waits until `due_unix_ms`; the attempt does not count."""
 
     due_unix_ms: int
+    added_limits: tuple[str, ...] = ()
+    """Further limits that must admit it from then on."""
 
 
 @frozen

@@ -1,6 +1,9 @@
 """A declared option is applied or refused, also for a step, a retry and a schedule."""
 
+import contextvars
 import json
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 
 import attrs
@@ -16,6 +19,7 @@ from coord.workers import (
     JobFailed,
     Kit,
     NotReplayable,
+    Outbox,
     State,
     Unique,
 )
@@ -95,8 +99,8 @@ def test_a_scheduled_job_waits_for_its_unique_key_and_holds_it():
 
     @app.job(unique=Unique(key="{shop}"))
     def sync(shop: str, by: str) -> None:
-        with pytest.raises(DuplicateJob):
-            sync.enqueue(shop, "itself")
+        with pytest.raises(DuplicateJob):  # an empty context is that of a caller outside the job
+            contextvars.Context().run(sync.enqueue, shop, "another")
         events.append(by)
 
     app.periodic("0 1 * * *", sync.call("north", "schedule"))
@@ -108,7 +112,8 @@ def test_a_scheduled_job_waits_for_its_unique_key_and_holds_it():
     assert events == ["hand", "schedule", "afterwards"]
 
 
-def test_quick_scheduled_jobs_with_one_key_delay_each_other_only_briefly():
+@pytest.mark.parametrize(("count", "taken_for_s", "delay_s"), [(60, 0, 2), (20, 300, 12)])
+def test_the_delays_of_scheduled_jobs_with_one_key_do_not_add_up(count, taken_for_s, delay_s):
     app = App()
     sent = []
 
@@ -116,11 +121,74 @@ def test_quick_scheduled_jobs_with_one_key_delay_each_other_only_briefly():
     async def push(number: int) -> None:
         sent.append(number)
 
-    for number in range(20):
+    for number in range(1, count):
         app.periodic("0 1 * * *", push.call(number), name=f"push-{number}")
     with Kit(app, start="2026-01-01T00:00") as kit:
-        kit.advance(hours=1, seconds=5)
-    assert sorted(sent) == list(range(20))
+        push.options(delay=3600 + taken_for_s).enqueue(0)
+        kit.advance(hours=1, seconds=taken_for_s + delay_s)
+    assert sorted(sent) == list(range(count))
+
+
+@pytest.mark.parametrize("policy", ["keep", "reject", "replace"])
+@pytest.mark.parametrize("way", ["one", "many", "outbox"])
+def test_a_scheduled_job_passes_its_key_to_a_job_that_it_enqueues(policy, way, tmp_path):
+    app = App()
+    outbox = Outbox(app)
+    callers = []
+
+    @app.job(unique=Unique(key="sync", policy=policy))
+    def sync(by: str) -> None:
+        callers.append(by)
+        if by != "schedule":
+            return
+        follow_up = sync.options(delay="1m").call("itself")
+        if way == "one":
+            app.enqueue(follow_up)
+        elif way == "many":
+            app.enqueue_many([follow_up])
+        else:
+            with closing(sqlite3.connect(tmp_path / "db", isolation_level=None)) as connection:
+                pending = outbox.add(connection, follow_up)
+            pending.enqueue(read_row=False)
+
+    with closing(sqlite3.connect(tmp_path / "db")) as connection:
+        for statement in outbox.table.create("sqlite"):
+            connection.execute(statement)
+    app.periodic("0 1 * * *", sync.call("schedule"))
+    with Kit(app, start="2026-01-01T00:00") as kit:
+        kit.advance(hours=2)
+    assert callers == ["schedule", "itself"]
+
+
+def test_the_header_of_a_scheduled_caller_is_written_as_in_the_golden_file():
+    app = App()
+    load = app.job(name="load", unique=Unique(), delay="1d")(lambda: None)
+    app.periodic("0 1 * * *", app.job(name="nightly")(lambda: load.enqueue().id), name="nightly")
+    with Kit(app, start="2026-01-01T00:00") as kit:
+        kit.advance(hours=2)
+        (run,) = kit.schedules.runs("nightly")
+        golden = GOLDEN.with_name("scheduled-caller-level-8.json").read_text()
+        assert load.find().status().job.headers == json.loads(golden.replace("ITEM", run.id.item))
+
+
+def test_a_scheduled_durable_function_can_wait_for_a_child_with_its_key():
+    app = App()
+    unique = Unique(key="shop", scope="queue", policy="keep")
+
+    @app.job(unique=unique)
+    def load() -> int:
+        return 7
+
+    @app.periodic("0 1 * * *")
+    @app.job(unique=unique)
+    def nightly(flow: Flow) -> int:
+        return load.enqueue().result()
+
+    with Kit(app, start="2026-01-01T00:00") as kit:
+        kit.advance(hours=2)
+        (listed,) = kit.schedules.list()
+        (run,) = kit.schedules.runs(listed.schedule.name)
+        assert app.handle(run.id).result(timeout=1) == 7
 
 
 def test_a_schedule_can_remove_the_unique_key_and_restore_it():

@@ -15,6 +15,7 @@ SCHEDULE_RULE = "coord-schedule-rule"  # as JSON, in each job that a schedule ha
 SCHEDULE_JITTER = "coord-schedule-jitter"  # in milliseconds, if the schedule has jitter
 SCHEDULE_NO_KEY = "coord-schedule-no-key"  # if its job does not take its function's unique key
 SCHEDULE_KEY = "coord-schedule-key"  # a unique key that workers cannot compute, or a debounce limit
+SCHEDULED_CALLER = "coord-scheduled-caller"  # the scheduled job that has enqueued a job with a key
 RUN = "coord-run"  # a RunInfo as JSON, in every job of a run
 ROW_ID = "coord-row-id"  # the id by which a job was known before its transaction committed
 MODULE = "coord-module"  # of the called function, unless that also creates the application

@@ -7,6 +7,8 @@ only if a release before format level 3 was involved.
 While the holder is being cancelled (`keep`, no window), `enqueue` raises `DuplicateJob`, and a
 spawned job waits. For different values, even encrypted ones, `enqueue` raises `BadArguments`, and a
 spawned job fails permanently. An outbox row waits in both cases.
+
+A scheduled job only borrows its function's key, and a job that it enqueues takes the key over.
 """
 
 from collections import defaultdict
@@ -20,6 +22,7 @@ from coord.protocol.model import KeyValue
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.errors import BeingCancelled, KeyClash
 from coord.workers.jobs.fields.fillings import clashes, digest_in
+from coord.workers.jobs.fields.headers import SCHEDULED_CALLER
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.lifecycle.durable import FlowKeys
@@ -43,6 +46,11 @@ class Collision(NamedTuple):
     def digest(self) -> str:
         """The digest of the holder's values; "" if the entry has none."""
         return digest_in(self.entry.value.decode(errors="replace"))
+
+    @property
+    def is_with_caller(self) -> bool:
+        """Whether the call was made by the holder, a scheduled job that has borrowed the key."""
+        return self.new.job.headers.get(SCHEDULED_CALLER) == self.holder
 
 
 def collision(job_space: JobSpace, new_job: NewJob, entry: KeyValue) -> Collision:
@@ -96,8 +104,11 @@ async def join_holders(
 ) -> dict[str, CoordError | None]:
     """Like `check_collisions`, but also add KEEP callers as owners of the holders.
 
-    A key is omitted from the result if its call must be retried.
+    A key is omitted from the result if its call must be retried, as after freeing a borrowed key.
     """
+    if borrowed_keys := [conflict.entry.key for conflict in collisions if conflict.is_with_caller]:
+        await job_space.client.txn(success=map(ops.delete, borrowed_keys))
+        collisions = [conflict for conflict in collisions if not conflict.is_with_caller]
     errors = await check_collisions(job_space, collisions)
     for new_job, entry, holder in collisions:
         is_accepted = new_job.job.unique in errors and errors[new_job.job.unique] is None

@@ -3,7 +3,11 @@
 The stored job has the key of its schedule, which the overlap policy needs. So the worker takes the
 declared key before each attempt, under its own lease, and frees it with the attempt's outcome. If
 an unfinished job has the key, the scheduled job waits, because dropping it would leave a hole. It
-does not wait for the `window` of a job that has ended.
+does not wait for the `window` of a job that has ended. A job that it enqueues takes the key over;
+see `operations.collisions`.
+
+A job that has to wait checks the key again later, and comes under a limit of one job per key. The
+steward then admits the scheduled jobs of that key in turn, so their delays do not add up.
 
 The schedule records the keys that only the application can compute; see `schedules.job_keys`.
 """
@@ -15,6 +19,7 @@ from coord.client import ops
 from coord.client.retrying import until_answered
 from coord.errors import Misuse
 from coord.workers.jobs.calls.options import Unique
+from coord.workers.jobs.calls.order import line_limit_in
 from coord.workers.jobs.fields.headers import SCHEDULE_KEY, SCHEDULE_NO_KEY, SCHEDULE_RULE
 from coord.workers.jobs.fields.names import DEBOUNCE_LIMITS
 from coord.workers.jobs.job import Job, JobId, own_args
@@ -54,9 +59,18 @@ async def take_declared_key(context: SessionContext, held: HeldJob) -> Defer | N
             now_unix_ms = context.timer.now_unix_ms()
             # A tenth of its wait so far: a key that is held briefly then delays it only briefly.
             pause_ms = (now_unix_ms - held.job.created_unix_ms) // 10
-            return Defer(now_unix_ms + min(max(pause_ms, RECHECK_MS_MIN), RECHECK_MS_MAX))
+            pause_ms = min(max(pause_ms, RECHECK_MS_MIN), RECHECK_MS_MAX)
+            return Defer(now_unix_ms + pause_ms, _choose_limits(context, held.job, unique))
         held.note_borrowed_key(unique)
     return None
+
+
+def _choose_limits(context: SessionContext, job: Job, unique: str) -> tuple[str, ...]:
+    """Return the limit that a job needs in order to take turns with the others of its key."""
+    # A job has only one line, and a durable function would block this one even while it sleeps.
+    if line_limit_in(job.limits) or context.pool.known.has_durable([job.name]):
+        return ()
+    return (DEBOUNCE_LIMITS + unique,)
 
 
 async def _try_take(context: SessionContext, prefix: bytes, job_id: JobId) -> bool:

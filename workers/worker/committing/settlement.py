@@ -300,9 +300,8 @@ def _build_wait_txn(
             _build_refund_ops(places, held),
         )  # fmt: skip
     if isinstance(decision, Defer):
-        txn = defer(
-            places, held.id, held.job, worker, held.token, held.attempt, decision.due_unix_ms
-        )
+        job = msgspec.structs.replace(held.job, limits=(*held.job.limits, *decision.added_limits))
+        txn = defer(places, held.id, job, worker, held.token, held.attempt, decision.due_unix_ms)
         return PendingTxn(txn.compare, (*_build_refund_ops(places, held), *txn.ops))
     if isinstance(decision, RetryLater):
         txn = retry(
