@@ -7,8 +7,8 @@ A manual run or a move of a failed or missed occurrence leaves such a hole. So d
 gives a missed occurrence a later time. Without `again`:
 
 - `run --due` is rejected.
-- A backfill after a manual run fills the hole, with a warning, if the schedule drops no time. With
-  `skip_replaced`, `expires_after` or `covers`, the next two rules apply instead.
+- A backfill after a manual run is rejected if the schedule drops no time, because its job may need
+  the interval. With `skip_replaced`, `expires_after` or `covers`, the next two rules apply instead.
 - A backfill after a manual run or an individual move skips the hole, with a warning.
 - A backfill after an edit of the rule, for a pipeline, or with `overlap="queue_all"` is rejected,
   because skipping the hole could lose data. The error lists the times.
@@ -39,7 +39,7 @@ from coord.workers.timetable.intervals import Interval, last_runs
 from coord.workers.timetable.times import iso
 
 _AGAIN_HINT = "To run its original interval as well, pass --again (again=True)"
-_SKIP_HINT = "The backfill runs the original one, unless you pass --skip-replaced (skip_replaced=)"
+_SKIP_HINT = ". To skip the times that were run manually, pass --skip-replaced (skip_replaced=True)"
 _NAMED_MAX = 10  # scheduled times in one message
 
 
@@ -108,19 +108,18 @@ class CoveredHoles:
             if decision is RerunDecision.START:
                 runnable.append(record)
                 selected_times.add(occurrence_time)
-                if covered_reason:
-                    warnings.append(f"{covered_reason}, with another interval. {_SKIP_HINT}")
             elif decision is RerunDecision.REPLACED:
                 warnings.append(f"{covered_reason}, so the backfill skips it. {_AGAIN_HINT}")
             else:
                 conflicts.append(covered_reason)
         if conflicts:
             name = self._series.schedule.name
+            can_skip = not (self._series.is_load or self._request.skip_replaced)
             raise Refused(
                 f"the backfill could send an occurrence twice: {_join_reasons(conflicts)}. "
                 f"Nothing was started. Run each such interval with `coord schedule run {name} "
                 "--due TIME --again` (again=True), or skip it with `coord schedule mark-done`. "
-                "Then start the backfill again"
+                f"Then start the backfill again{_SKIP_HINT if can_skip else ''}"
             )
         return runnable, warnings
 

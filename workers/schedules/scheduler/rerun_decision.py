@@ -97,7 +97,7 @@ class Facts:
         steps: which run has steps that durable functions have recorded for its interval.
         elsewhere: why its occurrence runs at another time; "" if it does not.
         needs_every_interval: whether skipping an interval of the schedule could lose data.
-        has_own_work: whether a run with another interval leaves the work of this one undone.
+        has_own_work: whether a run with another interval may leave the work of this one undone.
     """
 
     state: IntervalState
@@ -164,5 +164,5 @@ def _decide_covered_hole(request: Rerun, facts: Facts) -> RerunDecision:
     if request.kind != "backfill" or facts.elsewhere == "rule edited":
         return RerunDecision.SENDS_TWICE
     if facts.elsewhere == "run manually" and facts.has_own_work and not request.skip_replaced:
-        return RerunDecision.START
+        return RerunDecision.SENDS_TWICE  # only the author knows if the job needs its interval
     return RerunDecision.SENDS_TWICE if facts.needs_every_interval else RerunDecision.REPLACED

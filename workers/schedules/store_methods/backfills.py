@@ -106,7 +106,7 @@ class Backfills(ScheduleReads):
             by: who requests it.
             outdated: only those that `intervals` lists as outdated, or these as well. Without
                 `stage`, they join an unfinished backfill, which keeps its `max_running`.
-            skip_replaced: do not fill a hole whose occurrence a manual run has replaced.
+            skip_replaced: skip a hole that a manual run has replaced, instead of raising Refused.
             again, removed, stage: as for `run`. If one scheduled time is rejected, the whole
                 backfill is rejected. But an unfinished run that cannot be repaired is only skipped.
             warn: gets the warnings, which are otherwise logged.

@@ -249,18 +249,14 @@ def test_a_time_of_the_new_rule_counts_for_the_occurrence_of_its_day(kit):
     assert kit.schedules.plan_backfill("s", "2031-03-03", "2031-03-03") == ()
 
 
-@pytest.mark.parametrize(("expires_after", "filled"), [(0, 1), (3600, 0)])
-def test_a_backfill_after_a_manual_run_fills_the_hole_unless_the_job_expires(
-    kit, expires_after, filled
-):
-    app.schedule("s", "0 9 * * *", push.call(), expires_after=expires_after)
+def test_a_backfill_after_a_manual_run_skips_the_hole_if_the_job_expires(kit):
+    app.schedule("s", "0 9 * * *", push.call(), expires_after=3600)
     kit.fail_next("push", OSError("503"))
     kit.advance(hours=2)
     kit.schedules.run("s", warn=len)
     warnings = []
-    dues = kit.schedules.start_backfill("s", "2031-03-03", failed=True, warn=warnings.append)
-    assert len(dues) == filled
-    assert ("--skip-replaced" if filled else "skips it") in warnings[0]
+    assert not kit.schedules.start_backfill("s", "2031-03-03", failed=True, warn=warnings.append)
+    assert "skips it" in warnings[0]
 
 
 def test_a_backfill_of_all_times_skips_a_replaced_occurrence(kit):

@@ -1,5 +1,6 @@
 """By default a schedule drops no work, and a pause stops the retries of its job."""
 
+from contextlib import nullcontext
 from datetime import UTC, date, datetime, timedelta
 from functools import partial
 from itertools import pairwise
@@ -205,31 +206,31 @@ def test_other_failed_runs_delay_nothing(error, overlap):
 
 
 @pytest.mark.parametrize(
-    ("settings", "skip_replaced", "is_filled"),
+    ("settings", "skip_replaced", "refusal"),
     [
-        ({}, False, True),
-        ({}, True, False),
-        ({"expires_after": "1d"}, False, False),
-        ({"overlap": "skip"}, False, False),
+        ({}, False, "was run manually.*--again.*mark-done.*--skip-replaced"),
+        ({"overlap": "queue_all"}, False, "was run manually.*backfill again$"),
+        ({}, True, ""),
+        ({"expires_after": "1d"}, False, ""),
+        ({"overlap": "skip"}, False, ""),
     ],
 )
-def test_a_backfill_after_a_manual_run_fills_all_but_a_message(settings, skip_replaced, is_filled):
+def test_a_backfill_repeats_a_manual_run_only_on_request(settings, skip_replaced, refusal):
     loader = Loader()
     loader.error = NoRetry("no")
-    warnings = []
     with Kit(loader.app, start=START) as kit:
         loader.app.schedule("load", "0 1 * * *", loader.load, **settings)
         kit.advance(hours=8)
         loader.error = None
         kit.schedules.run("load", warn=len)
         kit.run()
-        for _ in range(2):
-            kit.schedules.start_backfill(
-                "load", START, skip_replaced=skip_replaced, warn=warnings.append
-            )
-            kit.advance(minutes=1)
-    assert [run.due.hour for run in loader.runs] == ([8, 1] if is_filled else [8])
-    assert "was run manually" in warnings[0]
+        with pytest.raises(Refused, match=refusal) if refusal else nullcontext():
+            kit.schedules.start_backfill("load", START, skip_replaced=skip_replaced, warn=len)
+        kit.advance(minutes=1)
+        assert [run.due.hour for run in loader.runs] == [8]
+        kit.schedules.start_backfill("load", START, failed=True, again=True)
+        kit.advance(minutes=1)
+    assert [run.due.hour for run in loader.runs] == [8, 1]
 
 
 def test_each_period_runs_once_oldest_first():

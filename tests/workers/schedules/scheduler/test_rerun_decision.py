@@ -57,7 +57,7 @@ failed,pipeline,other-steps  steps      start  steps      steps     steps     - 
 failed,outdated              continue   start  continue   continue  continue  -         continue
 cancelled,outdated           continue   start  continue   continue  continue  -         -
 failed,manual                twice      start  twice      replaced  replaced  -         -
-failed,manual,interval       twice      start  twice      start     start     -         -
+failed,manual,interval       twice      start  twice      twice     twice     -         -
 failed,manual,load           twice      start  twice      twice     twice     -         -
 failed,moved                 twice      start  twice      replaced  replaced  -         -
 failed,moved,load            twice      start  twice      twice     twice     -         -
