@@ -141,11 +141,11 @@ class Catalog:
         """Return the declared options of a function; None if it is unknown."""
         return next((declaration.options for declaration in self._versions(name)), None)
 
-    def all_options(self) -> list[JobOptions]:
-        """Return the declared options of every known function."""
+    def all_options(self) -> dict[str, JobOptions]:
+        """Return the declared options of every known function, by its name."""
         names = {name for release in self.published for name in release.functions}
         names.update(self.app.names if self.app else ())
-        return [options for name in sorted(names) if (options := self.options(name))]
+        return {name: options for name in sorted(names) if (options := self.options(name))}
 
     def signature(self, name: str) -> Signature | None:
         """Return the newest signature of a function; None if it is unknown."""

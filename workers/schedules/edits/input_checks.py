@@ -1,11 +1,13 @@
 """Refuses a new gate of a schedule if it could open on the input of another run.
 
 A condition that the stored schedule already has is not checked, so that schedule keeps running.
+Instead, a release is refused if its functions would make such a condition ignore jobs.
 """
 
 from coord.errors import Misuse
 from coord.workers.functions.catalog import Catalog
 from coord.workers.gates.conditions import Drained, Leaf, NoneDead, PipelineDone, QueueSize
+from coord.workers.jobs.calls.options import JobOptions
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.keys import is_pipeline_id
 from coord.workers.jobs.lifecycle.partition_records import PartitionKeys
@@ -29,6 +31,18 @@ async def check_own_input(
             raise Misuse(f"schedule {new.name} {problem}")
 
 
+def check_new_functions(schedule: Schedule, old: Catalog, new: Catalog) -> None:
+    """Raise Misuse if a stored schedule would begin to ignore jobs with the `new` functions."""
+    if (pipeline := schedule.pipeline) is None:
+        return
+    for leaf in pipeline.store_leaves:
+        is_unmixed = isinstance(leaf, Drained | NoneDead) and not _find_unpartitioned(
+            leaf.queue, old
+        )
+        if is_unmixed and (problem := _find_ignored_jobs(leaf, pipeline, new)):
+            raise Misuse(f"schedule {schedule.name} {problem}, or change that schedule first")
+
+
 def _subject(leaf: Leaf) -> object:
     """Return a condition without its number, which can be edited without a new check."""
     return (leaf.queue, leaf.place) if isinstance(leaf, QueueSize) else leaf
@@ -50,23 +64,41 @@ async def _find_problem(
                 "or duplicate job would count for the wrong run. Declare them with "
                 'partition="{day}/{source}" and latest_wins'
             )
-        case Drained(queue) | NoneDead(queue) if _ignores_jobs(pipeline, queue, catalog):
-            return (
-                f"waits for the queue {queue}, but would ignore its jobs without a partition. Put "
-                "the functions with a partition in their own queue"
-            )
-    return ""
+    return _find_ignored_jobs(leaf, pipeline, catalog)
 
 
-def _ignores_jobs(pipeline: Pipeline, queue: str, catalog: Catalog) -> bool:
-    """Tell whether only some of a queue's functions have partitions, and no gate counts those."""
-    kinds = {bool(options.partition) for options in catalog.all_options() if options.queue == queue}
-    return kinds == {True, False} and (queue, "done") not in map(_subject, pipeline.store_leaves)
+def _find_ignored_jobs(leaf: Leaf, pipeline: Pipeline, catalog: Catalog) -> str:
+    """Describe a condition that sees only the partitions of a queue which also has other jobs."""
+    if not isinstance(leaf, Drained | NoneDead):
+        return ""
+    ignored = _find_unpartitioned(leaf.queue, catalog)
+    # A gate that counts partitions does not wait for the jobs of its own pipeline.
+    if (leaf.queue, "done") in map(_subject, pipeline.store_leaves):
+        ignored -= {call.name for stage in pipeline.stages for call in stage.calls}
+    if not ignored:
+        return ""
+    return (
+        f"waits for the queue {leaf.queue}, but would ignore its jobs without a partition, such as "
+        f"{min(ignored)}. Put the functions with a partition in their own queue"
+    )
+
+
+def _find_unpartitioned(queue: str, catalog: Catalog) -> set[str]:
+    """Return a queue's functions without a partition, if it also has functions with one."""
+    functions = _functions_in(queue, catalog)
+    names = {name for name, options in functions.items() if not options.partition}
+    return names if len(names) < len(functions) else set()
+
+
+def _functions_in(queue: str, catalog: Catalog) -> dict[str, JobOptions]:
+    return {
+        name: options for name, options in catalog.all_options().items() if options.queue == queue
+    }
 
 
 async def _lacks_partitions(job_space: JobSpace, queue: str, catalog: Catalog) -> bool:
     """Tell whether a queue has known functions, but neither they nor its jobs have partitions."""
-    declared = [options for options in catalog.all_options() if options.queue == queue]
+    declared = _functions_in(queue, catalog).values()
     if not declared or any(options.partition for options in declared):
         return False
     with if_permitted():

@@ -29,6 +29,7 @@ from coord.workers.declarations.owners import Owner
 from coord.workers.declarations.releases import Release
 from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL
 from coord.workers.jobs.fleet.format_level import FormatLevel
+from coord.workers.jobs.fleet.functions import KnownFunctions
 from coord.workers.jobs.interfaces import JobClient
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.role_fallback import if_permitted
@@ -338,3 +339,25 @@ def log_report(report: DeclarationReport) -> int:
 
 def _log_outage(error: CoordError) -> None:
     log.warning("waiting for the cluster, to store the declarations", error=str(error))
+
+
+async def check_stored_gates(client: JobClient, places: Places, loaded: Loaded) -> None:
+    """Raise Misuse if a stored schedule would ignore jobs once a release publishes its functions.
+
+    This waits during an outage.
+    """
+    if not any('"partition":' in parameters.options for parameters in loaded.parameters.values()):
+        return
+    # Imported here because they are slow to import, and most workers never need them.
+    from coord.workers.functions.catalog import Catalog, read_catalog
+    from coord.workers.schedules.edits.input_checks import check_new_functions
+    from coord.workers.schedules.store import ScheduleStore
+
+    async def check() -> None:
+        old = await read_catalog(client, places)
+        new = Catalog(published=[KnownFunctions(functions=loaded.parameters)])
+        with if_permitted():
+            for listed in () if old.is_hidden else await ScheduleStore(client, places).list():
+                check_new_functions(listed.schedule, old, new)
+
+    await until_answered(check, _log_outage)

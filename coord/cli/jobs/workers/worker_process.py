@@ -8,7 +8,7 @@ import secrets
 import signal
 import socket
 import sys
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from functools import partial
 from pathlib import Path
@@ -21,7 +21,11 @@ from attrs import evolve
 from coord import aio
 from coord.cli.embedded_warning import own_store
 from coord.cli.exits import ExitCode
-from coord.cli.jobs.workers.declaration_keeper import DeclarationKeeper, TaggedWorker
+from coord.cli.jobs.workers.declaration_keeper import (
+    DeclarationKeeper,
+    TaggedWorker,
+    check_stored_gates,
+)
 from coord.cli.jobs.workers.declaration_warnings import warn_of_declarations
 from coord.cli.jobs.workers.failed_start import remember_space, report_failed_start
 from coord.cli.jobs.workers.init_process import stay_as_init
@@ -43,6 +47,7 @@ from coord.process.parent_death import die_with_parent
 from coord.process.supervisor import Supervisor
 from coord.recipes.parts.timer import SteadyTimer
 from coord.workers.app.project import claim_space
+from coord.workers.child_protocol import Loaded
 from coord.workers.doctor.import_failures import clear_import_failure
 from coord.workers.doctor.relays import expect_relays
 from coord.workers.errors import CHECKS_FAILED, AppNotLoaded
@@ -261,7 +266,8 @@ async def _work(
             client, places, worker, pool, applying, settings.ttl_ms, connection
         )
         has_reloaded = asyncio.Event()
-        switch = partial(_switch_release, pool, keeper, relays, has_reloaded)
+        check_gates = partial(check_stored_gates, client, places)
+        switch = partial(_switch_release, pool, (check_gates, keeper.prepare), relays, has_reloaded)
 
         async def follow_release() -> None:
             declared = set(pool.application.queues.values()) if takes_declared_queues else ()
@@ -272,6 +278,7 @@ async def _work(
         listening = reloader.listening(is_service=supervisor.is_present, stop=stop)
         await stack.enter_async_context(listening)
         supervisor.notify_ready()  # before using the cluster, because an outage is no failed start
+        await unless(shutdown.at_least(Urgency.DRAIN), check_gates(pool.application), None)
         if applying:
             stack.push_async_callback(keeper.leave)
             await unless(shutdown.at_least(Urgency.DRAIN), keeper.start(), None)
@@ -378,12 +385,16 @@ async def _served(
 
 async def _switch_release(
     pool: ChildPool,
-    keeper: DeclarationKeeper,
+    preparations: Sequence[Callable[[Loaded], Awaitable[None]]],
     relays: Sequence[WorkerRelay],
     has_reloaded: asyncio.Event,
     on_postponed: Callable[[], None],
 ) -> None:
-    await pool.reload(keeper.prepare, on_postponed)
+    async def prepare(application: Loaded) -> None:
+        for preparation in preparations:
+            await preparation(application)
+
+    await pool.reload(prepare, on_postponed)
     has_reloaded.set()
     for relay in relays:
         relay.restart()

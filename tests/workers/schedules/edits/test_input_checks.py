@@ -3,7 +3,9 @@
 import pytest
 
 from coord import Misuse
-from coord.workers import App, Drained, Kit, PipelineBuilder, PipelineDone, all_done
+from coord.workers import App, Drained, Kit, PipelineBuilder, PipelineDone, QueueSize, all_done
+from coord.workers.functions.catalog import Catalog
+from coord.workers.schedules.edits.input_checks import check_new_functions
 from simulation.jobs.earlier_schedules import as_stored_earlier
 
 app = App()
@@ -25,6 +27,10 @@ def receive(day: str) -> None: ...
 def convert() -> None: ...
 
 
+@app.job(partition="{day}", latest_wins=True)
+def upload_beside_report(day: str) -> None: ...
+
+
 @app.job
 def report() -> None: ...
 
@@ -41,6 +47,8 @@ def declare(gate, cron="0 1 * * *"):
         (all_done("plain", 2), 'partition="{day}'),
         (PipelineDone("etl"), "RunDone.*within="),
         (Drained("mixed"), "own queue"),
+        (all_done("mixed", 2), "such as convert.*own queue"),
+        (Drained("default"), "such as report"),
     ],
 )
 def test_such_a_gate_is_refused_unless_it_is_stored_already(gate, spelling):
@@ -58,7 +66,8 @@ def test_such_a_gate_is_refused_unless_it_is_stored_already(gate, spelling):
     "gate",
     [
         all_done("parted", 2),
-        all_done("mixed", 2),
+        all_done("default", 2),
+        QueueSize("mixed", 2, "done"),
         Drained("parted"),
         Drained("plain"),
         PipelineDone("etl", within="6h"),
@@ -69,3 +78,14 @@ def test_a_gate_that_knows_its_input_is_accepted(gate):
     with Kit(app):
         declare(gate)
         assert len(app.schedules.list()) == 1
+
+
+def test_a_release_is_refused_only_if_it_is_the_one_that_mixes_the_queue():
+    earlier = App()
+    earlier.job(name="convert", queue="mixed")(lambda: None)
+    with Kit(app), as_stored_earlier():
+        declare(all_done("mixed", 2))
+        schedule = app.schedules.find("nightly").schedule
+    check_new_functions(schedule, Catalog(app), Catalog(app))
+    with pytest.raises(Misuse, match="such as convert"):
+        check_new_functions(schedule, Catalog(earlier), Catalog(app))
