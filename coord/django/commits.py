@@ -1,15 +1,17 @@
 """Enqueues a call from memory when a transaction commits."""
 
+import logging
 from collections.abc import Callable, Sequence
-from functools import cache
+from functools import cache, partial
 from typing import Any
 
 from django.core import mail
 from django.core.signals import request_finished
 from django.db import connections, transaction
 
+from coord.client.retrying import until_answered
 from coord.django.rollbacks import unless_undone
-from coord.errors import Refused
+from coord.errors import CoordError, Refused
 from coord.workers.app.app import App
 from coord.workers.functions.call import Call, Sending
 from coord.workers.functions.context import refuse_in_body
@@ -20,6 +22,8 @@ from coord.workers.outbox.receipts import enqueue_rows, lookup_ms
 from coord.workers.outbox.rows import Row
 
 _LATEST_US = 1 << 62  # what has just been committed gives way to no row of an outbox
+
+log = logging.getLogger("coord.django")
 
 
 def open_transaction(aliases: Sequence[str], *, skip_tests: bool = False) -> str | None:
@@ -61,8 +65,13 @@ def _commit_request(**_: object) -> None:
                     work()
 
 
-def enqueue_at_commit(app: App, call: Call[Any], row_id: str, using: str) -> None:
-    """Enqueue a call after the commit, with a receipt by which `row_id` leads to its job."""
+def enqueue_at_commit(
+    app: App, call: Call[Any], row_id: str, using: str, *, waits_for_cluster: bool = False
+) -> None:
+    """Enqueue a call after the commit, with a receipt by which `row_id` leads to its job.
+
+    During an outage the commit raises and the job is lost, unless it `waits_for_cluster`.
+    """
     refuse_in_body("this transaction")
     with Sending([call]).within(app.hooks) as calls:
         (new,) = app._new_jobs(calls)
@@ -78,4 +87,9 @@ def enqueue_at_commit(app: App, call: Call[Any], row_id: str, using: str) -> Non
         if not isinstance(job_id_or_reason, JobId):
             raise Refused(job_id_or_reason)
 
-    on_commit(app, lambda: app.wait(enqueue()), using)
+    def log_outage(error: CoordError) -> None:
+        log.warning("job %s is lost if this process ends during the outage: %s", call.name, error)
+
+    # The receipt makes it safe to repeat.
+    work = partial(until_answered, enqueue, log_outage) if waits_for_cluster else enqueue
+    on_commit(app, lambda: app.wait(work()), using)

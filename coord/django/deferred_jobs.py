@@ -40,7 +40,9 @@ def choose_database(mode: str, aliases: Sequence[str], calls: Sequence[Call[Any]
     return aliases[0] if follows_rows and not is_forbidden(aliases[0]) else None
 
 
-def defer(app: App, call: Call[R], mode: str, using: str) -> AsyncJobHandle[R]:
+def defer(
+    app: App, call: Call[R], mode: str, using: str, *, waits_for_cluster: bool = False
+) -> AsyncJobHandle[R]:
     """Enqueue a call when the transaction of a database commits, and return its handle."""
     handle = DeferredHandle(app, call, uuid.uuid4().hex)
     if mode == "outbox":
@@ -49,7 +51,7 @@ def defer(app: App, call: Call[R], mode: str, using: str) -> AsyncJobHandle[R]:
             return handle
         take_shortcut(app, handle.id, using, is_ordered=has_order(call.options), then=handle.adopt)
     else:
-        enqueue_at_commit(app, call, handle.id, using)
+        enqueue_at_commit(app, call, handle.id, using, waits_for_cluster=waits_for_cluster)
     if open_transaction([using], skip_tests=True):
         handle.follow(using)
     return handle

@@ -1,7 +1,9 @@
 """Makes the jobs of a plain `App` follow Django's transactions, like those of a backend.
 
 An `App` with the cluster and the space of a backend enqueues as that backend does. Any other `App`
-enqueues on commit, unless it declares an outbox, because no worker would relay its rows.
+enqueues on commit, unless it declares an outbox, because no worker would relay its rows. If the
+cluster is down, its call raises before the commit. So only the few transactions that are open when
+an outage begins have to wait for its end.
 """
 
 from collections.abc import Sequence
@@ -34,7 +36,7 @@ def enqueue_with_transaction(app: App, calls: Sequence[Call[Any]]) -> list[Async
     mode = "outbox" if using in _relayed_databases(app) else "on_commit"
     if mode == "on_commit":
         app.wait(_check_cluster(app))
-    return [defer(app, call, mode, using) for call in calls]
+    return [defer(app, call, mode, using, waits_for_cluster=True) for call in calls]
 
 
 async def _check_cluster(app: App) -> None:

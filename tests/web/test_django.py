@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from coord.testing.local_cluster import started_cluster
 from coord.workers import App, Job, State
 
 pytestmark = pytest.mark.integration
@@ -118,6 +119,35 @@ def test_a_coroutine_enqueues_although_its_sync_thread_takes_no_calls(start, tmp
         assert OutboxRow.objects.count() == 3
     """
     assert start("-c", textwrap.dedent(script)).wait() == 0, (tmp_path / "log").read_text()
+
+
+def test_a_plain_app_keeps_its_jobs_if_the_cluster_fails_before_the_commit(start, tmp_path):
+    script = """
+        import logging, os, signal, sys, django
+        from django.conf import settings
+        from django.db import transaction
+        from coord.workers import App, State
+        member = int(sys.argv[2])
+        app = App(endpoints=sys.argv[1], timeout=2)
+        charge = app.job(name="charge")(lambda order: None)
+        database = dict(ENGINE="django.db.backends.sqlite3", NAME=":memory:")
+        settings.configure(DATABASES=dict(default=database))
+        django.setup()
+        # The outage ends only after a request has failed.
+        logging.getLogger("coord.django").addFilter(lambda _: os.kill(member, signal.SIGCONT))
+        try:
+            with transaction.atomic():
+                handles = [charge.enqueue(order) for order in (1, 2)]
+                os.kill(member, signal.SIGSTOP)
+        finally:
+            os.kill(member, signal.SIGCONT)
+        assert [handle.status().state for handle in handles] == [State.READY] * 2
+    """
+    (tmp_path / "cluster").mkdir()
+    with started_cluster(tmp_path / "cluster", nodes=1) as cluster:
+        member = str(cluster.pid(cluster.leader))
+        code = start("-c", textwrap.dedent(script), cluster.endpoints, member).wait()
+    assert code == 0, (tmp_path / "log").read_text()
 
 
 def test_a_worker_starts_only_after_the_migration(start, manage, tmp_path):
