@@ -170,13 +170,14 @@ class StoreDeclarations(msgspec.Struct, frozen=True, array_like=True, tag=80):
     Attributes:
         connection, space: those of the worker.
         digest: the release that the worker has announced.
-        worker: the name of the worker.
+        worker, format_level: the name and the format level of the worker.
     """
 
     connection: Connection
     space: bytes
     digest: str
     worker: str
+    format_level: int
 
 
 # --- from the child -----------------------------------------------------------------------------

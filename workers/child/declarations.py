@@ -61,16 +61,22 @@ class DeclarationWriter:
         ) as client:
             store = JobStore(client, Places(request.space), seal=make_sealer(self._app.codecs))
             async with store.activity.acting("command"):
-                return await store_release(self._app, store, request.digest, request.worker)
+                return await store_release(
+                    self._app, store, request.digest, request.worker, request.format_level
+                )
 
 
-async def store_release(app: App, store: "JobStore", digest: str, worker: str) -> DeclarationReport:
+async def store_release(
+    app: App, store: "JobStore", digest: str, worker: str, format_level: int
+) -> DeclarationReport:
     """Store the declarations of an application, unless another release is in the way.
 
-    `digest` is the one that `worker` has announced. A `CoordError` is reported, not raised.
+    `digest` is the one that `worker` has announced, and `format_level` is that worker's level.
+    A `CoordError` is reported, not raised.
     """
     from coord.workers.declarations.store import ManifestStore
     from coord.workers.functions.catalog import Catalog
+    from coord.workers.jobs.fleet.format_level import writing_for_worker
     from coord.workers.reconcile.reconciler import conflict_text
 
     manifests = ManifestStore(store, Catalog(app))
@@ -81,7 +87,8 @@ async def store_release(app: App, store: "JobStore", digest: str, worker: str) -
                 return DeclarationReport(StoreResult.STORED)
             if await release.obstacle(worker):
                 return DeclarationReport(StoreResult.HELD_UP)
-            changes = await manifests.apply(release.source, await app._definitions(manifests))
+            with writing_for_worker(format_level):
+                changes = await manifests.apply(release.source, await app._definitions(manifests))
             await release.note_stored()
     except CoordError as error:
         return DeclarationReport(_result_of(error), error=sendable(str(error)))

@@ -16,6 +16,10 @@ The oldest level counts as reached, whatever wrote the data. A worker of a relea
 error for the doctor, and no new worker starts beside it; see `WorkerEntry.version_fault`.
 """
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+
 import msgspec
 
 from coord.client import ops
@@ -33,6 +37,17 @@ from coord.workers.jobs.fields.stored_fields import (
 from coord.workers.jobs.keys import Places
 
 TRUSTED_MS = 1_000  # a level falls when an older worker starts, so an answer is not kept for long
+_own_level = ContextVar("own format level", default=NEWEST_LEVEL)
+
+
+@contextmanager
+def writing_for_worker(level: int) -> Iterator[None]:
+    """Within the block, count a worker of this level as live, even before it has registered."""
+    token = _own_level.set(level)
+    try:
+        yield
+    finally:
+        _own_level.reset(token)
 
 
 def announcing(places: Places, worker: str, lease: int, level: int = NEWEST_LEVEL) -> list[Put]:
@@ -55,6 +70,8 @@ class FormatLevel:
         """Return whether every live worker knows a level; True if there is no worker."""
         if level <= OLDEST_LEVEL:
             return True
+        if level > _own_level.get():
+            return False
         now_unix_ms = self._timer.now_unix_ms() if self._timer else 0
         if now_unix_ms in self._trusted_ms.get(level, ()):
             return True

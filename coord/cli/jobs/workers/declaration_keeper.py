@@ -95,7 +95,8 @@ class DeclarationKeeper:
     """Stores the declarations for one worker.
 
     `options` are the command-line options for `store_declarations`. A child uses `connection` to
-    reach the cluster; if it is None, `store_declarations` runs instead.
+    reach the cluster; if it is None, `store_declarations` runs instead. Nothing above
+    the worker's `format_level` is stored.
     """
 
     def __init__(
@@ -107,6 +108,7 @@ class DeclarationKeeper:
         options: Sequence[str],
         ttl_ms: int,
         connection: Connection | None = None,
+        format_level: int = NEWEST_LEVEL,
     ) -> None:
         self._client = client
         self._places = places
@@ -115,6 +117,7 @@ class DeclarationKeeper:
         self._options = options
         self._ttl_ms = ttl_ms
         self._connection = connection
+        self._format_level = format_level
         self._application = pool.application
         self._lock = asyncio.Lock()
         self._release: Release | None = None
@@ -238,13 +241,16 @@ class DeclarationKeeper:
 
     async def _may_store_more(self) -> bool:
         """Tell whether the format level has risen or, after a failure, its cause may be gone."""
-        if self._was_level_low and await self._level.is_reached(NEWEST_LEVEL):
+        if self._was_level_low and await self._is_newest_level():
             return True
         if self._stored_at_failure is None:
             return False
         if self._roles_revision != await self._read_roles_revision():
             return True
         return self._stored_at_failure != await self._read_stored_summary()
+
+    async def _is_newest_level(self) -> bool:
+        return self._format_level == NEWEST_LEVEL and await self._level.is_reached(NEWEST_LEVEL)
 
     async def _read_roles_revision(self) -> int:
         reply = await self._client.get(STAMP)
@@ -264,7 +270,7 @@ class DeclarationKeeper:
         """Make one attempt, and record what `_follow` needs to decide on the next one."""
         if obstacle := await self._obstacle(release):
             log.warning("the declarations of this release are not stored yet", cause=obstacle)
-        self._was_level_low = not await self._level.is_reached(NEWEST_LEVEL)
+        self._was_level_low = not await self._is_newest_level()
         self._roles_revision = await self._read_roles_revision()
         code = HELD_UP if obstacle else await self._store_now(release)
         if code in (ExitCode.MAYBE_DONE, ExitCode.UNAVAILABLE):
@@ -306,13 +312,16 @@ class DeclarationKeeper:
         if self._connection is None:
             return None
         name = self._worker.entry().name
-        request = StoreDeclarations(self._connection, self._places.space, release.digest, name)
+        request = StoreDeclarations(
+            self._connection, self._places.space, release.digest, name, self._format_level
+        )
         return await self._pool.launcher.store_declarations(self._application, request)
 
     async def _run_program(self, release: Release) -> int:
         process = await asyncio.create_subprocess_exec(
             *(sys.executable, "-m", "coord.cli.jobs.workers.store_declarations", *self._options),
             *(f"--digest={release.digest}", f"--worker={self._worker.entry().name}"),
+            f"--format-level={self._format_level}",
             f"--parent-pid={os.getpid()}",
             stdin=asyncio.subprocess.DEVNULL,
             start_new_session=True,  # Ctrl-C is for the worker

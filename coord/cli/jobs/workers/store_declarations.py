@@ -11,6 +11,7 @@ from coord.cli.jobs.parts.job_store import with_job_store
 from coord.cli.jobs.workers.declaration_keeper import log_report
 from coord.process.parent_death import die_with_parent
 from coord.workers.child.declarations import store_release
+from coord.workers.jobs.fields.stored_fields import NEWEST_LEVEL
 from coord.workers.jobs.store import JobStore
 from coord.workers.worker.telemetry import configure_log
 
@@ -18,6 +19,7 @@ from coord.workers.worker.telemetry import configure_log
 @click.command(name=HELPER)
 @click.option("--digest")
 @click.option("--worker")
+@click.option("--format-level", type=int, default=NEWEST_LEVEL)
 @click.option("--log-level")
 @click.option("--log-format")
 @click.option("--parent-pid", type=int)
@@ -26,6 +28,7 @@ async def store_declarations(
     store: JobStore,
     digest: str,
     worker: str,
+    format_level: int,
     log_level: str,
     log_format: str,
     parent_pid: int | None,
@@ -37,7 +40,7 @@ async def store_declarations(
     output = configure_log(log_level, log_format)
     assert loaded is not None
     try:
-        code = log_report(await store_release(loaded.app, store, digest, worker))
+        code = log_report(await store_release(loaded.app, store, digest, worker, format_level))
     finally:
         output.finish()
     if code:

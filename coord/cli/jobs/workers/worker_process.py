@@ -263,7 +263,14 @@ async def _work(
         if takes_embedded_jobs and (shared := claim_space(places.space, file)):
             structlog.get_logger("workers").warning(shared)
         keeper = DeclarationKeeper(
-            client, places, worker, pool, applying, settings.ttl_ms, connection
+            client,
+            places,
+            worker,
+            pool,
+            applying,
+            settings.ttl_ms,
+            connection,
+            settings.format_level,
         )
         has_reloaded = asyncio.Event()
         check_gates = partial(check_stored_gates, client, places)

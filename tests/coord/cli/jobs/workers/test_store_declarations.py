@@ -13,7 +13,8 @@ import pytest
 import coord
 from coord.server_setup.layout import Machine
 from coord.testing.local_cluster import free_base_port, started_cluster, stop
-from coord.workers import App
+from coord.workers import App, Overlap
+from coord.workers.jobs.fields.stored_fields import OLDEST_LEVEL
 from tests.processes import is_gone
 from tests.waiting import TIMEOUT_S, until
 
@@ -286,6 +287,15 @@ def test_a_new_process_stores_them_if_no_child_can(site, options, parts):
     site.start(*options)
     site.run_job()
     assert (site.schedules(), site.imports()) == (["nightly"], 2), site.log()
+
+
+@pytest.mark.parametrize("options", [[], ["--child-memory-kill=1G"]], ids=["child", "program"])
+def test_the_only_worker_stores_nothing_above_its_format_level(site, options):
+    site.write()
+    site.start("--format-level", str(OLDEST_LEVEL), *options)
+    site.run_job()
+    (version,) = site.app.schedules.history("nightly")
+    assert version.edit.schedule.overlap is Overlap.SKIP, site.log()
 
 
 @pytest.mark.parametrize(
