@@ -26,6 +26,7 @@ from coord.workers.child_protocol import (
 from coord.workers.flows.recorder import FlowClaim
 from coord.workers.jobs.calls.checks import UNIX_MS_MAX
 from coord.workers.jobs.fields import cause_codes
+from coord.workers.jobs.fields.encoded import end_of_text
 from coord.workers.jobs.fields.tracebacks import with_last_error
 from coord.workers.jobs.fleet.functions import RELEASED, Wanted
 from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome, decode_job, encode_job
@@ -378,7 +379,7 @@ class HeldJob(msgspec.Struct, eq=False):
             started_unix_ms = last_run.started_unix_ms
             job = msgspec.structs.replace(job, history=job.history[:-1])
         if log:
-            log = log[-SNOOZE_LOG_CHARS_MAX:]
+            log = end_of_text(log, SNOOZE_LOG_CHARS_MAX)
             job = job.with_run(Attempt(self.attempt, "", worker, started_unix_ms, now_unix_ms, log))
         self.job = job
 

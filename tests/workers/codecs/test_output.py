@@ -4,6 +4,7 @@ from datetime import timedelta
 
 import pytest
 
+from coord.protocol.model import KeyValue
 from coord.workers import (
     App,
     Cancelled,
@@ -17,11 +18,14 @@ from coord.workers import (
     Snooze,
     State,
 )
+from coord.workers.child_protocol import SNOOZE_LOG_CHARS_MAX, Snoozed
 from coord.workers.codecs.chain import OUTPUT, Codecs
 from coord.workers.functions.handle import result_of
 from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.fleet.space_rules import SpaceRules
+from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.lifecycle.error_kinds import kind_of
+from coord.workers.worker.held_job import HeldJob
 
 KEYS = {1: bytes(32)}
 app = App(codecs=[Encryption(KEYS)])
@@ -146,3 +150,14 @@ def test_the_error_of_a_failed_job_has_the_causes_and_logs_of_its_attempts():
     with pytest.raises(JobFailed) as failed:
         result_of(handle.id, outcome, None, codecs)
     assert failed.value.ending.log == "printed"
+
+
+@pytest.mark.parametrize("chars", [100, 1_700, SNOOZE_LOG_CHARS_MAX])
+def test_the_log_of_a_job_that_keeps_snoozing_stays_readable_and_bounded(chars):
+    held = HeldJob(JobId("q", "1"), KeyValue(b"k", b"", 1, 1, 1), Job("scan"), 1)
+    for _ in range(100):
+        log = app.codecs.encode("scan", OUTPUT, "." * chars)
+        held.record_output(Snoozed(1, 0, 0, log), "worker", 0)
+    (run,) = held.job.history
+    assert set(app.codecs.decode_output("scan", run.log)) == {"."}
+    assert len(run.log) <= SNOOZE_LOG_CHARS_MAX + len(log)
