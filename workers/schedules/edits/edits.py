@@ -452,9 +452,13 @@ class EditContext:
         # Report the scheduled times that the edit drops, as far as the role may write that.
         if old and old_state and (event := edit_skip_event(old, old_state, state, now)):
             steps += await self._build_event_ops(event)
+        miss_ops = list[TxnOp]()
         if old and old_state and state.missed > old_state.missed:
-            steps += await self._build_miss_ops(old, new, old_state, now)
-        for step in build_moved_miss_ops(places, name, occurrences, now):
+            miss_ops = await self._build_miss_ops(old, new, old_state, now)
+        steps += miss_ops
+        for step in build_moved_miss_ops(
+            places, name, occurrences, now, adds_misses=bool(miss_ops)
+        ):
             if await self._is_permitted(name, [step]):
                 steps.append(step)
         if new is None:

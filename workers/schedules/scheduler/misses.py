@@ -143,15 +143,22 @@ def build_edit_miss_ops(
 
 
 def build_moved_miss_ops(
-    places: SchedulePlaces, name: str, occurrences: Iterable[Occurrence], now_unix_ms: int
+    places: SchedulePlaces,
+    name: str,
+    occurrences: Iterable[Occurrence],
+    now_unix_ms: int,
+    *,
+    adds_misses: bool,
 ) -> Iterator[TxnOp]:
-    """Yield the operations that clear the misses of occurrences moved into the future."""
+    """Yield the operations that clear the misses of occurrences moved into the future.
+
+    `adds_misses` says that the same transaction records misses, which its conditions cannot see.
+    """
     has_no_misses = ops.missing(places.misses(name), prefix=True)
     for occurrence in occurrences:
         if occurrence.was_unix_ms <= now_unix_ms < occurrence.due_unix_ms:
-            yield ops.txn(
-                [has_no_misses], [], [ops.put(places.made_up(name, occurrence.was_unix_ms))]
-            )
+            mark = ops.put(places.made_up(name, occurrence.was_unix_ms))
+            yield mark if adds_misses else ops.txn([has_no_misses], [], [mark])
             yield ops.delete(places.space.expired_due(name, occurrence.was_unix_ms))
 
 

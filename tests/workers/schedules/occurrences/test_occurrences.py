@@ -171,6 +171,19 @@ def test_an_occurrence_in_a_backfill_is_neither_moved_nor_retried(kit, dead):
     assert sent == ["02 09:00", "03 09:00"]
 
 
+@pytest.mark.parametrize(("day", "missed"), [(22, []), (23, [(22, 1)])])
+def test_an_overdue_occurrence_that_an_edit_postpones_is_not_missed(day, missed):
+    @in_world
+    async def postpone_without_a_steward(world):
+        await world.schedules.set(NOON)
+        await world.advance_to(f"2026-11-{day}T12:30")
+        await world.schedules.edit("s", cron="0 15 * * *")
+        found = await read_lost_due_times(world.jobs.job_space, await world.schedules.list())
+        assert [(lost.due.day, lost.count) for lost in found] == missed
+
+    postpone_without_a_steward()
+
+
 @pytest.mark.parametrize("how", ["run", "move"])
 @pytest.mark.parametrize("lost", ["missed", "expired"])
 def test_the_overview_does_not_offer_what_runs_at_another_time(lost, how):
