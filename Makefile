@@ -182,8 +182,8 @@ test-newest: programs ## run the tests of Django, Celery, the outbox and values 
 test-campaigns: full-environment ## run the tests that CI leaves to the release check
 	$(FULL_PYTEST) --timeout 2400 --durations 30 -m campaign
 
-test-previous: full-environment ## run the previous release's unchanged tests, or TESTS of them, against this code
-	$(FULL_VENV)/bin/python -m tests.releases.previous_tests $(PARALLEL) --randomly-seed $(ORDER) $(TESTS)
+test-previous: full-environment ## run the previous release's tests, or TESTS of them, against this code
+	$(FULL_VENV)/bin/python -m tests.releases.previous_tests $(PARALLEL) --timeout 600 --randomly-seed $(ORDER) $(TESTS)
 
 test-week: full-environment ## run the tests that use the real clock at six critical moments; needs libfaketime
 	.ci/week $(FULL_PYTEST) --timeout 600

@@ -1,12 +1,14 @@
-"""Runs the unchanged tests of the previous release against the code of this checkout.
+"""Runs the tests of the previous release against the code of this checkout.
 
     python -m tests.releases.previous_tests [PYTEST OPTIONS] [TEST PATHS]
 
-The run fails if a test fails that `changed_tests.toml` does not list, or if a listed test passes.
+The tests get only the edits in `changed_tests.toml`. The run fails if a test fails that is not
+listed there, or if a listed test passes.
 This file is also the pytest plugin of that run, in which `tests` is the previous release's package.
 """
 
 import json
+import re
 import shutil
 import subprocess
 import sys
@@ -45,12 +47,26 @@ def pytest_terminal_summary(terminalreporter, config):
         (config.rootpath / RESULTS).write_text(json.dumps(results))
 
 
+def read_entries(kind):
+    return tomllib.loads(CHANGED.read_text()).get(kind, [])
+
+
 def read_listed():
-    changes = tomllib.loads(CHANGED.read_text()).get("change", [])
+    changes = read_entries("change")
     for change in changes:
         assert change["reason"] in REASONS, change
         assert change["detail"], change
     return {test for change in changes for test in change["tests"]}
+
+
+def apply_edits(folder):
+    for edit in read_entries("edit"):
+        for name in edit["files"]:
+            original = text = (folder / name).read_text()
+            for pattern, replacement in edit["replace"]:
+                text = re.sub(pattern, replacement, text)
+            assert text != original, f"{name} is not changed by this edit: {edit['detail']}"
+            (folder / name).write_text(text)
 
 
 def find_problems(results, listed):
@@ -74,6 +90,7 @@ def run(code, folder, arguments):
     subprocess.run(
         ["tar", "-x", "-C", folder], input=subprocess.check_output(command, cwd=ROOT), check=True
     )
+    apply_edits(folder)
     for name in PACKAGES:
         (folder / name).symlink_to(code / name)
     shutil.copy(__file__, folder)
