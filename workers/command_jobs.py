@@ -145,7 +145,7 @@ def _build_environment(ctx: Context) -> dict[str, str]:
     environment = {**os.environ, "COORD_JOB_ID": str(ctx.id), "COORD_JOB_KEY": key}
     if ctx.has_run:
         start, end = ctx.run.interval
-        environment["COORD_RUN_DAY"] = ctx.run.day.isoformat()
+        environment["COORD_RUN_DAY"] = end.date().isoformat()
         environment |= {"COORD_RUN_START": start.isoformat(), "COORD_RUN_END": end.isoformat()}
         environment |= {
             f"COORD_PARAM_{key.upper()}": str(value) for key, value in ctx.run.params.items()

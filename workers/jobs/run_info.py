@@ -6,7 +6,7 @@ Like the context of a trace, the run travels in a header, from a job to the jobs
 import hashlib
 from collections.abc import Sequence
 from datetime import UTC, date, datetime, timedelta
-from typing import Any, Literal, TypeAlias, TypeVar
+from typing import Annotated, Any, Literal, TypeAlias, TypeVar
 
 import msgspec
 
@@ -15,6 +15,7 @@ from coord.errors import ErrorCode, Misuse
 from coord.protocol.requests import TxnOp
 from coord.workers.jobs.fields.headers import RUN, SCHEDULE_RULE
 from coord.workers.jobs.fields.names import DEBOUNCE_LIMITS
+from coord.workers.jobs.fields.stored_fields import Since
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.fields.unknown_fields import Decoder, Rewritten
 from coord.workers.jobs.fields.zones import in_zone
@@ -119,6 +120,7 @@ class RunInfo(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
     cause: str = "run"
     covered: Period | None = None
     _was_period_added: bool = False
+    _merges_days: Annotated[bool, Since(8)] = False  # see `scheduler.merging`
 
     @property
     def period(self) -> Period:
@@ -141,7 +143,18 @@ class RunInfo(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def day(self) -> date:
-        """The scheduled date of the run, in the schedule's time zone."""
+        """The scheduled date of the run, in the schedule's time zone.
+
+        Raises:
+            Misuse: the run has merged several days, which a job for one date would skip.
+        """
+        if self._merges_days:
+            raise Misuse(
+                f"the run of {self} stands for several missed days, so it has no single day. To "
+                f'process each day, give the schedule overlap="queue_all", and run `coord schedule '
+                f"backfill {self.schedule} --from {self.interval[0].date()}`. To process them "
+                "together, use ctx.run.interval"
+            )
         return self.due.date()
 
     @property

@@ -57,6 +57,7 @@ from coord.workers.schedules.schedule import (
     encode,
     rule_header,
 )
+from coord.workers.schedules.scheduler.merging import merges_days
 from coord.workers.schedules.scheduler.misses import (
     build_catch_up_ops,
     build_delete_misses_op,
@@ -492,6 +493,7 @@ def _build_run_info(snapshot: ScheduleSnapshot, number: int, interval: Interval)
         number=number,
         cause=interval.cause.value,
         covered=interval.covered,
+        _merges_days=schedule.pipeline is None and merges_days(interval, rule.zone),
     )
 
 

@@ -11,7 +11,7 @@ from attrs import frozen
 
 from coord.workers.jobs.job_space import JobSpace
 from coord.workers.jobs.run_info import RunStatus, local_time
-from coord.workers.schedules.schedule import StartedId
+from coord.workers.schedules.schedule import Overlap, StartedId
 from coord.workers.schedules.scheduler.firing import ScheduleSnapshot
 from coord.workers.schedules.scheduler.pending_intervals import is_owed, pending_backfill_intervals
 from coord.workers.schedules.scheduler.runs import read_runs
@@ -82,10 +82,20 @@ async def read_intervals(
     backfill = snapshot.backfill
     assert state is not None
     last_run_by_due = runs_for(last_runs(firings), starts)
+    distinct_runs = {fired.number: fired for fired in last_run_by_due.values()}
+    runs = {
+        run.due_unix_ms: run
+        for run in await read_runs(job_space, schedule, list(distinct_runs.values()))
+    }
     # Merged times share one record, under the time of their run if that is asked for.
     starts = dict(starts)
-    for due, fired in last_run_by_due.items():
-        if due != fired.firing.due_unix_ms and fired.firing.due_unix_ms in starts:
+    for due, fired in list(last_run_by_due.items()):
+        run = runs.get(fired.firing.due_unix_ms)
+        if schedule.overlap is not Overlap.MERGE and run and run.state in FAILED:
+            # Its rerun will be for its own time only, so the earlier times are missing.
+            if due != fired.firing.due_unix_ms:
+                del last_run_by_due[due]
+        elif due != fired.firing.due_unix_ms and fired.firing.due_unix_ms in starts:
             del starts[due]
         elif fired.firing.merged_from_unix_ms:
             starts[due] = fired.firing.previous_unix_ms or starts[due]
@@ -95,11 +105,6 @@ async def read_intervals(
         else ()
     )
     backfill_by_due = {interval.due_unix_ms: interval for interval in backfill_intervals}
-    distinct_runs = {fired.number: fired for fired in last_run_by_due.values()}
-    runs = {
-        run.due_unix_ms: run
-        for run in await read_runs(job_space, schedule, list(distinct_runs.values()))
-    }
     complete_unix_ms = complete_since(firings)
     zone = schedule.rule.zone
     will_decide = not schedule.paused or schedule.owes_all

@@ -4,13 +4,14 @@ The run is for the last of these times, and its interval begins where that of th
 Times are merged only if their intervals touch, so a pause stays a gap. With `covers`, they must
 also have the same period.
 
-A pipeline that waits for partitions, runs or signals gets at least one run for each day. Its gates
-describe the input of one day, and would open for a merged run that has only a part of its input.
+Without `covers`, a pipeline gets at least one run for each day, because its gates and stages
+describe the input of one day. A job gets one run, which refuses to name its day if it has merged
+whole days.
 """
 
 from msgspec.structs import replace
 
-from coord.workers.pipelines.gating.run_gates import can_be_outdated
+from coord.workers.jobs.run_info import local_time
 from coord.workers.schedules.schedule import Owed, Schedule, ScheduleState
 from coord.workers.schedules.scheduler.pending_intervals import without_first_owed
 from coord.workers.timetable.coverage import parse_covers
@@ -21,8 +22,7 @@ def take_merged(state: ScheduleState, schedule: Schedule) -> tuple[ScheduleState
     """Remove the oldest waiting times that can share a run; return the new state and that run."""
     first = state.owed[0].first
     rule = schedule.rule
-    stages = schedule.pipeline.stages if schedule.pipeline else ()
-    covers = schedule.covers or ("same day" if any(map(can_be_outdated, stages)) else "")
+    covers = schedule.covers or ("same day" if schedule.pipeline else "")
     coverage = parse_covers(covers) if covers else None
 
     def has_same_period(span: Owed) -> bool:
@@ -46,6 +46,15 @@ def take_merged(state: ScheduleState, schedule: Schedule) -> tuple[ScheduleState
     if last_unix_ms == first.due_unix_ms:
         return state, first
     return state, replace(first, due_unix_ms=last_unix_ms, merged_from_unix_ms=first.due_unix_ms)
+
+
+def merges_days(run: Interval, zone: str) -> bool:
+    """Tell whether a run stands for a day that has no run of its own, and for a later day."""
+    if run.covered or not run.merged_from_unix_ms or run.previous_unix_ms is None:
+        return False
+    times = run.previous_unix_ms, run.merged_from_unix_ms, run.due_unix_ms
+    previous_day, first_day, last_day = (local_time(time, zone).date() for time in times)
+    return first_day < last_day and (last_day - previous_day).days > 1
 
 
 def _has_pause(span: Owed) -> bool:

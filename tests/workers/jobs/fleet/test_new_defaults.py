@@ -5,7 +5,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from coord.workers import App, Kit, Overlap, PipelineBuilder
+from coord.workers import App, Kit, Overlap, PipelineBuilder, RunInfo
 from coord.workers.flows.records import Kind, Record, Status
 from coord.workers.jobs.calls.checks import DEFAULT_BACKOFF
 from coord.workers.jobs.fleet.format_level import announcing
@@ -25,6 +25,7 @@ RECORDS = (
     Record(Kind.SIGNAL, Status.WAITING, awaited_type="int"),
     mark_key(b"date/2026-03-02/north/00000000000001ae0003").decode(),
     Job("pay", _applies_job_options=True),
+    RunInfo(172_800_000, 0, _merges_days=True),
 )
 
 
