@@ -7,10 +7,14 @@ also have the same period.
 Without `covers`, a pipeline gets at least one run for each day, because its gates and stages
 describe the input of one day. A job gets one run, which refuses to name its day if it has merged
 whole days.
+
+A pipeline that counts successes merges no times without `covers`. The count is that of one
+interval, so a part of the input of a merged run would reach it.
 """
 
 from msgspec.structs import replace
 
+from coord.workers.gates.windows import counted_leaves, success_queues
 from coord.workers.jobs.run_info import local_time
 from coord.workers.schedules.schedule import Owed, Schedule, ScheduleState
 from coord.workers.schedules.scheduler.pending_intervals import without_first_owed
@@ -21,6 +25,8 @@ from coord.workers.timetable.intervals import Interval
 def take_merged(state: ScheduleState, schedule: Schedule) -> tuple[ScheduleState, Interval]:
     """Remove the oldest waiting times that can share a run; return the new state and that run."""
     first = state.owed[0].first
+    if not schedule.covers and _counts_successes(schedule):
+        return without_first_owed(state), first
     rule = schedule.rule
     covers = schedule.covers or ("same day" if schedule.pipeline else "")
     coverage = parse_covers(covers) if covers else None
@@ -55,6 +61,11 @@ def merges_days(run: Interval, zone: str) -> bool:
     times = run.previous_unix_ms, run.merged_from_unix_ms, run.due_unix_ms
     previous_day, first_day, last_day = (local_time(time, zone).date() for time in times)
     return first_day < last_day and (last_day - previous_day).days > 1
+
+
+def _counts_successes(schedule: Schedule) -> bool:
+    stages = schedule.pipeline.stages if schedule.pipeline else ()
+    return any(success_queues(counted_leaves(stage.gate)) for stage in stages)
 
 
 def _has_pause(span: Owed) -> bool:

@@ -268,6 +268,31 @@ def test_a_late_upload_costs_no_later_night():
         assert [run.day.day for run in loader.runs] == [1, 2, 3]
 
 
+def test_each_late_hour_waits_for_its_own_partitions():
+    loader = Loader()
+
+    @loader.app.job(queue="sensors", partition="{hour}/{plant}", latest_wins=True)
+    def ingest(hour: datetime, plant: str) -> None: ...
+
+    def deliver(plant, *hours):
+        for hour in hours:
+            ingest.enqueue(START + timedelta(hours=hour), plant)
+        kit.run()
+
+    hourly = PipelineBuilder("hourly")
+    hourly.stage(loader.load, gate=all_done("sensors", 2))()
+    with Kit(loader.app, start=START) as kit:
+        loader.app.schedule("hourly", "0 * * * *", hourly.build())
+        without_workers(kit, hours=3)
+        deliver("north", 0, 1, 2)
+        assert loader.runs == []
+        deliver("south", 0, 1)
+        assert [run.due.hour for run in loader.runs] == [1, 2]
+        deliver("south", 2)
+    assert [run.due.hour for run in loader.runs] == [1, 2, 3]
+    loader.assert_no_gaps()
+
+
 @pytest.mark.parametrize("gate", [None, RunDone("load")])
 def test_a_pipeline_merges_only_the_times_of_one_day(gate):
     loader = Loader()
