@@ -8,7 +8,6 @@ import msgspec
 from attrs import Factory, define, evolve, frozen
 
 from coord.errors import ErrorCode, Refused
-from coord.recipes.parts.paging import read_keys
 from coord.workers.actions.plan import Change, Plan
 from coord.workers.actions.rehearsal import rehearse
 from coord.workers.flows.records import Kind
@@ -21,14 +20,14 @@ from coord.workers.jobs.fields.secret_patterns import hide_secrets
 from coord.workers.jobs.fields.tracebacks import short_headline
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.lifecycle.durable import WITH_NEW_KEYS, FlowKeys, is_undone
+from coord.workers.jobs.lifecycle.durable import STARTS_AGAIN
 from coord.workers.jobs.lifecycle.error_kinds import kind_of, last_failure
 from coord.workers.jobs.operations.cancellation import WAITING
 from coord.workers.jobs.operations.purge import end_each, find_readable
 from coord.workers.jobs.queries.error_groups import jobs_of
 from coord.workers.jobs.queries.lookup import find_moved
 from coord.workers.jobs.queries.status import JobStatus
-from coord.workers.jobs.queries.undos import skipped_by_removal
+from coord.workers.jobs.queries.undos import find_undone_jobs, skipped_by_removal
 from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -382,19 +381,15 @@ async def _describe_retry(
 ) -> AsyncIterator[str]:
     yield "Each job runs again and repeats what it did before it failed."
     durable_jobs = _list_durable(jobs)
-    keys = [FlowKeys(job_space.places, status.id).undoing for status in durable_jobs]
-    records = None
+    undone = None
     with if_permitted():
-        records = await read_keys(job_space.client, keys)
-    if records is None:
+        undone = await find_undone_jobs(job_space, [status.id for status in durable_jobs])
+    if undone is None:
         yield "A durable function repeats its finished steps only if its work was undone."
         return
-    undone_count = sum(is_undone(record.value) for record in records if record)
-    if undone_count:
-        yield (
-            f"The work of {count_text(undone_count, 'job')} was undone. Such a job starts from the "
-            f"beginning and repeats all its steps, such as a payment, {WITH_NEW_KEYS}."
-        )
+    if undone_count := len(undone):
+        subject = count_text(undone_count, "job")
+        yield f"The work of {subject} was undone. Such a job {STARTS_AGAIN}."
     if len(durable_jobs) > undone_count:
         other = "other " if undone_count else ""
         yield f"Finished steps of {other}durable functions are not repeated."

@@ -145,8 +145,8 @@ def flow_findings(view: FlowView, now_unix_ms: int) -> Iterator[Finding]:
     name = view.found.name
     job = view.found.job
     remedy = see(f"job show {view.found.id}")
-    if skipped := view.skipped_undos:
-        text = f"{name} is dead, and has not run {len(skipped)} of its undos"
+    if view.skipped_undos:
+        text = f"{name} is dead, and {view.skipped_undos_text}"
         yield warning(about, text, undo_advice(view.found.id))
     if suspension := view.suspension:
         # Version 0.4.0 stored neither a cause nor an entry in the index of suspensions.

@@ -144,6 +144,12 @@ class FlowView:
         records = self.records if self.found.state is State.DEAD else {}
         return [short_name(name) for name, record in records.items() if record.is_pending_undo]
 
+    @property
+    def skipped_undos_text(self) -> str:
+        """What to say of `skipped_undos`, which may have failed if the undoing has begun."""
+        verb = "completed" if UNDOING in self.records else "run"
+        return f"has not {verb} {len(self.skipped_undos)} of its undos"
+
     def waiting(self) -> Iterator[tuple[str, Record]]:
         """Yield the name and record of each waiting call."""
         return (

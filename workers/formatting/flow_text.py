@@ -23,7 +23,7 @@ from coord.workers.formatting.job_text import when
 from coord.workers.jobs.fields.encoded import describe_encoded_values
 from coord.workers.jobs.fields.tracebacks import headline
 from coord.workers.jobs.job import JournalLine
-from coord.workers.jobs.lifecycle.durable import undo_advice
+from coord.workers.jobs.lifecycle.durable import STARTS_AGAIN, undo_advice
 from coord.workers.jobs.states import State
 
 ROWS_MAX = 100
@@ -129,8 +129,10 @@ def _iter_waits(view: FlowView) -> Iterator[WaitLine | str]:
         yield f"is suspended: {suspension.note}"
     if (undoing := view.records.get(UNDOING)) and view.found.state is not State.DEAD:
         yield f"is being undone: {headline(undoing.error) or 'cancelled'}"
-    if skipped := view.skipped_undos:
-        yield f"has not run {len(skipped)} of its undos; {undo_advice(view.found.id)}"
+    elif undoing and undoing.status is Status.DONE:
+        yield f"was undone; if you retry the job, it {STARTS_AGAIN}"
+    if view.skipped_undos:
+        yield f"{view.skipped_undos_text}; {undo_advice(view.found.id)}"
     for name, record in view.records.items():
         yield from _describe_blocking_record(view, name, record)
     if view.found.state is State.LATER and not suspension:

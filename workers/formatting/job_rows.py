@@ -40,7 +40,7 @@ def job_row(status: JobStatus) -> JobRow:
     outcome = status.ending
     return {
         **summarize_job(status),
-        "attempts_max": job.attempts_max if job else None,
+        "attempts_max": job.attempts_max if job and not job.backoff.patient else None,
         "worker": worker_of(status),
         "args": _format_args(describe_encoded_args(status.args or {})),
         "due_unix_ms": job.due_unix_ms % UNIX_MS_MAX if job and status.state is State.LATER else 0,

@@ -56,9 +56,7 @@ def job_lines(found: JobStatus) -> Iterator[str]:
     if found.job and found.job.is_durable and found.state is State.LATER and not found.attempt:
         yield f"waiting   {_describe_wait(found.job)}"
     else:
-        has_maximum = found.job and not (
-            found.job.backoff.patient and found.job.retry_until_unix_ms
-        )
+        has_maximum = found.job and not found.job.backoff.patient
         maximum = f" of {found.job.attempts_max}" if found.job and has_maximum else ""
         yield f"attempt   {found.attempt}{maximum}"
     yield f"created   {when(found.created_unix_ms)}"

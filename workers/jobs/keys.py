@@ -528,6 +528,10 @@ class Places:
         """The prefix of the idempotency keys of signals."""
         return self.space + b"receipt/"
 
+    def signal_receipts(self, scope: str) -> bytes:
+        """Return the prefix of the idempotency keys of the signals to one job or unique key."""
+        return self.receipts + f"{scope}/".encode()
+
     @property
     def streams(self) -> bytes:
         """The prefix of the streams of durable functions."""

@@ -75,6 +75,10 @@ async def _drop_optional_ops(
     if (reduced := await _reduce_event_ops(client, places, operations)) != operations:
         return reduced
     runs_prefix = places.firings("").removesuffix(b"/")
+
+    def forgets_receipts(operation: TxnOp) -> bool:
+        return isinstance(operation, DeleteRange) and _is_write_under(operation, places.receipts)
+
     optional_kinds: tuple[Callable[[TxnOp], bool], ...] = (
         lambda op: _has_condition_on(op, places.errors) or _is_write_under(op, places.errors),
         lambda op: _has_condition_on(op, runs_prefix),
@@ -82,6 +86,7 @@ async def _drop_optional_ops(
         lambda op: _is_line_deletion(op, places),
         # Roles that were written before these notes existed must still be able to retry.
         lambda op: _is_write_under(op, places.restarts),
+        lambda op: isinstance(op, Txn) and any(map(forgets_receipts, op.success)),
     )
     for is_optional in optional_kinds:
         if (reduced := _replace_ops(operations, is_optional)) != operations:

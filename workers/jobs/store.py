@@ -363,7 +363,7 @@ class JobStore:
         """Retry a dead job, at its original position in the queue and with its attempts reset.
 
         A durable function continues where it has failed or is suspended. With `undo`, it runs its
-        planned undos instead, and ends as cancelled. For `by`, see `cancel`.
+        planned undos instead of new steps. For `by`, see `cancel`.
 
         A job from a schedule needs `force` if the schedule is paused or removed, or if its
         arguments have since been corrected. It also needs `force` if it has expired, or if its
@@ -379,7 +379,7 @@ class JobStore:
             NotReplayable: it needs `force`; the message says why.
             NotReplayable: the job is not dead, or its pipeline is stopping. For a durable function,
                 also if a step's outcome is unknown, or another job now holds its unique key. With
-                `undo`, also if the job is not durable.
+                `undo`, also if the job is not durable, or has already run all its undos.
         """
         job_id = await resolved(self.job_space, job_id)
         if undo:

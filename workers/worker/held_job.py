@@ -654,8 +654,9 @@ def _undo_warning(held: HeldJob) -> str:
     has_pending = held.flow.left.has_pending_undos if held.flow else None
     if not is_durable or has_pending is False:
         return ""
-    subject = "its planned undos have" if has_pending else "if it has planned undos, they have"
-    return f"warning: {subject} not run; {undo_advice(held.id)}"
+    if has_pending:
+        return f"warning: not all of its planned undos have succeeded; {undo_advice(held.id)}"
+    return f"warning: if it has planned undos, they have not run; {undo_advice(held.id)}"
 
 
 def dead_letter(

@@ -4,7 +4,13 @@ from collections.abc import Sequence
 
 import click
 
-from coord.cli.jobs.parts.confirmation import FORCE_RETRY, YES, announce, confirm_for_jobs
+from coord.cli.jobs.parts.confirmation import (
+    FORCE_RETRY,
+    YES,
+    announce,
+    confirm_for_jobs,
+    confirm_restarts,
+)
 from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
 from coord.cli.jobs.parts.skipped_undos import warn_of_skipped_undos
 from coord.cli.output import Format, print_result, write_out
@@ -69,13 +75,14 @@ async def cancel(
 @click.option(
     "--undo",
     is_flag=True,
-    help="Only run a durable function's undos, and end it as cancelled.",
+    help="Only run a durable function's remaining undos.",
 )
 @FORCE_RETRY
+@YES
 @write_out()
 @with_job_store
 async def retry(
-    store: JobStore, form: Format, job_ids: Sequence[JobId], undo: bool, force: bool
+    store: JobStore, form: Format, job_ids: Sequence[JobId], undo: bool, force: bool, yes: bool
 ) -> None:
     """Run dead jobs again.
 
@@ -91,6 +98,8 @@ async def retry(
     Example:
         coord job retry mail:5000000000000012a0000
     """
+    if not undo:
+        await confirm_restarts(store.job_space, job_ids, yes)
     for job_id in job_ids:
         if not undo and (repair := await plan_job_retry(store.job_space, job_id)):
             announce(repair.lines)

@@ -1,5 +1,6 @@
 """Joins and retries by roles that cannot record or check who needs a child job."""
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -8,14 +9,17 @@ from coord.client.auth import permission
 from coord.errors import Refused
 from coord.testing.local_cluster import started_cluster
 from coord.workers import App, State, Unique, roles
-from coord.workers.jobs.job import Job, encode_job
-from coord.workers.jobs.lifecycle.durable import Mark, marked
+from coord.workers.flows.records import Kind, Record, Status
+from coord.workers.jobs.job import Job, JobId, encode_job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lifecycle.durable import FlowKeys, Mark, marked
 from simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 
 pytestmark = pytest.mark.integration
 WITHOUT_RESTARTS = (
     permission("readwrite", "coord/", range_end="coord/group/@restart/"),
-    permission("readwrite", "coord/group/@restart0", range_end="coord0"),
+    permission("readwrite", "coord/group/@restart0", range_end="coord/receipt/"),
+    permission("readwrite", "coord/receipt0", range_end="coord0"),
 )
 
 
@@ -58,6 +62,16 @@ def dead_job(endpoints, queue, job):
 )
 def test_a_custom_role_without_access_to_restarts_can_retry(endpoints, job):
     dead = dead_job(endpoints, job.name, job)
+    with App(endpoints, user="custom", password="custom") as app:
+        app.jobs.replay(dead)
+        assert app.handle(dead).status().state is State.READY
+
+
+def test_a_custom_role_without_access_to_receipts_can_retry_an_undone_job(endpoints):
+    dead = dead_job(endpoints, "order", marked(Job("order"), Mark(1, 0, 1)))
+    undone = msgspec.msgpack.encode(Record(Kind.UNDOING, Status.DONE, 0, 0))
+    with coord.connect(endpoints, user="root", password=ROOT_PASSWORD) as root:
+        root.put(FlowKeys(Places(b"coord/"), JobId.parse(dead)).undoing, undone)
     with App(endpoints, user="custom", password="custom") as app:
         app.jobs.replay(dead)
         assert app.handle(dead).status().state is State.READY

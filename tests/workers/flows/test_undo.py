@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from coord.workers import Cancelled, Kit, NoRetry, State
+from coord.workers.jobs.errors import NotReplayable
 from tests.workers.flows.both import Shop, do
 from tests.workers.flows.test_steps import keys
 
@@ -120,6 +121,48 @@ def test_a_permanent_failure_undoes_and_a_retry_starts_from_the_beginning(
     kit.advance(seconds=4)
     assert (handle.result(), shop.effects) == ("booked", [*undone(2), *STEPS])
     assert len(set(seen)) == len(seen) == 8
+
+
+def declare_approved_order(shop: Shop) -> Any:
+    async def order(flow: Any) -> str:
+        flow.undo(shop.note, "refund")
+        if not await do(flow.wait("approved", bool, days=3, default=False)):
+            raise NoRetry("rejected")
+        return await do(flow.wait("approved", bool, seconds=1, default="approved once"))
+
+    return shop.durable(order)
+
+
+def test_a_restart_forgets_the_idempotency_keys_of_consumed_signals(shop: Shop, kit: Kit) -> None:
+    handle = declare_approved_order(shop).enqueue()
+    handle.signal("approved", False, idempotency_key="order-1")
+    assert handle.wait().state is State.DEAD
+    handle.signal("approved", False, idempotency_key="order-1")  # a double click
+    shop.app.jobs.replay(handle.id)
+    for _ in range(2):
+        handle.signal("approved", True, idempotency_key="order-1")
+    kit.advance(seconds=1)
+    assert (handle.result(), shop.effects) == ("approved once", ["refund"])
+
+
+def test_a_restart_keeps_the_idempotency_key_of_an_unread_signal(shop: Shop, kit: Kit) -> None:
+    handle = declare_approved_order(shop).enqueue()
+    kit.advance(days=3)
+    assert handle.wait().state is State.DEAD
+    handle.signal("approved", True, idempotency_key="order-1")
+    shop.app.jobs.replay(handle.id)
+    handle.signal("approved", True, idempotency_key="order-1")
+    kit.advance(seconds=1)
+    assert handle.result() == "approved once"
+
+
+def test_an_undone_job_is_not_undone_again(shop: Shop, kit: Kit) -> None:
+    handle = declare_approved_order(shop).enqueue()
+    handle.signal("approved", False)
+    assert handle.wait().state is State.DEAD
+    with pytest.raises(NotReplayable, match="has already run all its undos"):
+        shop.app.jobs.replay(handle.id, undo=True)
+    assert (handle.wait().state, shop.effects) == (State.DEAD, ["refund"])
 
 
 def test_the_last_attempt_of_the_body_undoes(shop: Shop, kit: Kit) -> None:

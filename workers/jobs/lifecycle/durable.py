@@ -45,6 +45,9 @@ UNDO = "undo/"  # under cancel/, where workers of older versions do not take it 
 # Part of every message that offers to repeat recorded steps, because users may rely on the steps'
 # idempotency keys.
 WITH_NEW_KEYS = "with new values of flow.key"
+STARTS_AGAIN = (
+    f"starts from the beginning and repeats all its steps, such as a payment, {WITH_NEW_KEYS}"
+)
 DEAD_OUTCOME = encode_outcome(JobOutcome(State.DEAD, "")).partition(b",")[0]  # encoded prefix
 ORIGINS_MAX = 8
 REDO_BYTES_MAX = 256 * 1024
@@ -428,8 +431,8 @@ def build_cancel_to_undo_op(keys: FlowKeys, reason: str, now_unix_ms: int) -> Tx
 def undo_advice(job_id: JobId) -> str:
     """Return what people can do about a dead job whose undos have not run."""
     return (
-        f"`coord job retry --undo {job_id}` runs the undos; without --undo, it continues the job"
-        " instead"
+        f"`coord job retry --undo {job_id}` runs the undos; without --undo, the job continues "
+        "where it stopped"
     )
 
 

@@ -25,6 +25,7 @@ from coord.workers.jobs.lifecycle.uncancel import save_job
 from coord.workers.jobs.operations.wakeup import build_resume_txn, make_user_action
 from coord.workers.jobs.queries.lookup import find_moved
 from coord.workers.jobs.queries.status import JobStatus
+from coord.workers.jobs.queries.undos import find_undone_jobs
 from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.states import ENDED, State
 
@@ -128,6 +129,10 @@ async def undo_dead(job_space: JobSpace, job_id: JobId, by: str) -> None:
             raise NotReplayable(f"job {job_id} is {status.state.label}, not dead{hint}")
         if status.job is None or not status.job.is_durable:
             raise NotReplayable(f"job {job_id} is not a durable function, so it has no undos")
+        if await find_undone_jobs(job_space, [status.id]):  # a restart would plan them again
+            raise NotReplayable(
+                f"job {job_id} has already run all its undos; `coord job delete` removes it"
+            )
         txn = await build_undo_txn(job_space, status, UNDONE, by)
         if (await send(job_space.client, job_space.places, txn.compare, txn.ops)).succeeded:
             return

@@ -365,7 +365,7 @@ def _make_receipt(
     if idempotency_key is None:
         return None
     name_and_key = f"{name}/{check_key(idempotency_key)}".encode(errors="surrogatepass")
-    return Receipt(job_space.places.receipts + f"{scope}/".encode() + digest(name_and_key))
+    return Receipt(job_space.places.signal_receipts(scope) + digest(name_and_key))
 
 
 async def _find_earlier_recipient(job_space: JobSpace, delivery: _Delivery) -> JobId | None:

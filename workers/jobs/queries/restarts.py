@@ -51,7 +51,11 @@ def build_restart_note_ops(
 async def build_retry_note_ops(
     job_space: JobSpace, job_id: JobId, job: Job, revision: int
 ) -> list[TxnOp]:
-    """Build the restart note for a failed durable job that has no journal to resume from."""
+    """Build the restart note for a failed durable job that has no journal to resume from.
+
+    The signals that the job has consumed are forgotten with its journal, so their idempotency keys
+    are forgotten too. The keys stay if a signal is unread, because it must not be stored twice.
+    """
     if not job.is_durable:
         return []
     with if_permitted():
@@ -61,7 +65,11 @@ async def build_retry_note_ops(
         )
         is_restart = is_undone(undo_record.value) if undo_record else not dead_marker
         if is_restart:
-            return build_restart_note_ops(job_space, job_id, revision, Restart())
+            note_ops = build_restart_note_ops(job_space, job_id, revision, Restart())
+            if undo_record:
+                forget_keys = ops.delete(job_space.places.signal_receipts(job_id), prefix=True)
+                note_ops.append(ops.txn([ops.missing(keys.signals, prefix=True)], [forget_keys]))
+            return note_ops
     return []
 
 

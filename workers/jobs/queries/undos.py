@@ -1,4 +1,4 @@
-"""Finds the durable functions that have planned undos which have not succeeded."""
+"""Finds the durable functions that were undone, or whose planned undos have not succeeded."""
 
 from collections.abc import Collection, Sequence
 
@@ -10,7 +10,7 @@ from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.fields.names import check_name
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
-from coord.workers.jobs.lifecycle.durable import job_under
+from coord.workers.jobs.lifecycle.durable import FlowKeys, is_undone, job_under
 from coord.workers.jobs.queries.lookup import find_all
 from coord.workers.jobs.queries.status import JobStatus
 from coord.workers.jobs.role_fallback import if_permitted
@@ -36,6 +36,13 @@ def is_pending_undo(record: bytes) -> bool:
     except UNREADABLE:
         return False
     return head.kind == _UNDO and head.status != _DONE
+
+
+async def find_undone_jobs(job_space: JobSpace, job_ids: Sequence[JobId]) -> list[JobId]:
+    """Return those of the jobs that a retry would start from the beginning."""
+    keys = [FlowKeys(job_space.places, job_id).undoing for job_id in job_ids]
+    records = zip(job_ids, await read_keys(job_space.client, keys), strict=True)
+    return [job_id for job_id, record in records if record and is_undone(record.value)]
 
 
 async def find_jobs_with_pending_undos(

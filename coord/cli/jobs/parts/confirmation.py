@@ -13,6 +13,9 @@ from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.job_space import JobSpace
+from coord.workers.jobs.lifecycle.durable import STARTS_AGAIN
+from coord.workers.jobs.queries.undos import find_undone_jobs
+from coord.workers.jobs.role_fallback import if_permitted
 
 if TYPE_CHECKING:
     from coord.workers.actions.jobs import Action
@@ -81,6 +84,20 @@ async def confirm_for_jobs(
 
     action = JobAction(verb, **options)
     await confirm_plan(job_space, lambda _: plan_for_ids(job_space, action, ids), return_plan, yes)
+
+
+async def confirm_restarts(job_space: JobSpace, ids: Sequence[JobId], yes: bool) -> None:
+    """Name the jobs that a retry would start from the beginning, and ask if there is a terminal.
+
+    Raises:
+        Abort: the answer is no.
+    """
+    undone: list[JobId] = []
+    with if_permitted():
+        undone = await find_undone_jobs(job_space, ids)
+    announce(f"Job {job_id} was undone, so it {STARTS_AGAIN}." for job_id in undone)
+    if undone and sys.stdin.isatty():
+        confirm("repeat work that was undone", yes)
 
 
 async def return_plan(job_space: JobSpace, plan: Plan) -> Plan:

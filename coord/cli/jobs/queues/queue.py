@@ -11,6 +11,7 @@ from coord.cli.jobs.parts.confirmation import (
     YES,
     confirm,
     confirm_for_jobs,
+    confirm_restarts,
     for_all_possible,
 )
 from coord.cli.jobs.parts.job_store import JOB_ID, with_job_store
@@ -252,6 +253,8 @@ async def replay(
     if all_:
         wanted = [status.id async for status in store.every(name, State.DEAD)]
         await confirm_for_jobs(store.job_space, wanted, yes, "retry", force=force)
+    else:
+        await confirm_restarts(store.job_space, wanted, yes)
     from coord.workers.recovery.bulk_retry import replay_unseen  # slow to import
 
     left = await for_all_possible(wanted, partial(replay_unseen, store, force=force))

@@ -5,13 +5,17 @@ import base64
 import json
 from collections.abc import Iterator
 from datetime import timedelta
+from types import SimpleNamespace
 from typing import Any
 
+import click
 import pytest
 
+from coord.cli.jobs.parts import confirmation
 from coord.workers import App, Encryption, Flow, JobStore, Kit, NoRetry, State, Unique
 from coord.workers.actions.jobs import JobAction, plan_for_ids
 from coord.workers.doctor.flow_findings import find_flow_findings, flow_findings
+from coord.workers.formatting.job_rows import job_row
 
 pytestmark = pytest.mark.quick
 
@@ -146,6 +150,8 @@ def test_a_failed_undo_is_named_until_it_has_succeeded(
         refunded, unpaid = order.enqueue(1), order.enqueue(2)
         assert (refunded.wait().state, unpaid.wait().state) == (State.DEAD, State.DEAD)
         assert find_reported() == [f"job {unpaid.id}"]
+        assert "not all of its planned undos have succeeded" in unpaid.wait().log
+        assert "has not completed 1 of its undos" in coord_command("job", "show", unpaid.id).stdout
         warning = f"warning: this skips the planned undos of {unpaid.id}. "
         assert warning in coord_command("job", "delete", refunded.id, unpaid.id).stderr
 
@@ -173,6 +179,47 @@ def test_the_plan_of_a_retry_says_which_jobs_repeat_their_steps(shop: Shop) -> N
         assert "Finished steps of durable functions are not repeated" in plan_retry(unpaid)
         assert restart in plan_retry(refunded, unpaid)
         assert "of other durable functions are not repeated" in plan_retry(refunded, unpaid)
+
+
+@pytest.mark.parametrize("command", [("job", "retry"), ("queue", "replay", "default")])
+def test_a_person_is_asked_before_a_retry_repeats_undone_work(
+    shop: Shop, coord_command: Any, monkeypatch: pytest.MonkeyPatch, command: tuple[str, ...]
+) -> None:
+    def decline(*args: Any, **options: Any) -> None:
+        raise click.Abort
+
+    def retry(*options: str) -> tuple[bool, list[str]]:
+        shop.effects.clear()
+        said = coord_command(*command, handle.id, *options).stderr
+        assert handle.wait().state is State.DEAD
+        assert "was undone; if you retry" in coord_command("job", "show", handle.id).stdout
+        return "was undone, so it starts from the beginning" in said, shop.effects
+
+    refused = {1}
+    order = declare_refunded_order(shop, refused)
+    with Kit(shop.app) as kit:
+        coord_command.cluster = kit._world.cluster
+        handle = order.enqueue(1)
+        assert handle.wait().state is State.DEAD
+        assert "was undone" not in coord_command("job", "show", handle.id).stdout
+        refused.clear()
+        with monkeypatch.context() as patch:
+            terminal = SimpleNamespace(stdin=SimpleNamespace(isatty=lambda: True))
+            patch.setattr(confirmation, "sys", terminal)
+            patch.setattr(click, "confirm", decline)
+            assert retry() == (False, ["refund 1"])
+            assert retry() == (True, [])
+            assert retry("--yes") == (True, ["charge 1", "refund 1"])
+        assert retry() == (True, ["charge 1", "refund 1"])  # in a script
+
+
+def test_no_maximum_is_shown_for_a_job_that_is_retried_for_hours(
+    shop: Shop, kit: Kit, coord_command: Any
+) -> None:
+    limited, plain = shop.fulfil.enqueue(), shop.rent.enqueue(False)
+    assert "attempt   0 of 1\n" in coord_command("job", "show", limited.id).stdout
+    assert "attempt   0\n" in coord_command("job", "show", plain.id).stdout
+    assert [job_row(job.status())["attempts_max"] for job in (limited, plain)] == [1, None]
 
 
 def test_a_purge_without_a_question_warns_of_undos_too(
