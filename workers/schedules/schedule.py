@@ -236,6 +236,15 @@ class Schedule(Rewritten, msgspec.Struct, frozen=True, omit_defaults=True, metac
         """Whether it needs a run for every time or period, including those during a pause."""
         return owes_all(self.overlap.value, self.covers)
 
+    @property
+    def keeps_overdue_times(self) -> bool:
+        """Whether an overdue occurrence runs for its old time, even if an edit gives it a new one.
+
+        Otherwise it moves, as it must if it could expire, or if it has the only time of the rule.
+        """
+        is_movable = self.expires_ms > 0 or isinstance(self.rule, Once)
+        return self.owes_all or (self.runs_however_late and not is_movable)
+
     def says_the_same(self, other: "Schedule") -> bool:
         """Tell whether two schedules are equal, ignoring who edited them, when and why."""
         return (

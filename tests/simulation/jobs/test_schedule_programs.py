@@ -7,7 +7,7 @@ import pytest
 from coord.protocol.requests import Compare
 from coord.workers.schedules.edits import edits
 from coord.workers.schedules.keys import SchedulePlaces
-from coord.workers.schedules.schedule import Schedule, ScheduleState
+from coord.workers.schedules.schedule import Occurrence, Schedule, ScheduleState
 from coord.workers.schedules.scheduler import firing, plan
 from coord.workers.schedules.scheduler.firing import ScheduleSnapshot
 from simulation.jobs.schedule_programs import SCHEDULES
@@ -51,9 +51,13 @@ def test_unguarded_schedule_firing_is_detected(
 @pytest.mark.campaign
 def test_edit_that_reverts_settled_runs_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     def settled_by_the_editors_clock(
-        old: Schedule | None, state: ScheduleState | None, new: Schedule | None, now_unix_ms: int
+        old: Schedule | None,
+        state: ScheduleState | None,
+        new: Schedule | None,
+        now_unix_ms: int,
+        occurrences: tuple[Occurrence, ...],
     ) -> ScheduleState:
-        made = plan.after_edit(old, state, new, now_unix_ms)
+        made = plan.after_edit(old, state, new, now_unix_ms, occurrences)
         return ScheduleState(
             now_unix_ms, firings=made.firings, skipped=made.skipped, missed=made.missed
         )

@@ -419,7 +419,7 @@ class EditContext:
             check_schedule(new)
         if new is not None and spec:
             check_known(spec.value, Schedule, f"schedule {name!r}")
-        state = after_edit(old, old_state, new, now)
+        state = after_edit(old, old_state, new, now, occurrences)
         if author.what == "skip" and old and new and old_state:
             _check_skip_in_time(old, new, state)
         if new is not None:

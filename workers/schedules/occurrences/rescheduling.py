@@ -40,6 +40,7 @@ _EFFECT_TEXTS: dict[Effect, str] = {
     ),
     "dropped": "{before} is dropped",
 }
+_OVERDUE_TEXT = "the occurrence of {before} is overdue; it runs as soon as it can, not at {slot}"
 _MIN_STEP_MS_BY_PERIOD = {
     "year": 365 * DAY_MS,
     "month": 28 * DAY_MS,
@@ -254,7 +255,8 @@ class _Comparison:
         """Return the line of the preview for one occurrence."""
         before = record.ran_unix_ms if effect == "not_repeated" else record.was_unix_ms
         after = record.due_unix_ms
-        text = _EFFECT_TEXTS[effect].format(
+        is_overdue = effect == "not_repeated" and self._series.is_undecided(before)
+        text = (_OVERDUE_TEXT if is_overdue else _EFFECT_TEXTS[effect]).format(
             before=iso(before, self._old_rule.zone),
             after=iso(after, self._new_schedule.rule.zone),
             slot=iso(record.slot_unix_ms, self._new_schedule.rule.zone),

@@ -159,7 +159,7 @@ class Series:
             return False
         if due in self._runs or self.ledger.at(due).ran_unix_ms == due or is_owed(self.state, due):
             return True
-        return self.schedule.owes_all and self.is_undecided(due)
+        return self.schedule.keeps_overdue_times and self.is_undecided(due)
 
     def _past_due_times(self) -> Iterator[int]:
         """Yield the past scheduled times under the rule that applied to each, latest first."""

@@ -13,6 +13,7 @@ if it would block a later one. For a cron expression, the counter of missed time
 100 per outage.
 """
 
+from collections.abc import Iterable
 from itertools import islice
 
 import msgspec
@@ -26,6 +27,7 @@ from coord.workers.schedules.schedule import (
     CatchUp,
     Cause,
     Deadline,
+    Occurrence,
     Overlap,
     Rule,
     Schedule,
@@ -168,19 +170,24 @@ def is_settled_ahead(state: ScheduleState, now_unix_ms: int) -> bool:
 
 
 def after_edit(
-    old: Schedule | None, state: ScheduleState | None, new: Schedule | None, now_unix_ms: int
+    old: Schedule | None,
+    state: ScheduleState | None,
+    new: Schedule | None,
+    now_unix_ms: int,
+    occurrences: Iterable[Occurrence] = (),
 ) -> ScheduleState:
     """Return the state to write with an edit.
 
     A rule applies from its own edit until the next one. Earlier scheduled times that have not run
     are missed, and a pause has no scheduled times. With `MERGE`, the former are owed instead, and
-    with `Schedule.owes_all` both.
+    with `Schedule.owes_all` both. An overdue occurrence is either owed or postponed, never both.
 
     Args:
         old: the schedule before the edit; None if there was none.
         state: the state before the edit, which may exist without a schedule.
         new: the schedule after the edit; None if it is removed.
         now_unix_ms: the time of the edit.
+        occurrences: the occurrences that the edit changes.
 
     Raises:
         Refused: scheduled times of too many earlier rules still wait.
@@ -199,7 +206,11 @@ def after_edit(
         )
         if old.rule == new.rule and is_like_before:
             return state
-        if new.overlap is not Overlap.CANCEL_OLD:
+        is_postponed = not old.keeps_overdue_times and any(
+            state.settled_unix_ms < moved.was_unix_ms <= now_unix_ms < moved.due_unix_ms
+            for moved in occurrences
+        )
+        if new.overlap is not Overlap.CANCEL_OLD and not is_postponed:
             state = _owe_until(state, old.rule, now_unix_ms)
         if len(state.owed) >= SPANS_MAX:
             raise Refused(f"runs of {SPANS_MAX} earlier rules are pending; let them run first")

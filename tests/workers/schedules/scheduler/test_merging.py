@@ -6,11 +6,13 @@ from functools import partial
 from itertools import pairwise
 
 import pytest
+from msgspec.structs import replace
 
 from coord import Misuse, Refused
 from coord.workers import (
     App,
     Context,
+    Cron,
     Flow,
     Kit,
     NoRetry,
@@ -76,6 +78,82 @@ def test_blocked_times_merge_into_one_run():
         kit.advance(hours=5)
     assert [run.due.hour for run in loader.runs] == [1, 5, 6]
     loader.assert_no_gaps()
+
+
+def overdue_at_eleven(kit, loader, cron="0 9 * * *", days=0):
+    """Run a schedule on 1 January, and let the workers be down until 11:00 of a later day."""
+    loader.app.schedule("load", cron, loader.load)
+    kit.advance(days=1)
+    without_workers(kit, days=days, hours=11)
+
+
+def assert_later_runs(kit, loader, expected):
+    kit.advance(days=1, hours=6)
+    assert [f"{run.due:%d %H:%M}" for run in loader.runs if run.due.day > 1] == expected
+    assert all(earlier.due == later.interval[0] for earlier, later in pairwise(loader.runs))
+    records = loader.app.schedules.intervals("load", START + timedelta(days=1))
+    assert {record.state for record in records} == {"done"}
+    assert loader.app.schedules.get("load").state.missed == 0
+
+
+@pytest.mark.parametrize(
+    ("old", "days", "new", "expected"),
+    [
+        ("0 9", 0, "30 12", ["02 09:00", "03 12:30"]),
+        ("0 9", 2, "30 12", ["04 09:00", "05 12:30"]),
+        ("0 9", 0, "0 10", ["02 09:00", "03 10:00"]),
+        ("0 9", 2, "0 10", ["04 09:00", "05 10:00"]),
+        ("0 8,10", 0, "0 8,12", ["02 10:00", "03 08:00", "03 12:00"]),
+    ],
+)
+def test_an_overdue_occurrence_runs_once_after_an_edit(old, days, new, expected, caplog):
+    loader = Loader()
+    with Kit(loader.app, start=START) as kit:
+        overdue_at_eleven(kit, loader, f"{old} * * *", days)
+        loader.app.schedules.edit("load", cron=f"{new} * * *")
+        assert_later_runs(kit, loader, expected)
+    assert "is missed" not in caplog.text
+
+
+@pytest.mark.parametrize(("cron", "next_run"), [("0 15", "03 15:00"), ("0 9", "03 09:00")])
+def test_an_overdue_occurrence_runs_once_after_two_edits(cron, next_run):
+    loader = Loader()
+    with Kit(loader.app, start=START) as kit:
+        overdue_at_eleven(kit, loader)
+        loader.app.schedules.edit("load", cron="30 12 * * *")
+        without_workers(kit, hours=2)
+        loader.app.schedules.edit("load", cron=f"{cron} * * *")
+        assert_later_runs(kit, loader, ["02 09:00", next_run])
+
+
+def test_the_preview_does_not_say_that_an_overdue_occurrence_has_run():
+    loader = Loader()
+    with Kit(loader.app, start=START) as kit:
+        overdue_at_eleven(kit, loader)
+        old = kit.schedules.get("load").schedule
+        change = kit.schedules.preview(old, replace(old, rule=Cron("30 12 * * *"))).occurrences[0]
+    assert "is overdue; it runs as soon as it can" in change.text
+
+
+@pytest.mark.parametrize("expiry", ["30m", "3h"])
+def test_an_overdue_occurrence_that_can_expire_runs_only_at_its_new_time(expiry):
+    loader = Loader()
+    with Kit(loader.app, start=START) as kit:
+        loader.app.schedule("load", "0 9 * * *", loader.load, expires_after=expiry)
+        without_workers(kit, hours=11)
+        loader.app.schedules.edit("load", cron="30 12 * * *")
+        kit.advance(hours=6)
+    assert [f"{run.due:%H:%M}" for run in loader.runs] == ["12:30"]
+
+
+def test_an_overdue_one_time_schedule_runs_only_at_its_new_time():
+    loader = Loader()
+    with Kit(loader.app, start=START) as kit:
+        loader.app.schedule("load", START + timedelta(hours=9), loader.load)
+        without_workers(kit, hours=11)
+        loader.app.schedule("load", START + timedelta(hours=12), loader.load)
+        kit.advance(hours=6)
+    assert [run.due.hour for run in loader.runs] == [12]
 
 
 def fail_until(kit, loader, **duration):
@@ -355,8 +433,8 @@ def test_a_new_rule_does_not_drop_the_times_that_the_old_one_missed():
         loader.app.schedule("load", "0 * * * *", loader.load)
         without_workers(kit, hours=5, minutes=10)
         loader.app.schedule("load", "30 * * * *", loader.load)
-        kit.advance(hours=1)
-    assert [f"{run.due:%H:%M}" for run in loader.runs] == ["05:00", "05:30"]
+        kit.advance(hours=2)
+    assert [f"{run.due:%H:%M}" for run in loader.runs] == ["05:00", "06:30"]
     loader.assert_no_gaps()
 
 
