@@ -21,4 +21,5 @@ Admitting jobs:
   permits, handover  workers pass slots on without the steward
   revoker            parks admitted jobs again that cannot start
   orphans            removes finished jobs from the waiting lines of order keys
+  corrections        ends the retry delay of a job that a newer one supersedes
 """

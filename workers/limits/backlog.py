@@ -9,7 +9,7 @@ from bisect import bisect_left
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
-from coord.workers.jobs.calls.order import line_limit_in, width_of
+from coord.workers.jobs.calls.order import is_partition_limit, line_limit_in, width_of
 from coord.workers.jobs.fields.names import BUILT_IN_LIMITS, DEBOUNCE_LIMITS
 from coord.workers.jobs.job import enqueued_revision
 from coord.workers.limits.lanes import STEPS_MAX, Lanes
@@ -158,6 +158,10 @@ class Backlog:
             width = width_of(limit)
             if index < width <= len(line) and line[width - 1] in self._behind:
                 self.add(self._behind[line[width - 1]][0], ())
+
+    def has_correction(self, limit: str) -> bool:
+        """Tell whether a limit is the order key of a partition with more than one job in line."""
+        return len(self._lines.get(limit, ())) > 1 and is_partition_limit(limit)
 
     def is_first(self, ticket: Ticket, limits: Iterable[str]) -> bool:
         """Tell whether it is a job's turn in the line of its order key or debounce key, if any."""

@@ -57,6 +57,7 @@ from coord.workers.jobs.lifecycle.transitions import (
     queue_limit,
 )
 from coord.workers.jobs.operations.debounce import is_debounced, release_key
+from coord.workers.limits.corrections import wake_superseded
 from coord.workers.limits.lanes import LaneKey
 from coord.workers.limits.ledger import settlement_ops
 from coord.workers.limits.mirror import LimitMirror
@@ -253,14 +254,16 @@ class _Admission:
         return freed_limits
 
     async def _check_lines(self) -> None:
-        """Remove orphaned entries from some blocked lines that have no admitted job."""
-        blocked_limits = self._mirror.backlog.blocked
+        """Clear orphans and superseded jobs from some blocked lines that have no admitted job."""
+        backlog = self._mirror.backlog
+        blocked_limits = backlog.blocked
         usage = self._mirror.usage
         names = list(itertools.islice(blocked_limits, LINES_MAX))
         for name in names:
             del blocked_limits[name]
         idle_limits = [name for name in names if not any(usage.admitted([name]))]
         blocked_limits.update(dict.fromkeys(await remove_orphans(self._tenure, idle_limits)))
+        await wake_superseded(self._tenure, list(filter(backlog.has_correction, idle_limits)))
 
     async def _follow(self) -> None:
         """Apply every change under limit/ to the mirror, and schedule the resulting work."""

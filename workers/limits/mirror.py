@@ -193,6 +193,8 @@ class LimitMirror:
         is_pending, cost = read_admission(entry.value) if entry and entry.value else (False, 1)
         if entry is None:
             usage.release(name, ticket)
+            if self.backlog.has_correction(name):  # the job may now be waiting for a retry
+                self.backlog.blocked[name] = None
         elif usage.occupy(name, ticket, cost) and is_ticket(ticket):
             self.backlog.expect(queue_in(ticket))
         if usage.set_pending(name, ticket, is_pending=is_pending):

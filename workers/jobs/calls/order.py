@@ -99,9 +99,14 @@ def split_order(limits: tuple[str, ...], *, skip: bool) -> tuple[tuple[str, ...]
     if not (limit := order_limit_in(limits)):
         return limits, None
     others = tuple(name for name in limits if name != limit)
-    if _PARTITION.match(limit):  # it follows from `latest_wins`, and is not an option of its own
+    if is_partition_limit(limit):  # it follows from `latest_wins`, and is not an option of its own
         return others, None
     return others, Order(limit.removeprefix(ORDER_LIMITS), "skip" if skip else "block")
+
+
+def is_partition_limit(limit: str) -> bool:
+    """Tell whether a limit is the order key of a partition."""
+    return bool(_PARTITION.match(limit))
 
 
 def with_partition_order(job: Job, queue: str) -> Job:

@@ -19,8 +19,8 @@ Its mark says so. Marks sort first, which keeps 0.11.0 from taking one for the n
 With `latest_wins`, after a correction is enqueued, the older job:
 
 - is running, or has not started yet: it gets one attempt, and then the correction runs.
-- is waiting for a retry: at the time of that retry, it is cancelled and the correction runs. With
-  the default backoff, that takes at most an hour.
+- is waiting for a retry: it is cancelled within seconds, and the correction runs; see
+  `limits.corrections`.
 - is dead: the correction runs immediately. Retrying the dead job raises `NotReplayable`, even with
   `force`.
 - returns through `queue uncancel` or `pipeline retry`: it is cancelled before it starts. To

@@ -15,6 +15,7 @@ from coord.workers import (
     NoRetry,
     Pipeline,
     PipelineBuilder,
+    Retry,
     Stage,
     State,
     Unique,
@@ -90,6 +91,26 @@ def test_a_failing_job_gives_way_to_its_correction(uploads):
     status = uploads.app.jobs.find(old)
     assert status.state is State.CANCELLED
     assert status.ending.cause == "superseded by a newer job of partition 2026-03-01/north"
+
+
+def test_a_correction_does_not_wait_for_the_retry_of_the_job_that_it_supersedes(uploads):
+    uploads.kit.fail_next("upload", Retry("down", after=3600), times=2)
+    old, other = uploads.send(999), uploads.send(5, "south")
+    uploads.send(1)
+    uploads.kit.advance(seconds=5)
+    assert uploads.written == [1]
+    assert uploads.app.jobs.find(old).state is State.CANCELLED
+    assert uploads.app.jobs.find(other).state is State.LATER
+
+
+def test_a_correction_does_not_wait_for_a_retry_that_is_planned_after_its_arrival(uploads):
+    uploads.kit.fail_next("upload", Retry("down", after=3600))
+    old = uploads.send(999, delay=60)
+    uploads.send(1)
+    uploads.kit.advance(seconds=59)
+    assert uploads.app.jobs.find(old).attempt == 0
+    uploads.kit.advance(seconds=5)
+    assert uploads.written == [1]
 
 
 def test_a_job_that_returns_does_not_run_after_a_newer_one_that_failed(uploads):
