@@ -21,6 +21,9 @@ from coord.errors import CoordError
 from coord.workers.formatting.job_text import attempts_of
 from coord.workers.jobs.fields.encoded import describe_encoded_args, describe_encoded_values
 from coord.workers.jobs.fields.tracebacks import headline
+from coord.workers.jobs.lifecycle.durable import STARTS_AGAIN
+from coord.workers.jobs.queries.undos import find_undone_jobs
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.jobs.store import JobStore
 
@@ -98,15 +101,19 @@ def _job_list(request: Any, alias: str, queue: str, state: str) -> dict[str, Any
 
 
 def _job(request: Any, alias: str, job_id: str) -> dict[str, Any] | None:
-    jobs = _backend(alias).app.jobs
+    backend = _backend(alias)
+    jobs = backend.app.jobs
     may_change = request.user.has_perm(CHANGE)
     if request.method == "POST":
         if not may_change:
             raise PermissionDenied
         by = request.user.get_username()
         if "retry" in request.POST:
+            was_undone = _was_undone(backend, job_id)
             jobs.replay(job_id, by=by)
             messages.success(request, "The job is back in its queue.")
+            if was_undone:
+                messages.warning(request, f"The job was undone, so it {STARTS_AGAIN}.")
         elif "cancel" in request.POST:
             state = jobs.cancel(job_id, f"cancelled by {by}", by=by)
             outcome = "asked to stop" if state is State.RUNNING else state.label
@@ -114,6 +121,7 @@ def _job(request: Any, alias: str, job_id: str) -> dict[str, Any] | None:
         return None
     if (status := jobs.find(job_id)) is None:
         raise Http404
+    can_retry = may_change and status.state is State.DEAD
     return {
         "title": status.name,
         "state": status.state.label,
@@ -127,9 +135,21 @@ def _job(request: Any, alias: str, job_id: str) -> dict[str, Any] | None:
             )
             for attempt in attempts_of(status)
         ],
-        "can_retry": may_change and status.state is State.DEAD,
+        "can_retry": can_retry,
+        "restart": STARTS_AGAIN if can_retry and _was_undone(backend, job_id) else "",
         "can_cancel": may_change and status.state not in ENDED,
     }
+
+
+def _was_undone(backend: Backend, job_id: str) -> bool:
+    async def read() -> bool:
+        store = await backend.app.store()
+        if status := await store.find(job_id):
+            with if_permitted():
+                return bool(await find_undone_jobs(store.job_space, [status.id]))
+        return False
+
+    return backend.app.wait(read())
 
 
 def _overviews(request: Any) -> dict[str, Any]:

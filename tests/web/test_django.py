@@ -16,7 +16,7 @@ SITE = Path(__file__).with_name("django_site")
 
 def test_the_backend_passes_its_cases(manage, tmp_path):
     manage("test", "shop.cases")
-    assert "Ran 59 tests" in (tmp_path / "log").read_text()
+    assert "Ran 60 tests" in (tmp_path / "log").read_text()
 
 
 def test_a_task_is_a_job_like_any_other(manage, tmp_path):

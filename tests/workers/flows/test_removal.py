@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from coord.workers import App, Flow, Kit, State
+from coord.workers import App, Flow, Kit, NoRetry, State
 from coord.workers.flows.records import Kind, Record, Status, encode_record
 from coord.workers.jobs.operations.purge import CHUNK_JOBS
 from coord.workers.jobs.queries.undos import is_pending_undo
@@ -72,3 +72,19 @@ def test_the_stored_form_of_a_record_is_judged_like_the_record() -> None:
         record = Record(kind, status, line="shop.py:7")
         assert is_pending_undo(encode_record(record)) == record.is_pending_undo
     assert not is_pending_undo(b"\xc1")
+
+
+def test_a_failed_undo_is_not_said_not_to_have_run(caplog: pytest.LogCaptureFixture) -> None:
+    shop = App()
+
+    @shop.job
+    def order(flow: Flow) -> None:
+        flow.undo(refund)
+        raise NoRetry("no such address")
+
+    with Kit(shop) as kit:
+        kit.fail_step("refund", NoRetry("the bank refuses"))
+        handle = order.enqueue()
+        assert handle.wait().state is State.DEAD
+        shop.jobs.delete(handle.id)
+    assert f"the planned undos of job {handle.id} have not all succeeded" in caplog.text

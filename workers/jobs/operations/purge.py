@@ -36,7 +36,7 @@ from coord.workers.jobs.operations.cancellation import WAITING, cancelled
 from coord.workers.jobs.queries.listing import every_job, found_at, place_of
 from coord.workers.jobs.queries.lookup import find_all, find_moved, find_surely, leads_to_job
 from coord.workers.jobs.queries.status import JobStatus, attempts_of
-from coord.workers.jobs.queries.undos import skipped_by_removal
+from coord.workers.jobs.queries.undos import find_jobs_being_undone, skipped_by_removal
 from coord.workers.jobs.role_fallback import if_permitted, send
 from coord.workers.jobs.states import State
 
@@ -49,8 +49,7 @@ _NEED_FEWER = (ErrorCode.DUPLICATE_KEY, ErrorCode.REQUEST_TOO_LARGE)
 _HELD_BACK = (State.LATER, State.PARKED)
 REASON = "purged"
 NOT_UNDONE = (
-    "warning: any undos that the job has registered were not run; only cancelling a job runs its"
-    " undos"
+    "warning: the job's remaining undos, if any, were not run; only cancelling a job runs its undos"
 )
 
 
@@ -269,10 +268,12 @@ async def drop(job_space: JobSpace, chunk: Sequence[JobStatus], warn: Warn = Non
     chunk = [status for status in chunk if not await leads_to_job(job_space, status)]
     # Read this first, because the journals are deleted with the jobs.
     with_skipped_undos = await skipped_by_removal(job_space, chunk)
+    undoing = await find_jobs_being_undone(job_space, list(with_skipped_undos))
     removed = await _drop_with_retries(job_space, chunk)
     for job_id in removed:
         if job_id in with_skipped_undos:
-            text = f"the planned undos of job {job_id} have not run, and can no longer be run"
+            outcome = "not all succeeded" if job_id in undoing else "not run"
+            text = f"the planned undos of job {job_id} have {outcome}, and can no longer be run"
             (warn or log.warning)(text)
     await _delete_logs(job_space, [status for status in chunk if status.id in removed])
     return len(removed)

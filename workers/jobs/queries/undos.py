@@ -1,6 +1,7 @@
 """Finds the durable functions that were undone, or whose planned undos have not succeeded."""
 
 from collections.abc import Collection, Sequence
+from itertools import compress
 
 import msgspec
 
@@ -43,6 +44,12 @@ async def find_undone_jobs(job_space: JobSpace, job_ids: Sequence[JobId]) -> lis
     keys = [FlowKeys(job_space.places, job_id).undoing for job_id in job_ids]
     records = zip(job_ids, await read_keys(job_space.client, keys), strict=True)
     return [job_id for job_id, record in records if record and is_undone(record.value)]
+
+
+async def find_jobs_being_undone(job_space: JobSpace, job_ids: Sequence[JobId]) -> list[JobId]:
+    """Return those of the jobs that have begun their undos, so that some may have had effects."""
+    keys = [FlowKeys(job_space.places, job_id).undoing for job_id in job_ids]
+    return list(compress(job_ids, await read_keys(job_space.client, keys))) if keys else []
 
 
 async def find_jobs_with_pending_undos(

@@ -5,6 +5,7 @@ import click
 from coord.cli.jobs.parts.confirmation import (
     YES,
     announce,
+    announce_restarts,
     confirm_plan,
     return_plan,
 )
@@ -94,7 +95,10 @@ async def errors(
     after = ""
     while True:
         statuses, after = await selected.find_page(after, plan.revision)
-        refusals = await action.apply_to_all(store, [job.id for job in statuses])
+        ids = [job.id for job in statuses]
+        if retry:
+            await announce_restarts(store.job_space, ids)
+        refusals = await action.apply_to_all(store, ids)
         announce(refusals.values())
         left += len(refusals)
         count += len(statuses)

@@ -92,12 +92,17 @@ async def confirm_restarts(job_space: JobSpace, ids: Sequence[JobId], yes: bool)
     Raises:
         Abort: the answer is no.
     """
+    if await announce_restarts(job_space, ids) and sys.stdin.isatty():
+        confirm("repeat work that was undone", yes)
+
+
+async def announce_restarts(job_space: JobSpace, ids: Sequence[JobId]) -> bool:
+    """Name the jobs that a retry would start from the beginning; return whether there are any."""
     undone: list[JobId] = []
     with if_permitted():
         undone = await find_undone_jobs(job_space, ids)
     announce(f"Job {job_id} was undone, so it {STARTS_AGAIN}." for job_id in undone)
-    if undone and sys.stdin.isatty():
-        confirm("repeat work that was undone", yes)
+    return bool(undone)
 
 
 async def return_plan(job_space: JobSpace, plan: Plan) -> Plan:

@@ -9,6 +9,7 @@ import click
 from coord.cli.jobs.parts.confirmation import (
     FORCE_RETRY,
     YES,
+    announce_restarts,
     confirm,
     confirm_for_jobs,
     confirm_restarts,
@@ -253,6 +254,7 @@ async def replay(
     if all_:
         wanted = [status.id async for status in store.every(name, State.DEAD)]
         await confirm_for_jobs(store.job_space, wanted, yes, "retry", force=force)
+        await announce_restarts(store.job_space, wanted)
     else:
         await confirm_restarts(store.job_space, wanted, yes)
     from coord.workers.recovery.bulk_retry import replay_unseen  # slow to import

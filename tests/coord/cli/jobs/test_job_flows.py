@@ -213,6 +213,25 @@ def test_a_person_is_asked_before_a_retry_repeats_undone_work(
         assert retry() == (True, ["charge 1", "refund 1"])  # in a script
 
 
+@pytest.mark.parametrize("is_by_error", [False, True])
+def test_a_bulk_retry_without_a_question_names_the_jobs_that_start_again(
+    shop: Shop, coord_command: Any, is_by_error: bool
+) -> None:
+    order = declare_refunded_order(shop, refused={2})
+    with Kit(shop.app) as kit:
+        coord_command.cluster = kit._world.cluster
+        refunded, unpaid = order.enqueue(1), order.enqueue(2)
+        assert (refunded.wait().state, unpaid.wait().state) == (State.DEAD, State.DEAD)
+        commands = [("queue", "replay", "default", "--all")]
+        if is_by_error:
+            groups = json.loads(coord_command("errors", "-w", "json").stdout)
+            commands = [("errors", "--retry", group["id"]) for group in groups]
+        said = "".join(coord_command(*command, "--yes").stderr for command in commands)
+        assert f"Job {refunded.id} was undone, so it starts from the beginning" in said
+        assert unpaid.id not in said
+        assert (refunded.wait().state, unpaid.wait().state) == (State.DEAD, State.DEAD)
+
+
 def test_no_maximum_is_shown_for_a_job_that_is_retried_for_hours(
     shop: Shop, kit: Kit, coord_command: Any
 ) -> None:

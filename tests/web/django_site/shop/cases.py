@@ -805,6 +805,19 @@ class Admin(InKit, TestCase):
         again = self.client.post(f"{jobs}/{dead.id}/", {"retry": ""}, follow=True)
         self.assertContains(again, "only dead jobs")
 
+    def test_staff_are_told_that_a_retry_repeats_undone_work(self):
+        self.client.force_login(User.objects.create_superuser("root"))
+        self.kit.fail_next("shop.tasks.echo", ValueError())
+        plain = self.ended(tasks.echo.enqueue())
+        undone = tasks.refunded_order.enqueue()
+        assert undone.wait().state is State.DEAD
+        for result, count in ((plain, 0), (undone, 1)):
+            url = f"/admin/coord/default/jobs/{result.id}/"
+            self.assertContains(self.client.get(url), "If you retry it, it starts from", count)
+            retried = self.client.post(url, {"retry": ""}, follow=True)
+            self.assertContains(retried, "was undone, so it starts from the beginning", count)
+        assert undone.wait().state is State.DEAD
+
 
 class AdminWithOutbox(TestCase):
     databases = frozenset({"default", "b"})

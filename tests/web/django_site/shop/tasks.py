@@ -12,7 +12,7 @@ from django.db import connection
 
 from coord.django import get_app, job_options, periodic
 from coord.django.framework import MAIN
-from coord.workers import AsyncFlow, Backoff, Unique, current_job
+from coord.workers import AsyncFlow, Backoff, Flow, NoRetry, Unique, current_job
 
 task = MAIN.root.task
 ran = []
@@ -114,3 +114,9 @@ query_in_thread = get_app().job(name="query_in_thread", run_in="thread", max_att
 @get_app().job(name="query_in_step")
 async def query_in_step(flow: AsyncFlow):
     return await flow.step(query.func)
+
+
+@get_app().job(name="refunded_order")
+def refunded_order(flow: Flow):
+    flow.undo(ran.append, "refund")
+    raise NoRetry("no such address")
