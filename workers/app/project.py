@@ -18,6 +18,7 @@ from coord.errors import Misuse
 from coord.workers.jobs.keys import SPACE_DEFAULT
 
 _ROOT_MARKS = (".git", "pyproject.toml", "setup.py", "manage.py")
+_PYTHON_FOLDERS = ("lib", "lib64", "bin", "Lib", "Scripts")
 
 
 def find_calling_file() -> str:
@@ -46,8 +47,13 @@ def find_calling_modules() -> list[str]:
 
 
 def _is_installed(file: str) -> bool:
-    python_prefixes = (sys.prefix + os.sep, sys.base_prefix + os.sep)
-    return file.startswith(python_prefixes) or "site-packages" in file
+    # Not the whole prefix: with the system's Python, that contains /usr/src/app.
+    python_folders = tuple(
+        os.path.join(prefix, folder, "")
+        for prefix in (sys.prefix, sys.base_prefix)
+        for folder in _PYTHON_FOLDERS
+    )
+    return file.startswith(python_folders) or "site-packages" in file or "dist-packages" in file
 
 
 def find_project_root(file: str) -> Path:
