@@ -67,6 +67,8 @@ async def undo(
         raise click.UsageError("--stop-runs needs --action; see `coord schedule stop-runs`")
     if dry_run:
         await _show_plans(store, form, name or "", to, action, next_period=next_period)
+        if stop_runs:
+            warn("--stop-runs would also cancel the unfinished and dead runs of these schedules")
     elif action is not None:
         done = await store.undo_action(
             action, by=by, why=why, next_period=next_period, stop_runs=stop_runs

@@ -136,6 +136,7 @@ def test_several_names_are_one_action_with_one_undo(schedule: Schedules) -> None
     assert "  ann  remove  a b  done" in schedule("actions").stdout
     undo = ("undo", "--action", action["id"])
     assert schedule(*undo, "--dry-run").stdout == "a  comes back\nb  comes back\n"
+    assert "would also cancel" in schedule(*undo, "--dry-run", "--stop-runs").stderr
     assert schedule.json(*undo)["done"] == ["a", "b"]
     assert [each["paused"] for each in schedule.json("list")] == [True, False]
     assert [each["state"] for each in schedule.json("runs", "a")["runs"]] == ["cancelled"]
