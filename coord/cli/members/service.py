@@ -34,7 +34,7 @@ client_option = click.option(
 @click.option(
     "--initial-cluster",
     help="Create a cluster with these members instead of joining one: "
-    "n1=tcp://host:port,n2=tcp://host:port.",
+    "n1=tcp://host:port,n2=tcp://host:port. A member that is not listed joins them.",
 )
 @wait_option
 @as_operator
@@ -125,7 +125,7 @@ def rejoin(operator: Operator, via: str | None, delete: bool, wait_ms: int) -> N
             replace_stopped(client, member.name, config.advertise_peer)
         else:
             client.add_member(member.name, config.advertise_peer, learner=config.learner)
-    # Before the data go: as an initial member with an empty folder, it could found a cluster.
+    # Change the settings first: with `initial-cluster` and no data, it would create a new cluster.
     member.change(_joining(tuple(member_state.peer for member_state in others)))
     if delete:
         member.delete_data()
@@ -182,7 +182,7 @@ def _joining(peers: tuple[str, ...]) -> dict[str, str | None]:
 
 
 def _approved_peers(operator: Operator, config: NodeConfig) -> tuple[str, ...]:
-    """Return the peer addresses of the cluster, which then expects the member if root asks."""
+    """Add the member to the cluster if the user may, and return the others' peer addresses."""
     if not operator.addresses:
         raise click.UsageError("give --endpoints to join a cluster, or --initial-cluster")
     operator.refuse_plain(config)
@@ -209,6 +209,7 @@ def _approve(client: coord.Client, config: NodeConfig) -> None:
     try:
         client.add_member(config.name, config.advertise_peer, learner=config.learner)
     except Refused as error:
-        # Its certificate or an earlier approval may admit it; else its log says what root must do.
+        # The member may still join with its certificate or an earlier approval. If it cannot,
+        # its log names the command that root must run.
         if error.code not in (*NOT_LET_IN, ErrorCode.MEMBER_EXISTS):
             raise

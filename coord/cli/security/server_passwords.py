@@ -1,14 +1,17 @@
 """Keeps the connection files of all prepared servers at the passwords that their cluster has.
 
-The cluster has the truth, but only as hashes. So whoever changes the password of one of the
-servers' users also stores it there, encrypted with a key that is derived from the authority's. Each
-server reads it as a user whose password is derived in the same way, and therefore never changes.
-A file only ever gets a password that logs in.
+A prepared server is one that `coord server set-up` has configured. Its services log in with the
+passwords in those files, which the cluster keeps only as hashes. So a command that changes such a
+password also stores an encrypted copy in the cluster, for the other servers to read.
+
+All servers have the private key of the cluster's certificate authority. Both the encryption key
+and the password of the user who reads the copies are derived from it. A password is written to a
+file only after it has been set, or a login with it has succeeded.
 
     coord-passwords/now/USER     the password
     coord-passwords/next/USER    the one that is being set, in case that command is killed
-    coord-passwords/seen/MEMBER  up to which revision that server has followed
-    coord-passwords/fast/USER    the edition of a user that `password_conversion` has converted
+    coord-passwords/seen/MEMBER  the latest revision of now/ that this server has read
+    coord-passwords/fast/USER    marks a user that `password_conversion` has converted
 
 A password set through `client.auth` is not written to any file.
 """
@@ -96,7 +99,7 @@ class ServerPasswords:
             yield client
 
     def admit(self, root: coord.Client) -> None:
-        """Give the cluster the user READER."""
+        """Create the user READER and its role, or reset its password."""
         password = self.reader_password
         root.auth.add_role(READER, [permission("readwrite", PREFIX, prefix=True)], replace=True)
         try:
@@ -125,7 +128,7 @@ class ServerPasswords:
                 client.delete(_NEXT + user.encode())
                 raise
             self.write(user, password)
-            return _late(client, others, self.publish(client, {user: password}))
+            return _wait_for_servers(client, others, self.publish(client, {user: password}))
 
     def publish(self, client: coord.Client, passwords: Mapping[str, str]) -> int:
         """Store passwords that are set; return the revision."""
@@ -153,7 +156,7 @@ class ServerPasswords:
         return changed, reply.revision
 
     def candidates(self, user: str, stored: Mapping[bytes, bytes]) -> Iterator[str]:
-        """Yield the passwords that some keys have for a user, unless another authority wrote it."""
+        """Yield a user's current and pending passwords from `stored`, if they can be decrypted."""
         from cryptography.exceptions import InvalidTag  # slow to import
         from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
@@ -219,7 +222,7 @@ def server_of(
     return None
 
 
-def _late(client: coord.Client, names: set[str], revision: int) -> list[str]:
+def _wait_for_servers(client: coord.Client, names: set[str], revision: int) -> list[str]:
     """Wait until these servers have followed up to a revision; return those that have not."""
     until_s = time.monotonic() + _FOLLOW_S
     with client.watch(_SEEN, prefix=True, start_revision=revision) as changes:
