@@ -1,4 +1,9 @@
-"""Hashes that are the same in every process: of times, items of sets, and old arguments."""
+"""Hashes values, so that a replay can tell whether a call matches its record in the journal.
+
+Examples are the duration of a sleep, the items of a loop, and the arguments of steps that versions
+0.3.0 and 0.4.0 recorded. Journals store these hashes, so a value must have the same hash in every
+process and every release.
+"""
 
 from datetime import date
 from uuid import UUID
@@ -52,6 +57,8 @@ def _to_sorted_plain(value: object) -> object:
     """Return a plain form in which the sets of Pydantic's models are sorted, as all others are."""
     if is_of_pydantic(type(value)):
         return plain_form(value, _to_sorted_plain)
+    # The order of a set of integers does not depend on the process's hash seed. Sorting it would
+    # change hashes that journals already store.
     if isinstance(value, set | frozenset) and not all(type(element) is int for element in value):
         return sorted(map(_to_sorted_plain, value), key=digest_of)
     if isinstance(value, list | tuple):

@@ -152,8 +152,10 @@ class Link(Protocol):
         id, attempt: as in Context.
         job: the job as stored.
         on_flow_message: called with each message of the worker; for a `def`, on any thread.
-        is_over: whether the worker has interrupted this attempt.
-        is_cut: whether the worker no longer waits for its outcome.
+        is_over: whether the worker has asked this attempt to end, because of a cancellation, the
+            soft time limit or a shutdown.
+        is_cut: whether the worker will send no more answers, so that `wait` raises WorkerStopping.
+            This implies `is_over`.
     """
 
     id: str
@@ -181,7 +183,10 @@ class Link(Protocol):
         ...
 
     def has_lost_program(self, log: "Tail") -> bool:
-        """Return whether the worker's TERM ended a program of the job or step with this log."""
+        """Return whether the SIGTERM that stops the worker also ended a subprocess of the job.
+
+        `log` is the log of the job or step, which tracks the subprocesses that it has started.
+        """
         ...
 
     def send(self, body: bytes) -> None:
@@ -201,7 +206,10 @@ class Running(Protocol):
     """The state of a running attempt, which a job's runner provides to its `Context`."""
 
     result_note: str
-    """The type note of the function's result, as it is stored; set when the function returns."""
+    """The stored type note of the function's result; set when the function returns.
+
+    A type note records what encoding a value loses, such as the classes of its objects.
+    """
     has_read_key: bool
     """Whether the job has read its idempotency key; set only if its end is recorded."""
 
@@ -280,7 +288,10 @@ class Running(Protocol):
 
     @property
     def is_called_off(self) -> bool:
-        """Whether the job was cancelled, or interrupted because its worker is stopping."""
+        """Whether the job was cancelled, or interrupted because its worker is stopping.
+
+        An exception then does not count as a failure. A time limit does not set this.
+        """
         ...
 
     def is_fatal(self, error: BaseException) -> bool:
@@ -288,7 +299,7 @@ class Running(Protocol):
         ...
 
     def is_hopeless(self, error: BaseException) -> bool:
-        """Tell whether this failure is of a kind that is never retried."""
+        """Tell whether this error is never retried: it is NoRetry, or matches `no_retry_for`."""
         ...
 
     @property
@@ -298,7 +309,10 @@ class Running(Protocol):
 
     @property
     def unhooked(self) -> Job | None:
-        """The job, if `before_enqueue` has yet to see it."""
+        """The job, if it was enqueued without running the `before_enqueue` hooks; otherwise None.
+
+        The worker then runs those hooks before it calls the function.
+        """
         ...
 
     def report_start(self) -> None:
@@ -503,6 +517,8 @@ class Context:
 
     def is_expected(self, error: BaseException) -> bool:
         """Return whether an exception is NoRetry, or matches the function's `no_retry_for`."""
+        # The application has declared these errors itself, so error reporters treat them as
+        # expected. To the worker, the same errors mean that a retry is hopeless.
         return self._running.is_hopeless(error)
 
     @property

@@ -10,6 +10,10 @@ moves the mark, so every ended job counts for one opening.
 
 The runs of a scheduled time share what they have counted and accepted. Each run also records its
 own opening, which tells what input that run has used.
+
+A straggler is a job that succeeds soon after a stage has opened, and so may belong to that run or
+to the next one. `pipelines.gating.legacy_counts` decides which. This module only stores the fields
+that it needs for that.
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
@@ -44,12 +48,17 @@ class Mark(msgspec.Struct, frozen=True, omit_defaults=True):
     Attributes:
         revision: jobs that died or arrived up to this revision do not count.
         done: for each queue, the number of successes that have already been consumed.
-        number: the gate's number of openings, or the stage's newest counted scheduled time.
+        number: how far the mark has advanced. For a gate, this is its number of openings. For a
+            stage, it is a time in Unix milliseconds: scheduled times up to it have been counted.
         before: the mark that the gate's last opening replaced.
-        lasted_ms: for a stage without a timeout, the longest that counting has continued past a
-            scheduled time at which the stage had to wait; 0 if it never had to wait.
-        carried_unix_ms: when such a stage last counted jobs that may belong to another run.
-        guessed: for each queue, how many of `done` are only presumed to belong to the last opening.
+
+    Only stages without a `gate_timeout` set the other fields:
+        lasted_ms: the longest time past a scheduled time for which the stage has accepted
+            stragglers after waiting for jobs; 0 if it never had to wait.
+        carried_unix_ms: when the stage last counted jobs that may belong to another run.
+            `coord doctor` warns about that.
+        guessed: for each queue, how many of `done` are stragglers that were assigned to the last
+            run by a guess. The next run counts them after all if it waits for a whole interval.
     """
 
     revision: int
@@ -62,20 +71,22 @@ class Mark(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Opening(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The outcome of a stage's wait for one scheduled time. A repair continues from this record.
+    """The outcome of a stage's wait for one scheduled time.
+
+    A repair, which runs stages of the same run again, continues from this record.
 
     Attributes:
         unix_ms: when the wait ended.
         is_open: whether the stage opened.
         done: for each queue, the number of successes that the stage counted.
         revisions: the stage counts jobs that died after the first revision, up to the second.
-        closes_unix_ms: until when later successes still belong to this scheduled time; 0 if none
-            do, or if the mark has passed them.
-        is_overtaken: whether such successes arrived after the stage had opened.
+        closes_unix_ms: stragglers up to this time belong to this run; 0 if none do, or if the mark
+            already includes them.
+        is_overtaken: whether the run has had stragglers.
         opened_revision: the revision of the opening, if this record has been rewritten since.
         used: by signal, the revision at which a repair last reran all work that depends on it.
-        unsure_unix_ms: until when later successes may belong to this scheduled time (see
-            `legacy_counts`); 0 if none may, or if that is decided.
+        unsure_unix_ms: stragglers after `closes_unix_ms` and up to this time may belong to either
+            run; 0 if there is no such period, or if they have been assigned.
         was_skipped: whether the run only continued without the stage, and accepted no input.
         has_signals: whether all signals were sent for the run's day, or a user opened the gate.
         gate_digest: identifies the gate, so that the stage finds this record after a rename.
@@ -100,7 +111,7 @@ class Opening(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def ends_unix_ms(self) -> int:
-        """The time from which later successes can be assigned to a run; 0 once they are."""
+        """The end of the period for stragglers; 0 if there is none, or they have been assigned."""
         return max(self.closes_unix_ms, self.unsure_unix_ms)
 
     def has_missed(self, name: str, signal: KeyValue, opened_revision: int) -> bool:
@@ -232,7 +243,7 @@ async def read_mark(
         client, places: the store and the space.
         key: the key of the mark.
         count_leaves: the leaves that count from the mark.
-        get_start: returns the time from which a new mark counts (0 for all), and its `number`.
+        get_start: returns the time from which a new mark counts (0 for all), and `Mark.number`.
         is_steward: whether the caller may write.
     """
     queues = success_queues(count_leaves)
@@ -271,7 +282,7 @@ async def _reconstruct_mark(
 ) -> Mark:
     """Create or extend a mark, so that it counts the jobs that ended after a start time.
 
-    `window_start` is that time in Unix milliseconds, and the `number` for a new mark.
+    `window_start` is that time in Unix milliseconds, and the `Mark.number` of a new mark.
     """
     since_unix_ms, number = window_start
     totals = await read_totals(client, places, success_queues(count_leaves), revision)

@@ -5,10 +5,14 @@ A custom role may lack access to:
 - The error index, which `error_groups` repairs.
 - The outcomes of runs, which are then read from their jobs.
 - The index of a run's spawned jobs, whose progress then counts the job as waiting.
-- The event log, while it has no subscribers. With subscribers, the transaction is refused.
+- The event log, while it has no subscribers. With subscribers, the transaction is refused, unless
+  the event can be logged under the job's queue.
+- The waiting line of an order key, which lists the unfinished jobs with that key. Its keys name no
+  queue, so a role for some queues cannot delete a job's entry. The steward deletes it instead.
+- The restart notes, which record that a job or pipeline was restarted; see `queries.restarts`.
+- The receipts that store the idempotency keys of a job's signals, which a restart may delete.
 
-A role for some queues logs events under its queue. The steward deletes its entries in the lines of
-order keys, because those keys name no queue.
+Callers do not mark these parts. They are recognized by the keys that they compare or write.
 """
 
 from collections.abc import Callable, Sequence
@@ -79,13 +83,18 @@ async def _drop_optional_ops(
     def forgets_receipts(operation: TxnOp) -> bool:
         return isinstance(operation, DeleteRange) and _is_write_under(operation, places.receipts)
 
+    # The first kind that is present is dropped, whether or not it caused the refusal.
     optional_kinds: tuple[Callable[[TxnOp], bool], ...] = (
+        # Updates of the error index.
         lambda op: _has_condition_on(op, places.errors) or _is_write_under(op, places.errors),
+        # The outcome of a scheduled run.
         lambda op: _has_condition_on(op, runs_prefix),
+        # Updates of the index of spawned jobs.
         lambda op: _has_condition_on(op, places.spawned),
         lambda op: _is_line_deletion(op, places),
-        # Roles that were written before these notes existed must still be able to retry.
+        # Restart notes. Roles that were written before these existed must still be able to retry.
         lambda op: _is_write_under(op, places.restarts),
+        # The deletion of signal receipts, with the nested transaction that guards it.
         lambda op: isinstance(op, Txn) and any(map(forgets_receipts, op.success)),
     )
     for is_optional in optional_kinds:
@@ -134,7 +143,7 @@ def _log_under_queue(put: TxnOp) -> Put:
 
 
 def _is_line_deletion(operation: TxnOp, places: Places) -> bool:
-    """Return whether an operation removes a job from the line of its order key."""
+    """Return whether an operation removes a job from the waiting line of its order key."""
     return (
         isinstance(operation, DeleteRange)
         and _is_write_under(operation, places.order_limits)

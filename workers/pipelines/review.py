@@ -1,4 +1,9 @@
-"""Tells a reviewer what a recomputation repeats and changes, before its stages start."""
+"""Tells the person who approves a stage which work a run repeats, and which items have changed.
+
+A period is the span of data that a scheduled run processes, such as one day. A recomputation
+processes a period again, for example because its input has changed. A repair runs stages of an
+existing run again. A stage opens when it stops waiting and may start its jobs.
+"""
 
 from collections.abc import Iterator
 
@@ -44,7 +49,8 @@ class Review(msgspec.Struct, frozen=True):
 
     Attributes:
         cause: why the period runs again; "" if this is its first run.
-        was_rejected: whether a rejection is in force, so that only a person can release it.
+        was_rejected: whether a reviewer's rejection of this period still applies. The run then
+            needs a person's approval, and does not continue at the approval's deadline.
         stages: see `StageReview`.
     """
 
@@ -76,6 +82,7 @@ async def read_review(job_space: JobSpace, pipeline: str, spec: Pipeline, run: R
     with if_permitted():
         others = await read_other_runs(job_space, pipeline, run.info)
         earlier = tuple(other for other in others.same_work if other.pipeline < pipeline)
+        # Stages with when="failure" or "always" react to this run's outcome, so they are omitted.
         stages = [
             await _review_stage(
                 job_space, pipeline, spec, run, stage, evolve(others, same_work=earlier)
@@ -114,12 +121,15 @@ async def _review_stage(
     if not stage.item_key:
         return StageReview(stage.name, has_run_before, effect)
     feeders = (other.name for other in spec.stages if stage.name in other.feeds)
+    # The history says which item records belong to earlier runs. It is stored when a stage opens.
     history = stage_run._history if stage_run.state in STAGE_ENDED else None
     if is_waiting and all(
         run.stages[name].state in STAGE_ENDED_WELL for name in (*stage.awaits, *feeders)
     ):
+        # Its input is ready: preview the history with which it would open now, and store nothing.
         history, _ = await read_history(job_space, pipeline, run, stage, others)
     elif history is None or not stage_run.opened_unix_ms:
+        # Nothing to compare: its input is not ready, it is running, or it ended without a history.
         return StageReview(stage.name, has_run_before, effect)
     comparison = await read_comparison(job_space, pipeline, run, stage, history, others)
     try:

@@ -57,23 +57,28 @@ class DegradationDetector:
     def check_space(
         self, free_bytes: int, *, store_bytes: int = 0, has_used_log_reserve: bool = False
     ) -> None:
-        """Compare the disk space that would remain after the next snapshot with the reserve.
+        """Update LOW_SPACE, NO_SPACE and `has_disk_reserve` from the free disk space.
 
-        It is low below twice the reserve, and the disk is full below the reserve. Either ends when
-        there is one more reserve. Workers may use half of the reserve.
+        The disk reserve is the amount of space that should stay free. LOW_SPACE begins below two
+        reserves and ends at three. NO_SPACE begins below one reserve and ends at two.
 
-        The disk is also full until the log has its reserve file back. Otherwise new data would take
-        the space of that file, which the snapshot after the next deletes needs.
+        Args:
+            free_bytes: the space that would remain after the next snapshot.
+            store_bytes: the size of the store, on which the disk reserve depends.
+            has_used_log_reserve: whether the log's reserve file is missing. That file is separate
+                from the disk reserve: the log deletes it to get space on a full disk.
         """
         reserve = needed_reserve_bytes(self._reserve_bytes, store_bytes)
         is_low = Degradation.LOW_SPACE in self.now
         is_full = Degradation.NO_SPACE in self.now
+        # The disk counts as full until the reserve file is back. Otherwise new data would take its
+        # space, which is needed for the snapshot that frees deleted keys.
         usable_bytes = 0 if has_used_log_reserve else free_bytes
         self._set(Degradation.LOW_SPACE, usable_bytes < (3 if is_low else 2) * reserve)
         self._set(Degradation.NO_SPACE, usable_bytes < (2 if is_full else 1) * reserve)
-        # Borrowed space is meant for the snapshot, so workers get less of it.
+        # For the same reason, workers may count only two thirds of the free space until then.
         worker_bytes = free_bytes * 2 // 3 if has_used_log_reserve else free_bytes
-        # Workers stop below half of the reserve, and resume at five eighths.
+        # Workers stop below half of the disk reserve, and resume at five eighths.
         self.has_disk_reserve = 8 * worker_bytes >= (4 if self.has_disk_reserve else 5) * reserve
 
     def check_writes(self, requested: int, durable: int, now_ms: float) -> None:
@@ -98,6 +103,7 @@ class DegradationDetector:
         if self._late_ms and now_ms - self._late_at_ms >= self._calm_ms:
             self._late_ms = 0.0
         is_slow = Degradation.SLOW_DISK in self.now
+        # 1.0 ms stands for any delay: a slow disk recovers only when the total is reset above.
         self._set(Degradation.SLOW_DISK, self._late_ms >= (1.0 if is_slow else self._late_ms_max))
 
     def check_connections(self, accepts: bool, now_ms: float) -> None:

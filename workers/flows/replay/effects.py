@@ -1,4 +1,12 @@
-"""The actions that a call asks Flow or AsyncFlow to perform, including those of `messages`."""
+"""The actions that a call asks Flow or AsyncFlow to perform, including those of `messages`.
+
+A call, such as `flow.step`, is a generator that yields these effects, so that blocking and async
+functions share its logic. Its outcome is stored as a record in the job's journal. Each run of the
+function starts from the top and replays the journal: a finished call returns its recorded outcome.
+
+An async function can have several asyncio tasks. `Begin`, `Turn`, `Settled` and `Race` order their
+calls, so that each replay takes the same path. With a single task, they do not wait.
+"""
 
 from collections.abc import Callable, Generator
 from typing import Any, TypeVar
@@ -21,12 +29,14 @@ class Flush:
 
 @frozen
 class Begin:
-    """Wait until the other tasks of the function have replayed their records."""
+    """Wait before starting new work, until the other tasks have replayed their recorded calls."""
 
 
 @frozen
 class Turn:
     """Wait until all calls of other tasks with an earlier record have returned.
+
+    A call yields this before it returns, so calls return in the same order in every replay.
 
     Attributes:
         order: the `order` of the call's final record.
@@ -40,7 +50,11 @@ class Turn:
 
 @frozen
 class Settled:
-    """Wait until the journal is replayed, or no other task can come to any more of its records."""
+    """Wait until every record is replayed, or the other tasks have stopped making progress.
+
+    A call yields this before it decides whether the code still matches the journal. Until then,
+    another task may yet make the calls that the remaining records belong to.
+    """
 
 
 @define(eq=False)
@@ -87,7 +101,9 @@ class Wait:
     """Wait, or suspend the function. The result tells whether the call must raise Cancelled.
 
     Attributes:
-        held_until_unix_ms: until then, only a new run ends the wait, even if it is due.
+        held_until_unix_ms: the current run keeps waiting until then, even past `due_unix_ms`. This
+            gives the function time to suspend, so that a step is retried in a new run, which the
+            job's rate limit counts.
         paused_limit: the limit to pause if the function is suspended.
     """
 

@@ -3,17 +3,9 @@
     group/@opening/SCHEDULE/missing/MS/STAGE                          value: MissingInput
 
 A source is the name of a partition without its date or time. A run expects the sources of the run
-before it, and those that were recorded as missing there. So a source is named on every night until
-it returns, or until a run reaches its count without it. Complete runs have no record.
-
-`coord doctor` names the sources of a run that has waited a day without a timeout, or has failed at
-its timeout. It warns while the latest run is incomplete, unless a person opened its gate.
-Incomplete runs of the last seven days are otherwise a note.
-
-With `covers`, a run that waits with `RunDone` names the incomplete days that it is based on, also
-through several schedules. It also names the days that have no upstream run because they were
-skipped, or are older than that schedule. The first five appear in `coord pipeline show`, on the
-run's page and in its approval dialog. The doctor and the grid mark only the incomplete day itself.
+before it, and those that were recorded as missing there. So every run reports a source until it
+returns, or until a run is complete without it. A run is complete if it has as many successful
+partitions as the gate requires. Complete runs have no record.
 """
 
 import sys
@@ -154,7 +146,10 @@ async def check_sources(
     shortfalls = []
     for queue, tally in observed.tallies.items():
         required_count = tally.required(_required_count(stage, queue))
-        if observed.was_accepted:  # a count that was raised later does not apply to this run
+        if observed.was_accepted:
+            # The stage has opened for this time before, and a count that was raised since does not
+            # apply. The old count is stored only with a shortfall. Otherwise the run was complete,
+            # so the number of its partitions, in any state, stands in for the old count.
             recorded_counts = (
                 shortfall.required for shortfall in _select_queue_shortfalls(earlier_records, queue)
             )
@@ -211,13 +206,15 @@ async def _read_shortfall(
     succeeded_counts = count_sources(tally.by_state[PartitionState.SUCCEEDED])
     arrived_counts = count_all_sources(tally)
     expected = await read_expected_sources(job_space, run, stage, queue, tally.window)
-    # The earlier runs may have had more dates than this one.
+    # A source is absent if it has fewer partitions than in earlier runs. Those runs may have had
+    # more dates, so expect no more from it than the most that any source has in this run.
     max_per_source = max(arrived_counts.values(), default=1)
     absent_sources = {
         source
         for source, count in expected.counts.items()
         if arrived_counts[source] < min(count, max_per_source)
     }
+    # The subtraction leaves the sources with a failed or unfinished partition. "" is no source.
     sources = Names.of(absent_sources.union(arrived_counts - succeeded_counts) - {""})
     keys = PartitionKeys.of(job_space.places, queue)
     is_before_first = not arrived_counts and await _is_before_first_partition(
@@ -245,11 +242,13 @@ async def read_expected_sources(
         await read_missing_at(job_space, run.schedule, previous_unix_ms), run, stage
     )
     recorded_sources = [shortfall.sources for shortfall in _select_queue_shortfalls(records, queue)]
-    # The record has no counts. `_read_shortfall` caps this at the most that any source has now.
+    # The record names the missing sources, but has no count for each. Expect the maximum, which
+    # `_read_shortfall` lowers to the most partitions that any source has now.
     counts = Counter(
         {source: sys.maxsize for sources in recorded_sources for source in sources.names}
     )
-    if recorded_sources:
+    # The previous run is "known" if its partitions and its record together name every source.
+    if recorded_sources:  # a record lists at most NAMES_LISTED of them
         is_previous_known = all(sources.count <= NAMES_LISTED for sources in recorded_sources)
     else:  # it was complete if it has opened, even if the count has changed since
         previous_run = msgspec.structs.replace(run.info, due_unix_ms=previous_unix_ms)
@@ -258,11 +257,12 @@ async def read_expected_sources(
         )
     keys = PartitionKeys.of(job_space.places, queue)
     previous_sources: frozenset[str] = frozenset()
-    # Search backwards, one window of dates at a time, for a run whose sources are known.
+    # Search backwards, one window of dates at a time, until one has enough partitions to be
+    # complete. If the previous run is known, stop as soon as any source has been found.
     for distance in range(WINDOWS_SEARCHED):
         window = _get_preceding_window(window)
         sources = count_all_sources(await read_tally(job_space.client, keys, window))
-        counts |= sources
+        counts |= sources  # keeps the larger count of each source
         if distance == 0:
             previous_sources = frozenset(sources)
         if sources.total() >= _required_count(stage, queue) or (is_previous_known and counts):
