@@ -74,15 +74,16 @@ async def errors(
         ]  # fmt: skip
         print_result(form, map(group_json, groups), Table(COLUMNS, rows))
         return
+    if all(group.id != chosen for group in groups):
+        groups = list(map(as_error_group, await suspended_groups(store.job_space, queues)))
     group = next((group for group in groups if group.id == chosen), None)
     adjective = "retrying" if wake else "dead"
     if group is None or not (group.retrying if wake else group.dead):
-        is_retrying = group is not None and group.retrying
-        hint = (
-            "use --wake to run the jobs that are waiting for a retry"
-            if is_retrying
-            else "`coord errors` lists the ids"
-        )
+        hint = "`coord errors` lists the ids"
+        if group is not None and group.retrying:
+            hint = "use --wake to run the jobs that are waiting for a retry"
+        elif group is not None and group.suspended:
+            hint = f"its jobs are suspended, and `coord job show {group.sample}` says what to do"
         raise NotDone(f"no job is {adjective} with the error {chosen}; {hint}")
     from coord.workers.actions.jobs import ErrorGroupJobs, JobAction  # slow to import
 

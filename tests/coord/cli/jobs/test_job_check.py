@@ -143,6 +143,17 @@ def test_suspended_jobs_are_counted_and_decided_at_once(
     assert (read("errors"), read("queue", "list")[0]["suspended"], shop.effects) == ([], 0, [])
 
 
+@pytest.mark.parametrize("option", ["--retry", "--discard", "--wake"])
+def test_an_action_on_a_group_of_suspended_jobs_points_to_their_advice(
+    shop: Shop, kit: Kit, waiting: list[Any], coord_command: Any, option: str
+) -> None:
+    suspend(shop, kit, waiting)
+    (group,) = json.loads(coord_command("errors", "-w", "json").stdout)
+    refusal = coord_command("errors", option, group["id"], "--yes")
+    assert refusal.exit_code == 1
+    assert f"its jobs are suspended, and `coord job show {group['sample']}`" in refusal.stderr
+
+
 def test_a_suspended_job_that_ends_is_no_longer_counted(
     shop: Shop, kit: Kit, waiting: list[Any]
 ) -> None:
