@@ -250,16 +250,16 @@ def test_a_time_that_was_merged_into_a_later_run_pays_nobody_by_itself():
     with Payouts() as shop:
         app = shop.app
         shop.statement = {"jazz": 1}
-        night = PipelineBuilder("daily")
+        night = PipelineBuilder("hourly")
         shares = night.stage(app.job_type("shares"))()
         night.stage(app.job_type("pay"), item_key=BY_PAYEE)(shares.each())
-        app.schedule("daily", "0 3 * * *", night.build())
+        app.schedule("hourly", "30 * * * *", night.build())
         app.jobs.pause("default")
-        shop.kit.advance(days=2, hours=2)  # the second and third time wait for the first
+        shop.kit.advance(hours=3)  # the second and third time wait for the first
         app.jobs.resume("default")
         shop.kit.advance(minutes=5)
         assert len(shop.payments) == 2
-        rerun = app.schedules.run("daily", due="2026-03-03", again=True)
+        rerun = app.schedules.run("hourly", due="2026-03-02T03:30:00Z", again=True)
         shop.kit.advance(minutes=1)
         (failure,) = app.pipelines.failures(rerun, "pay")
         assert ("has no record" in failure.cause, len(shop.payments)) == (True, 2)
