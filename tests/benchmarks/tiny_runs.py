@@ -89,7 +89,7 @@ RUNS = (
     ),
     Run(
         "workers.footprint mixed plain --rounds 1 --no-wait",
-        "auto coord burst has begun after, ms #.* plain celery idle, MiB #",
+        "mixed coord burst has begun after, ms #.* plain celery idle, MiB #",
         {"JOBS": 2, "SLOTS": 2, "SETTLE_S": 0},
         (*CELERY, "import redis", "redis-server", "import sqlalchemy", "import uvicorn"),
         judges_speed=True,
