@@ -11,7 +11,7 @@ from click.testing import CliRunner
 
 import coord.workers.jobs.operations.enqueue
 from coord.client import ops
-from coord.errors import MaybeDone
+from coord.errors import ErrorCode, MaybeDone, Unavailable
 from coord.protocol import waiting_claims
 from coord.protocol.requests import Column, ForEach, Txn
 from coord.store import claim_waits
@@ -89,14 +89,27 @@ def test_a_worker_that_claims_from_a_shut_queue_is_noticed(monkeypatch: pytest.M
 
 @pytest.mark.campaign
 def test_only_a_full_store_excuses_a_purge_without_records(monkeypatch: pytest.MonkeyPatch) -> None:
-    outcome = run_seed(809352320)
+    honest = purge._build_drop_txn
+    with monkeypatch.context() as planted:
+        planted.setattr(
+            purge, "_build_drop_txn", lambda *args, is_bare: honest(*args, is_bare=True)
+        )
+        seed = _notices("to gone", "jobs", 40)
+
+    async def refuse_records(job_space: Any, chunk: Any, *, is_bare: bool) -> Any:
+        async def full_store() -> None:
+            raise Unavailable("the store is full", ErrorCode.NO_SPACE)
+
+        if not is_bare:
+            await job_space.client._observed(full_store())
+        return await honest_drop(job_space, chunk, is_bare=is_bare)
+
+    # Few seeds fill a disk during a purge, and any change of the code moves those.
+    honest_drop = purge._drop_at_once
+    monkeypatch.setattr(purge, "_drop_at_once", refuse_records)
+    outcome = run_seed(seed, ["jobs"])
     assert outcome.failure == ""
     assert outcome.counts["purges refused for lack of space"] > 0
-    honest = purge._build_drop_txn
-    monkeypatch.setattr(
-        purge, "_build_drop_txn", lambda *args, is_bare: honest(*args, is_bare=True)
-    )
-    assert "to gone" in run_seed(809352320).failure
 
 
 def _cut_workers_off(monkeypatch: pytest.MonkeyPatch) -> None:
