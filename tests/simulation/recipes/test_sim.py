@@ -9,8 +9,10 @@ import pytest
 from click.testing import CliRunner
 
 from simulation.cluster.campaign import Outcome
+from simulation.recipes import partitions
 from simulation.recipes.__main__ import main
 from simulation.recipes.campaign import never_happened, parts_named, run_campaign, run_seed
+from simulation.recipes.workloads import Part
 
 _SEEDS = (0, 1, 3, 5, 9)  # quick ones
 _PRINT_TRACES = """
@@ -64,8 +66,13 @@ def _traces(hash_seed: int) -> list[str]:
 
 
 @pytest.mark.campaign
-def test_items_are_divided_even_if_all_members_were_killed_just_before_the_end():
-    outcome = run_seed(810363665)
+def test_items_are_divided_even_if_all_members_start_after_the_end():
+    async def start_after_the_end(actor):
+        await actor.until(actor.is_over)
+        await partitions.belong(actor)
+
+    programs = (("change", partitions.change, 0, 1), ("belong", start_after_the_end, 1, 1))
+    outcome = run_seed(3, (Part("division", programs, partitions.check_division),))
     assert outcome.failure == ""
     assert outcome.counts["divisions complete"] == 1
 

@@ -134,7 +134,8 @@ def test_marketing_corrects_a_push_that_is_retrying(user):
         user.page.click("dialog button", "Save")
         user.page.wait_for("#message", "is queued again with the changes")
         # With two requests, a lost connection would leave the push cancelled.
-        assert {"resend", "stop-runs", "run"} & {*user.page.run("return posted")} == {"resend"}
+        changes = [url for url in user.page.run("return posted") if "preview" not in url]
+        assert len(changes) == 1, changes
         until(lambda: runs_of(served, "pool") == [(due, "cancelled"), (due, "done")])
     assert user.count("push", State.LATER) == 0
 
