@@ -21,6 +21,7 @@ from coord.workers.flows.messages import Answer, Limit, Question, Request, encod
 from coord.workers.flows.records import Kind, short_name
 from coord.workers.flows.replay.arguments import with_first_arguments
 from coord.workers.flows.replay.calls import TaskCalls
+from coord.workers.flows.replay.children import AwaitedJobs
 from coord.workers.flows.replay.effects import Effects, Execute, Invoke
 from coord.workers.flows.replay.failures import has_any
 from coord.workers.flows.replay.first import NO_DEFAULT, Choices, OnSignal
@@ -618,11 +619,12 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         self, jobs: Sequence[JobId], timeout_s: float | None, as_ended: bool
     ) -> Iterator[Effects[list[IndexedOutcome]]]:
         """Yield waits until all jobs have ended; they share one time limit."""
-        unfinished = dict(enumerate(jobs))
         due_unix_ms = 0
         if timeout_s is not None:
-            due_unix_ms = deadlines.after(self._now_unix_ms(), min(timeout_s, TIME_MS_MAX // 1000))
-        while unfinished:
-            yield self._replay.children.endings(
-                self._task_calls(), unfinished, due_unix_ms, as_ended
-            )
+            # Stored journals have this record, and a later `flow.now()` must not take it.
+            self._now_unix_ms()
+            now_unix_ms = self._replay.run.now_unix_ms()
+            due_unix_ms = deadlines.after(now_unix_ms, min(timeout_s, TIME_MS_MAX // 1000))
+        awaited = AwaitedJobs(dict(enumerate(jobs)), due_unix_ms, as_ended)
+        while awaited.unfinished:
+            yield self._replay.children.endings(self._task_calls(), awaited)

@@ -8,7 +8,7 @@ from coord.client import ops
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import Pages
-from coord.workers.flows.records import ENDINGS, UNDOING, Kind, Record, decode_record
+from coord.workers.flows.records import ENDINGS, UNDOING, decode_record, find_unhandled_outcomes
 from coord.workers.jobs.errors import NotReplayable
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.job_space import JobSpace
@@ -34,18 +34,19 @@ async def retry_children(tenure: Tenure, job_space: JobSpace, parent: JobId) -> 
         return
     prefix = keys.prefix + RECORDS.encode()
     stored, revision = await read_all(client, prefix, prefix=True)
-    records = {key: record for key, kv in stored.items() if (record := decode_record(kv.value))}
-    if prefix + UNDOING.encode() in records:
+    records = {
+        key.removeprefix(prefix).decode(): record
+        for key, kv in stored.items()
+        if (record := decode_record(kv.value))
+    }
+    if UNDOING in records:
         return  # the parent restarts from the beginning, with new children
-    # A wait ends after its outcomes are recorded, so no remaining wait has seen a later outcome.
-    last_wait_order = max(
-        (record.order for record in records.values() if _is_kept_wait(record)), default=-1
-    )
-    outcome_keys = {key.rpartition(ENDINGS.encode())[2]: key for key in records}
+    unhandled = find_unhandled_outcomes(records)
+    outcome_names = {name.rpartition(ENDINGS)[2]: name for name in records}
     for child in children:
-        key = outcome_keys.get(child.encode())
+        name = outcome_names.get(child)
         queue_keys = places.queue(child.queue)
-        if key is not None and not records[key].is_fatal and records[key].order <= last_wait_order:
+        if name is not None and name not in unhandled:
             continue
         kv = only(await client.get(queue_keys.dead + child.item.encode()))
         if kv is None or (job := decode_job(kv.value)) is None:
@@ -56,18 +57,13 @@ async def retry_children(tenure: Tenure, job_space: JobSpace, parent: JobId) -> 
             continue  # another job has the child's unique key; the parent fails again
         if job.is_durable:
             await retry_children(tenure, job_space, child)
-        delete_outcome_ops = () if key is None else (ops.delete(key),)
+        delete_outcome_ops = () if name is None else (ops.delete(prefix + name.encode()),)
         retry_note_ops = await build_retry_note_ops(job_space, child, job, kv.mod_revision)
         # If the parent has written records since they were read, it may have handled this failure.
         guards = (*retry_txn.compare, keys.unchanged_since(revision))
         await commit_txns(
             tenure, [PendingTxn(guards, (*retry_txn.ops, *delete_outcome_ops, *retry_note_ops))]
         )
-
-
-def _is_kept_wait(record: Record) -> bool:
-    """Return whether a record is a finished wait for jobs that a retry does not delete."""
-    return record.kind in (Kind.RESULT, Kind.FIRST) and record.is_final and not record.is_fatal
 
 
 async def _read_dead_children(tenure: Tenure, keys: FlowKeys) -> list[JobId]:

@@ -6,6 +6,7 @@ with "@" for other calls. The count tells calls with the same label apart; which
 record belongs to is decided by its fields, in `replay.matching`.
 """
 
+from collections.abc import Mapping
 from enum import IntEnum
 from typing import Annotated
 
@@ -217,6 +218,36 @@ _decoder = msgspec.msgpack.Decoder(Record)
 def is_inserted(position: float) -> bool:
     """Tell whether a release has inserted the call at this position between recorded ones."""
     return position % 1 != 0
+
+
+def find_unhandled_outcomes(records: Mapping[str, Record]) -> set[str]:
+    """Return the names of the jobs' outcomes on which no record that a retry keeps can depend."""
+    # A wait ends after its outcomes are recorded, so no kept wait has seen a later outcome.
+    last_wait_order = max(
+        (
+            record.order
+            for record in records.values()
+            if record.kind in (Kind.RESULT, Kind.FIRST) and record.is_final and not record.is_fatal
+        ),
+        default=-1,
+    )
+    return {
+        name
+        for name, record in records.items()
+        if record.kind is Kind.ENDING and (record.is_fatal or record.order > last_wait_order)
+    }
+
+
+def has_task_continued(records: Mapping[str, Record], failed_name: str) -> bool:
+    """Tell whether the task of a failed call, or a task around it, has made a call since."""
+    failed = records[failed_name]
+    for name, record in records.items():
+        prefix, separator, _ = name.rpartition("/")
+        is_later = record.order > failed.order and record.started_unix_ms >= failed.ended_unix_ms
+        is_idle = record.status is Status.ABANDONED and record.kind is not Kind.STEP
+        if separator and failed_name.startswith(f"{prefix}/") and is_later and not is_idle:
+            return True
+    return False
 
 
 def decode_record(value: bytes) -> Record | None:

@@ -65,7 +65,8 @@ def test_the_advice_for_a_dead_child_lets_its_parent_continue(shop, caplog):
         kit.fail_next("child", NoRetry("broken"))
         handle = shop.durable(parent, undo_for=[ValueError]).enqueue()
         kit.run()
-        for job in dict.fromkeys(re.findall(r"`coord job retry (\S+)`", caplog.text)):
-            shop.app.jobs.replay(job)
+        actions = {"retry": shop.app.jobs.replay, "wake": shop.app.jobs.wake}
+        for verb, job in dict.fromkeys(re.findall(r"`coord job (retry|wake) (\S+)`", caplog.text)):
+            actions[verb](job)
             kit.run()
         assert handle.result() == 7

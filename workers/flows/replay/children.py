@@ -33,6 +33,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any
 
+from attrs import define
 from msgspec.structs import replace
 
 from coord.errors import CoordError, Misuse
@@ -52,7 +53,7 @@ from coord.workers.flows.messages import (
     Enqueue,
 )
 from coord.workers.flows.plain_values import BadValue, decode_value, encode_value
-from coord.workers.flows.records import ENDINGS, Kind, Record, Status, short_name
+from coord.workers.flows.records import ENDINGS, SUSPENDED, Kind, Record, Status, short_name
 from coord.workers.flows.replay import legacy
 from coord.workers.flows.replay.arguments import WITHOUT_NOTES
 from coord.workers.flows.replay.calls import ENQUEUE_LABEL, Call, TaskCalls
@@ -77,13 +78,34 @@ from coord.workers.jobs.job import (
     encode_outcome,
     is_done,
 )
-from coord.workers.jobs.lifecycle.durable import NOTES
+from coord.workers.jobs.lifecycle.durable import DEAD_OUTCOME, NOTES
 from coord.workers.jobs.operations.debounce import is_debounced
 
 CHILDREN_AT_ONCE = 1_000  # per record of their ids, and per request for their outcomes
 _OLD_WORKER = "a worker below format level 8 could replay the durable function"
 CHILDREN_BYTES_MAX = 32 * 1024 * 1024  # in one message
 _WORK = (Kind.STEP, Kind.SLEEP, Kind.SIGNAL, Kind.RESULT, Kind.FIRST, Kind.POSITION)
+
+
+@define
+class AwaitedJobs:
+    """The jobs of one call such as `app.results`, which may need several waits.
+
+    Attributes:
+        unfinished: the jobs that no wait has returned yet, by their number in the result.
+        due_unix_ms: when all of them get a TimeoutError; 0 for never. The record of the first wait
+            fixes it, so a retry that repeats that wait starts the time limit again.
+        is_any: whether a wait returns once at least one job has ended.
+    """
+
+    unfinished: dict[int, JobId]
+    due_unix_ms: int
+    is_any: bool
+
+    def keep_deadline(self, wait: Record) -> None:
+        """Give the later waits the recorded deadline of an earlier one."""
+        if self.due_unix_ms and wait.due_unix_ms:
+            self.due_unix_ms = wait.due_unix_ms
 
 
 class Children:
@@ -113,6 +135,33 @@ class Children:
         for name, record in self._run.journal.records.items():
             if record.kind is Kind.ENDING:
                 self._outcome_names[name.rpartition(ENDINGS)[2]] = name
+
+    def was_fatal_job_retried(self) -> Effects[bool]:
+        """Tell whether a dead job has suspended the function, and has been retried since.
+
+        The answer is False if the function has reacted to the failure, as with a refund. Only a
+        person can decide whether it may then continue as if the job had succeeded.
+        """
+        records = self._run.journal.records
+        if SUSPENDED not in records or self._run.is_dry:
+            return False
+        fatal = {name: record for name, record in records.items() if record.is_fatal}
+        name = next((name for name in fatal if is_dead_outcome(fatal[name])), None)
+        if name is None or self._run.may_have_reacted(fatal):
+            return False
+        job = name.rpartition(ENDINGS)[2]
+        families = (
+            self._get_family(call_name)
+            for call_name, record in records.items()
+            if record.kind is Kind.ENQUEUE
+            and record.status is Status.DONE
+            and job in decode_value(record.value)
+        )
+        answer: Answer = yield Collect(((job, next(families, "")),))
+        if not answer.found:
+            return True  # the job is unfinished again
+        outcome = decode_outcome(answer.found[0][1])
+        return outcome is not None and outcome.ended_unix_ms != fatal[name].ended_unix_ms
 
     def forget(self, prefix: str) -> list[Change]:
         """Forget the children of a finished round of a loop; return the changes for the store."""
@@ -281,16 +330,14 @@ class Children:
         return [JobId(*job.split(":")) for job in recorded]
 
     def endings(
-        self, task_calls: TaskCalls, jobs: dict[int, JobId], due_unix_ms: int, is_any: bool
+        self, task_calls: TaskCalls, awaited: AwaitedJobs
     ) -> Effects[list[tuple[int, JobOutcome | CoordError | TimeoutError]]]:
         """Wait for all jobs or any of them; return (number, outcome or error) pairs.
 
-        Args:
-            task_calls: the calling task.
-            jobs: the jobs, by their number in the result; those that are returned are taken out.
-            due_unix_ms: when all jobs that have not ended get a TimeoutError; 0 for never.
-            is_any: whether to return once at least one job has ended.
+        This updates `awaited` for the next wait.
         """
+        jobs = awaited.unfinished
+        is_any = awaited.is_any
         self.check_awaitable(jobs.values())
         label = f"@result.{digest_of(list(map(str, jobs.values()))).hex()[:8]}"
         call = self._run.call(task_calls, Kind.RESULT, label)
@@ -298,7 +345,7 @@ class Children:
         def work(record: Record) -> Effects[Record]:
             while True:
                 yield from self._run.begin(call, is_lazy=True)
-                record = self._run.pending(call, record, due_unix_ms)
+                record = self._run.pending(call, record, awaited.due_unix_ms)
                 is_due = self._run.is_due(record)
                 end_times = yield from self.collect(task_calls, jobs.values())
                 if is_due:  # jobs that ended after the deadline count as timed out
@@ -332,6 +379,7 @@ class Children:
                 yield from self._run.wait(wait)
 
         record = yield from self._run.perform(call, work)
+        awaited.keep_deadline(record)
         outcomes: dict[int, JobOutcome | CoordError | TimeoutError] = {}
         for number in decode_value(record.value):
             outcomes[number] = self.ending(call, jobs[number])
@@ -435,6 +483,11 @@ class Children:
             )
             run.suspend_for_fix(line, note)
             raise Suspended from None
+
+
+def is_dead_outcome(record: Record) -> bool:
+    """Tell whether a record holds the outcome of a dead job, which a retry can change."""
+    return record.kind is Kind.ENDING and record.value.startswith(DEAD_OUTCOME)
 
 
 def _build_outcome_record(

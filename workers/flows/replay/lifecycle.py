@@ -23,8 +23,9 @@ from coord.workers.flows.records import (
     Record,
     Status,
     decode_record,
+    find_unhandled_outcomes,
 )
-from coord.workers.flows.replay.children import Children
+from coord.workers.flows.replay.children import Children, is_dead_outcome
 from coord.workers.flows.replay.compensation import Compensation
 from coord.workers.flows.replay.effects import FLUSH, Effects
 from coord.workers.flows.replay.failures import (
@@ -89,15 +90,18 @@ class Replay:
         self.loops = Loops(run, self.children, self.compensation)
 
     def load(self) -> Effects[None]:
-        """Read the journal. If a dead job was retried, reset the records that made it fail."""
+        """Read the journal. After a retry, reset the records that made the job fail.
+
+        The retry of a dead child that has suspended the job counts as a retry of the job.
+        """
         last_key = ""
-        was_dead = False
+        is_retried = False
         has_more = self.run.link.job.is_durable
         unreadable: list[str] = []
         while has_more:
             page: Answer = yield Load(last_key)
             for last_key, value in page.found:
-                was_dead |= last_key == DEAD
+                is_retried |= last_key == DEAD
                 if not self._restore_key(last_key, value):
                     unreadable.append(last_key)
             has_more = page.more
@@ -106,7 +110,10 @@ class Replay:
             note = f"{cause}: {unreadable[0]}. It may need a later version of coord"
             self.run.suspend_for_fix("its journal", note, cause=cause)
             raise Suspended
-        if was_dead:
+        if not is_retried and (yield from self.children.was_fatal_job_retried()):
+            yield Write((Change(Edit.PUT, DEAD),))  # so that a crash repeats the reset
+            is_retried = True
+        if is_retried:
             yield from self._reset_for_retry()
         self._start(Phase.FROZEN if UNDOING in self.run.journal.records else Phase.RUNNING)
 
@@ -155,10 +162,13 @@ class Replay:
             record.order for record in journal.records.values() if record.is_fatal and not undoing
         ]
         was_dead = SUSPENDED not in journal.records
+        unhandled = find_unhandled_outcomes(journal.records)
         for name, record in list(journal.records.items()):
+            # One wait may have read several dead jobs, but has raised only the first error.
+            is_outdated = record.is_fatal or (name in unhandled and is_dead_outcome(record))
             if record.kind is Kind.UNDO and record.status is Status.FAILED:
                 journal.amend(name, replace(record, status=Status.PLANNED))
-            elif record.is_fatal and undoing is None:
+            elif is_outdated and undoing is None:
                 journal.forget(name)
             elif record.status in (Status.RUNNING, Status.CRASHED) and was_dead:
                 journal.amend(name, replace(record, status=Status.WAITING))  # a person has decided

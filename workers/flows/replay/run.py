@@ -39,6 +39,7 @@ from coord.workers.flows.records import (
     Kind,
     Record,
     Status,
+    has_task_continued,
     is_inserted,
     short_name,
 )
@@ -720,10 +721,14 @@ class Run:
         if not is_mistake:  # such as an outage of a service
             advice = f"It is retried periodically. To retry it now, run `coord job wake {job}`"
         is_reopened = is_mistake and self._reopen_failed_step(error)
-        if self.trail.records_of(error) and not is_reopened:
+        if (names := self.trail.records_of(error)) and not is_reopened:
             advice = f"After a fix, `coord job retry {job}` makes that call again"
             if child := _get_dead_job_id(error):  # a retry only reads its outcome again
-                advice = f"After a fix, use `coord job retry {child}`, then `coord job retry {job}`"
+                advice = f"After a fix, use `coord job retry {child}`" + (
+                    f", then `coord job retry {job}`"
+                    if self.may_have_reacted(names)
+                    else f". This job continues within a day, or now with `coord job wake {job}`"
+                )
         if not is_mistake:
             reason = "a deliberate failure" if self.declared.undo_for is None else "in `undo_for`"
             advice += f". It is not {reason}; `coord job cancel {job}` runs the undos"
@@ -733,6 +738,12 @@ class Run:
         if not is_reopened:
             self.blame(error)
         cast("BaseException", self.outcome.halt).__cause__ = error
+
+    def may_have_reacted(self, names: Iterable[str]) -> bool:
+        """Tell whether the function has made a call after the failure that these records hold."""
+        records = self.journal.records
+        calls = (name for name in names if records[name].kind is not Kind.ENDING)
+        return UNDOING in records or any(has_task_continued(records, name) for name in calls)
 
     def _reopen_failed_step(self, error: BaseException) -> bool:
         """Let each replay try a step with a bug again, if no handler has acted on its failure.
@@ -747,17 +758,9 @@ class Run:
             or failed.kind is not Kind.STEP
             or UNDOING in records
             or self.trail.cleanups_after(error, "__context__")
+            or has_task_continued(records, names[0])
         ):
             return False
-        # Other tasks have continued regardless, but this one and those around it may have reacted.
-        for name, record in records.items():
-            prefix, separator, _ = name.rpartition("/")
-            is_later = (
-                record.order > failed.order and record.started_unix_ms >= failed.ended_unix_ms
-            )
-            is_idle = record.status is Status.ABANDONED and record.kind is not Kind.STEP
-            if separator and names[0].startswith(f"{prefix}/") and is_later and not is_idle:
-                return False
         self.journal.keep(
             names[0],
             replace(failed, status=Status.WAITING, types=b"", is_mistake=False, is_fatal=False),
