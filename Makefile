@@ -1,4 +1,4 @@
-# Every target first creates the environment if needed; a new checkout only needs Python 3.11.
+# Every target first creates the environment if needed; a new checkout only needs Python 3.15.
 VENV ?= .venv
 BIN := $(VENV)/bin
 # The demo has a small environment of its own, so that it need not wait for the tools of the tests.
@@ -36,11 +36,6 @@ unexport PYTHONDONTWRITEBYTECODE
 FULL_VENV := build/full-venv
 FULL_GROUPS := bench etcd-clients web-tests web-services chart-tests
 export PATH := $(PATH):$(CURDIR)/build/programs/bin
-# The newest Python and libraries, for the code that depends most on their versions.
-NEWEST_ENV := build/newest-python
-test-newest: TESTS = tests/celery tests/workers/outbox tests/workers/flows/test_values.py \
-    tests/workers/functions/test_type_notes.py tests/workers/functions/test_values_arrive.py \
-    $(addprefix tests/web/test_,databases.py django.py django_transactions.py transactions.py worker_connections.py)
 SHELL_SCRIPTS = $(shell grep -rlIE '^.!/.*[/ ](ba)?sh\b' --exclude-dir=node_modules --exclude='*.py' --exclude='*.md' \
     .ci benchmarks coord deploy docs examples simulation tests)
 MACOS := MASK=darwin PYTHONPATH=$(CURDIR)/tests/platforms/mask
@@ -63,7 +58,7 @@ $(VENV)/.stamp: requirements-dev.lock pyproject.toml .ci/set-up
 	@touch $@
 
 $(FULL_VENV)/.stamp: requirements-dev.lock pyproject.toml .ci/set-up
-	@VENV=$(FULL_VENV) PYTHON="$(or $(PYTHON),$$(.ci/optimised-python))" .ci/set-up
+	@VENV=$(FULL_VENV) PYTHON="$(PYTHON)" .ci/set-up
 	[ -x $(FULL_VENV)/bin/uv ] || $(FULL_VENV)/bin/python -m pip install --quiet --disable-pip-version-check uv
 	$(FULL_VENV)/bin/uv pip install --quiet --python $(FULL_VENV) --compile-bytecode \
 	    --requirements pyproject.toml --all-extras $(addprefix --group=,$(FULL_GROUPS))
@@ -108,7 +103,7 @@ $(VENV)/.docs-stamp: $(VENV)/.stamp
 
 build/mermaid/node_modules:
 	@command -v npm >/dev/null || { echo "the site's diagrams need Node.js with npm" >&2; exit 1; }
-	npm install --prefix build/mermaid --ignore-scripts --no-audit --no-fund --loglevel error @mermaid-js/tiny@11.17.2
+	npm install --prefix build/mermaid --ignore-scripts --no-audit --no-fund --loglevel error @mermaid-js/tiny@12.4.0
 
 ##@ Every day
 
@@ -174,11 +169,6 @@ figures: bytecode ## measure and rewrite the figures of the README and docs/refe
 test-all: full-environment ## run all tests, or TESTS, and fail on a skip; installs servers and a browser
 	$(FULL_PYTEST) --timeout 600 --durations 30 --randomly-seed $(ORDER) $(TESTS)
 
-test-newest: programs ## run the tests of Django, Celery, the outbox and values on the newest Python; needs micromamba
-	@.ci/newest-environment $(NEWEST_ENV)
-	$(NEWEST_ENV)/bin/python -m pytest $(PARALLEL) $(if $(FAILURES),--failures=$(FAILURES)) --no-skips \
-	    --timeout 600 --randomly-seed $(ORDER) -m 'not campaign' $(TESTS)
-
 test-campaigns: full-environment ## run the tests that CI leaves to the release check
 	$(FULL_PYTEST) --timeout 2400 --durations 30 -m campaign
 
@@ -233,15 +223,6 @@ check-console: $(NODE_BIN)/.stamp build/console/.stamp $(VENV)/.stamp ## check f
 
 format-console: $(NODE_BIN)/.stamp ## format the console's scripts; needs npm
 	$(BIOME) --write
-
-check-python: ## run the quick tests on another Python: make check-python PYTHON=python3.14
-	@PYTHON="$(PYTHON)" .ci/check-python
-
-check-newest: ## run the quick tests on conda-forge's newest Python, as on macOS; needs micromamba
-	@$(MACOS) NEWEST=1 .ci/check-python
-
-check-oldest: ## test coord and every extra with the oldest libraries that pyproject.toml allows
-	@PYTHON="$(PYTHON)" .ci/check-oldest
 
 release-check: $(VENV)/.stamp ## run all that a release must pass, or PARTS, and print one table; continues where it stopped
 	@$(BIN)/python .ci/release_check.py $(PARTS)

@@ -87,12 +87,7 @@ PARTS = (
     Part("chaos-jobs", "make chaos-jobs", seeds=1),
     Part("drill-jobs", "make drill-jobs", seeds=1),
     Part("drill-costs", "make drill-costs"),
-    Part(
-        "versions",
-        "make check-newest check-oldest types-macos",
-        ("micromamba",),
-        "it installs the newest Python",
-    ),
+    Part("macos", "make test-macos types-macos"),
     Part("sim", "make sim", seeds=1000, checks_core=True),
     Part("sim-recipes", "make sim-recipes", seeds=120),
     Part("sim-jobs", "make sim-jobs", seeds=80),

@@ -142,9 +142,9 @@ class _BlockLock:
                 reply = await self._client.txn([block.guard()], [ops.delete(block.hold.key)])
             if not reply.succeeded:
                 raise NotHolder
-        except (TimeoutError, Unavailable, MaybeDone):
+        except TimeoutError, Unavailable, MaybeDone:
             log.warning("%r will be released when the cluster answers again", block.hold.key)
-        except (SessionLost, NotHolder):
+        except SessionLost, NotHolder:
             if not is_quiet:
                 raise
         finally:

@@ -75,7 +75,7 @@ class NoticeBoard:
         kvs, revision = await read_all(self._client, self._prefix, prefix=True)
         return self._in_order(list(kvs.values()), caught_up=False), revision
 
-    async def follow(self, bookmark: int = 0) -> AsyncGenerator[tuple[Notice, ...], None]:
+    async def follow(self, bookmark: int = 0) -> AsyncGenerator[tuple[Notice, ...]]:
         """Yield the changes after `bookmark` in order, as they happen.
 
         Each tuple contains complete revisions. After processing a tuple, use `notices[-1].revision`

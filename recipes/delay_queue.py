@@ -215,5 +215,5 @@ async def _resign(leadership: Leadership) -> None:
     """Resign, so that the next mover continues at once, or else when the session ends."""
     try:
         await leadership.resign()
-    except (Unavailable, MaybeDone, Refused):
+    except Unavailable, MaybeDone, Refused:
         return

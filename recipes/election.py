@@ -171,7 +171,7 @@ class Election:
             else:
                 return None
 
-    async def observe(self) -> AsyncGenerator[Leader, None]:
+    async def observe(self) -> AsyncGenerator[Leader]:
         """Yield the current leader, then each new leader and each new value from `proclaim`.
 
         Changes arrive in order. If the value changes several times between two iterations, you may

@@ -253,7 +253,7 @@ def _clear_path(probe_kind: network.socket, address: Address) -> None:
         except ConnectionRefusedError:
             os.unlink(address.path)
             return
-        except (BlockingIOError, TimeoutError):
+        except BlockingIOError, TimeoutError:
             pass  # a process listens, but its queue is full
     raise OSError(errno.EADDRINUSE, os.strerror(errno.EADDRINUSE))
 

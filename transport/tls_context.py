@@ -236,6 +236,6 @@ def _mode_of(path: str, kind: str) -> int:
 def _stamp_of(path: str) -> tuple[int, ...] | None:
     try:
         file_stat = os.stat(path)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return file_stat.st_ino, file_stat.st_size, file_stat.st_mtime_ns, file_stat.st_mode

@@ -38,7 +38,7 @@ def is_for_members(certificate: bytes) -> bool:
     try:
         extensions = x509.load_der_x509_certificate(certificate).extensions
         usages = extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
-    except (x509.ExtensionNotFound, ValueError):
+    except x509.ExtensionNotFound, ValueError:
         return False
     known = x509.oid.ExtendedKeyUsageOID
     return known.SERVER_AUTH in usages and known.CLIENT_AUTH in usages

@@ -73,7 +73,7 @@ def raise_file_limit() -> int:
     def is_refused(limit: int) -> bool:
         try:
             resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return True
         return False
 

@@ -189,7 +189,7 @@ class Connection:
                 else:
                     sent = self._stream.sendmsg(list(islice(outgoing, _BUFFERS_PER_SEND)))
                 self._forget(sent)
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             if not self._is_waiting:
                 self._is_waiting = True
                 self._interest(self.fileno, True)
@@ -215,7 +215,7 @@ class Connection:
             # Part of a TLS record is a sign of life, too.
             self.heard_ms = now_ms
             return [], False
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             return [], False
         except OSError as error:
             raise ConnectionEnded(self._parting(error)) from error
@@ -286,6 +286,6 @@ def _on_its_way(stream: network.socket | TlsStream) -> int:
             import termios
 
             kept = fcntl.ioctl(stream, termios.TIOCOUTQ, bytes(_INT.size))
-    except (ImportError, OSError):
+    except ImportError, OSError:
         return 0
     return int(_INT.unpack(kept)[0])

@@ -52,7 +52,7 @@ class Lookup:
             return
         try:
             self.found = self._ask(network.AI_NUMERICHOST)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             self.is_over = False
             # A daemon thread, so that a name server that never answers does not keep the process
             # alive.
@@ -64,7 +64,7 @@ class Lookup:
     def _ask_for_name(self) -> None:
         try:
             self.found = self._ask(0)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             self.found = []
         finally:
             self.is_over = True

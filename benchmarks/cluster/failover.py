@@ -54,7 +54,7 @@ class Cluster(abc.ABC):
         def is_settled() -> bool:
             try:
                 states = [self._state(member) for member in _MEMBERS]
-            except (coord.CoordError, OSError):
+            except coord.CoordError, OSError:
                 return False
             leaders[:] = [member for member in _MEMBERS if states[member][0]]
             return len(leaders) == 1 and len({position for _, position in states}) == 1

@@ -215,8 +215,6 @@ def lacks(name: str) -> str:
     """Say what this machine lacks to run a system; empty if nothing."""
     if name in OWN:
         return ""
-    if name == "ardiq" and sys.version_info < (3, 12):
-        return "Python 3.12 or newer"
     if importlib.util.find_spec(name) is None:
         return f"{name} (pip install --group bench --group bench-jobs)"
     if name == "pgqueuer":

@@ -1,6 +1,6 @@
 """The time from an empty environment to the result of a first job, for each way to install.
 
-    python -m benchmarks.releases.first_result python3.11 python3.15
+    python -m benchmarks.releases.first_result python3.15
 
 Packages come from the installers' caches if they are there. A git URL installs what is committed.
 """

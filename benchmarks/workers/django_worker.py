@@ -70,8 +70,7 @@ def note(number):
     with open("ran", "a") as file:
         file.write(".")
 """
-_OF_COORD = """try: from django.tasks import task
-except ImportError: from django_tasks import task
+_OF_COORD = """from django.tasks import task
 from coord.django import periodic"""
 _SHOP = "import django; django.setup()\nfrom project.tasks import note\nsend = note.{}"
 

@@ -103,14 +103,13 @@ def mail():
 """
 _DJANGO_SETTINGS = """
 import os
-from importlib.util import find_spec
 
 SECRET_KEY = "benchmark"
 INSTALLED_APPS = ["django.contrib.auth", "django.contrib.contenttypes", "shop"]
 DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.db",
                          "OPTIONS": {"transaction_mode": "IMMEDIATE"}}}
 if os.environ["SYSTEM"] == "coord":
-    INSTALLED_APPS += ["coord.django"] + ([] if find_spec("django.tasks") else ["django_tasks"])
+    INSTALLED_APPS += ["coord.django"]
     TASKS = {"default": {"BACKEND": "coord.django.Backend", "OPTIONS": {"strict": True}}}
 """
 _DJANGO_TASKS = """
@@ -118,10 +117,7 @@ import os
 from django.contrib.auth.models import User
 
 if os.environ["SYSTEM"] == "coord":
-    try:
-        from django.tasks import task
-    except ImportError:
-        from django_tasks import task
+    from django.tasks import task
 else:
     from celery_app import app
     task = app.task

@@ -80,7 +80,7 @@ class Policy:
                 self._tokens[key[len(TOKENS) :].decode()] = named_tokens.decode(value)
             elif key.startswith(USERS):
                 self._users[key[len(USERS) :].decode()] = users.decode(value)
-        except (ProtocolError, UnicodeDecodeError):
+        except ProtocolError, UnicodeDecodeError:
             self.unreadable.append(key)
 
     def edition(self, name: str) -> int | None:

@@ -103,7 +103,7 @@ def parse(text: str) -> Token:
         data = decode_base64(str(text) + "=" * (-len(str(text)) % 4))
         head = data[_SECRET_BYTES:]
         token_head = _heads.decode(head)
-    except (ValueError, ProtocolError):
+    except ValueError, ProtocolError:
         raise error_from(
             ErrorCode.INVALID_OPTION,
             "the text is not a coord token; check that it was copied completely",

@@ -382,7 +382,7 @@ class Follower:
         for member in self._client.status().members:
             try:
                 other = self._read_log(position, member.client) if member.client else None
-            except (Unavailable, Refused):
+            except Unavailable, Refused:
                 other = None
             if other is None:
                 silent.append(member.name)

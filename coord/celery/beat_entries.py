@@ -363,7 +363,7 @@ def _call(entry: Any) -> dict[str, Any] | None:
     }
     try:
         decoded: dict[str, Any] = msgspec.json.decode(dumps(call))
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return None
     return decoded if decoded == call else None
 

@@ -119,7 +119,10 @@ class Broker:
                 for publication in publications
                 for queue in await self._route(publication, tables)
             ]
-            conditions = [*compare, *map(self.exchanges.unchanged, tables, tables.values())]
+            conditions = [
+                *compare,
+                *map(self.exchanges.unchanged, tables, tables.values(), strict=False),
+            ]
             reads = [read for name in exchanges for read in self.exchanges.reads(name)]
             reply = await publisher.publish(messages, conditions, success, reads)
             if reply.succeeded:

@@ -77,7 +77,7 @@ def _numbers(text: str, position: int) -> set[int]:
     _, attribute, whole = _FIELDS[position]
     try:
         numbers: set[int] = getattr(CronSim(" ".join(fields), datetime(2000, 1, 1)), attribute)  # noqa: DTZ001
-    except (CronSimError, ValueError):
+    except CronSimError, ValueError:
         return set()
     return numbers & set(whole) | {
         0 for number in numbers if number not in whole

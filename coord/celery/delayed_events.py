@@ -143,7 +143,7 @@ def _event(value: bytes, queue: str) -> dict[str, Any] | None:
     """Return the fields of `task-sent`; None for a retry, which monitors already show as such."""
     try:
         head = json.loads(decode_message(value).head)
-    except (msgspec.DecodeError, ValueError):
+    except msgspec.DecodeError, ValueError:
         return None  # the worker that receives the message reports this
     headers = head.get("headers") or {}
     if not (headers.get("id") and headers.get("task")) or headers.get("retries"):

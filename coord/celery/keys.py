@@ -192,7 +192,7 @@ def priority_of(given: Any) -> int:
     """Return a priority as a number from 0 to 255; a missing or invalid one counts as 0."""
     try:
         return min(max(int(given), 0), AMQP_PRIORITY_MAX)
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         return 0
 
 

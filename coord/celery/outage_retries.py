@@ -74,7 +74,7 @@ def outage_s(options: Any) -> float:
     value = (options or {}).get(OPTION)
     try:
         seconds = math.inf if value is None else float(value)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         seconds = math.nan
     if not seconds >= 0:
         raise Misuse(f"{OPTION} must be a number of seconds, 0 or more; got {value!r:.100}")

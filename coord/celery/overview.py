@@ -143,7 +143,7 @@ def _tasks(kvs: Sequence[KeyValue | None], queue: str, where: TaskLocation) -> l
 def _task(kv: KeyValue, queue: str, where: TaskLocation) -> TaskView:
     try:
         head: dict[str, Any] = json.loads(decode_message(kv.value).head)
-    except (msgspec.DecodeError, ValueError):
+    except msgspec.DecodeError, ValueError:
         head = {}
     headers = head.get("headers") or {}
     properties = head.get("properties") or {}

@@ -19,7 +19,7 @@ SETTINGS = "celery.app.utils"
 def hide_passwords() -> None:
     """Wrap the functions that show URLs, in those parts of Celery that are loaded."""
     wrap_once(SETTINGS, "filter_hidden_settings", _shown_settings)
-    wrap_once(SETTINGS, "maybe_sanitize_url|sanitize_url", _shown_url)  # renamed in Celery 5.7
+    wrap_once(SETTINGS, "sanitize_url", _shown_url)
     wrap_once("kombu.connection", "Connection.info", _shown_connection)
     wrap_once("kombu.connection", "Connection.__reduce__", _copied_connection)
     wrap_once("celery.worker.consumer.connection", "Connection.info", _shown_broker)

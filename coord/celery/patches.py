@@ -14,7 +14,7 @@ def wrap_once(module: str, path: str, wrapper: Callable[..., Any]) -> None:
 
     Args:
         module: the name of the module.
-        path: "function" or "Class.method"; "old|new" for a function that was renamed.
+        path: "function" or "Class.method".
         wrapper: called in its place, with the original function and then the arguments.
 
     Raises:
@@ -23,14 +23,11 @@ def wrap_once(module: str, path: str, wrapper: Callable[..., Any]) -> None:
     if module not in sys.modules:
         return
     owner = importlib.import_module(module)  # waits for a thread that is still importing it
-    class_name, _, last = path.rpartition(".")
+    class_name, _, name = path.rpartition(".")
     owner = foreign(owner, class_name) if class_name else owner
-    names = last.split("|")
-    foreign(owner, *names)
-    for name in names:
-        original = getattr(owner, name, None)
-        if original is not None and getattr(original, "coord_wrapper", None) is not wrapper:
-            setattr(owner, name, _wrapped(original, wrapper))
+    original = foreign(owner, name)
+    if getattr(original, "coord_wrapper", None) is not wrapper:
+        setattr(owner, name, _wrapped(original, wrapper))
 
 
 def _wrapped(original: Callable[..., Any], wrapper: Callable[..., Any]) -> Callable[..., Any]:

@@ -167,7 +167,7 @@ def _names_of(value: bytes) -> list[tuple[int, bytes]]:
     try:
         message = decode_message(value)
         headers = kombu_json.loads(message.head).get("headers") or {}
-    except (msgspec.DecodeError, ValueError):
+    except msgspec.DecodeError, ValueError:
         return []  # the consumer that receives it reports the error
     if not (headers.get("task") and headers.get("id")):
         return []

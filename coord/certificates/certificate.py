@@ -70,7 +70,7 @@ def is_signed_by(pem: bytes, authorities: bytes) -> bool:
     for certificate, signer in itertools.product(chain, signers):
         try:
             certificate.verify_directly_issued_by(signer)
-        except (ValueError, TypeError, InvalidSignature):
+        except ValueError, TypeError, InvalidSignature:
             continue
         return True
     return False

@@ -220,7 +220,7 @@ def _load(authority: Pair) -> tuple[x509.Certificate, EllipticCurvePrivateKey]:
 def _load_key(pair: Pair) -> EllipticCurvePrivateKey:
     try:
         key = serialization.load_pem_private_key(pair.key, password=None)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         # Without the library's message, which might contain the key.
         raise Misuse("the private key cannot be read, or has a password") from None
     certificate = x509.load_pem_x509_certificate(pair.certificate)

@@ -58,7 +58,7 @@ class SecondsType(click.ParamType):  # type: ignore[type-arg]  # generic only in
             time_ms = parse_ms(str(value)) or round(float(value) * 1000)
         except Misuse as error:
             self.fail(str(error), param, ctx)
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             self.fail(f"{value!r} is not a number of seconds", param, ctx)
         if not 1 <= time_ms <= limits.LEASE_TTL_MS_MAX:
             highest = limits.LEASE_TTL_MS_MAX // 1000
@@ -82,5 +82,5 @@ def typed_value(text: str | None) -> object:
     """Return a value as typed: JSON, or else the text itself."""
     try:
         return None if text is None else msgspec.json.decode(text)
-    except (msgspec.DecodeError, UnicodeError):
+    except msgspec.DecodeError, UnicodeError:
         return text

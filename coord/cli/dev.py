@@ -86,7 +86,7 @@ async def _start_console(console: ConsoleProcess, shutdown: Shutdown) -> None:
     """Start the console, or stop the worker if that fails."""
     try:
         await console.start()
-    except (Unavailable, OSError):
+    except Unavailable, OSError:
         shutdown.request(Urgency.STOP)
         raise
     click.echo(f"console at {console.address}", err=True)

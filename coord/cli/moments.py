@@ -24,7 +24,7 @@ def moment(text: str, option: str) -> datetime:
         ) from None
     try:
         return parsed_time if parsed_time.tzinfo else parsed_time.astimezone()
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         raise click.UsageError(f"{option} {text!r}: too far in the past or future") from None
 
 

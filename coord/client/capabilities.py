@@ -10,7 +10,7 @@ T = TypeVar("T")
 def implements(client: object, protocol: Callable[..., T]) -> TypeGuard[T]:
     """Tell whether a client has all methods of a protocol.
 
-    Use this instead of `isinstance`, which ignores a proxy's `__getattr__` from Python 3.12 on.
+    Use this instead of `isinstance`, which ignores a proxy's `__getattr__`.
     """
     return all(getattr(client, name, None) is not None for name in _list_methods(protocol))
 

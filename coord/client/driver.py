@@ -286,10 +286,7 @@ class Driver:
         return future
 
     def _schedule_flush(self) -> None:
-        """Send the requests of this loop iteration at its end.
-
-        The loop is only looked up here, because that is a system call on Python 3.11.
-        """
+        """Send the requests of this loop iteration at its end."""
         if asyncio.get_running_loop() is not self._binding.loop:
             self._check_loop()
         self._check_process()

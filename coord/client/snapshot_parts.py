@@ -13,7 +13,7 @@ from coord.protocol.requests import SnapshotPartReply
 _KEEP_ALIVE_S = SNAPSHOT_FETCH_IDLE_MS / 3 / 1000
 
 
-def snapshot_parts(client: Client) -> Generator[SnapshotPartReply, None, None]:
+def snapshot_parts(client: Client) -> Generator[SnapshotPartReply]:
     """Yield the parts of a snapshot, all from one node.
 
     The node keeps the snapshot however long the caller takes for a part, so close the generator

@@ -30,7 +30,6 @@ from coord.django.commits import enqueue_at_commit, is_forbidden, on_commit, ope
 from coord.django.databases import databases_of, mode_of, prepare_sqlite
 from coord.django.deferred_jobs import has_order
 from coord.django.framework import (
-    IS_BACKPORT,
     MAIN,
     Framework,
     framework_of,
@@ -387,9 +386,8 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         """Yield problems with the settings, without connecting to the cluster."""
         if self._framework is not MAIN:
             return  # the main framework's backend reports the same problems
-        for number, name in enumerate(("coord.django", "django_tasks"), 1):
-            if not apps.is_installed(name) and (number == 1 or IS_BACKPORT):
-                yield checks.Error(f"{name!r} is not in INSTALLED_APPS", id=f"coord.E00{number}")
+        if not apps.is_installed("coord.django"):
+            yield checks.Error("'coord.django' is not in INSTALLED_APPS", id="coord.E001")
         try:
             for address in self.app.endpoints:
                 if fault := address_fault("endpoint", address, reachable=True):

@@ -41,7 +41,7 @@ def is_forbidden(alias: str) -> bool:
         return False
     try:
         connections[alias].cursor().close()
-    except (AssertionError, RuntimeError):  # of Django, and of pytest-django
+    except AssertionError, RuntimeError:  # of Django, and of pytest-django
         return True
     return False
 

@@ -1,16 +1,14 @@
 """Django's framework for tasks and its backport, under one set of names.
 
-With Django 6, a project can have both, each with tasks, signals and exceptions of its own.
+A project can have both, as with Wagtail, each with tasks, signals and exceptions of its own.
 """
 
 import sys
 from functools import cache
 from importlib import import_module
-from importlib.util import find_spec
 from typing import Any
 
 _BACKPORT = "django_tasks"
-IS_BACKPORT = find_spec("django.tasks") is None
 
 
 class Framework:
@@ -28,16 +26,12 @@ class Framework:
 
 
 _framework = cache(Framework)
-MAIN = _framework(_BACKPORT if IS_BACKPORT else "django.tasks")
-normalize_json: Any = import_module(
-    "django_tasks.utils" if IS_BACKPORT else "django.utils.json"
-).normalize_json
+MAIN = _framework("django.tasks")
 
 
 def frameworks() -> tuple[Framework, ...]:
     """Return those in use."""
-    has_both = not IS_BACKPORT and _BACKPORT in sys.modules
-    return (MAIN, _framework(_BACKPORT)) if has_both else (MAIN,)
+    return (MAIN, _framework(_BACKPORT)) if _BACKPORT in sys.modules else (MAIN,)
 
 
 def is_task(candidate: object) -> bool:

@@ -58,7 +58,7 @@ def _as_job_type(task: Any) -> Any:
 
 @cache
 def task_class(framework: Framework) -> type[Any]:
-    """Return the class of tasks with the options that `@task(...)` passes on from Django 6.1."""
+    """Return the class of tasks with the options that `@task(...)` passes on."""
     fields = [
         (name, Any, dataclasses.field(default=None, hash=False))
         for name in (*_ADDED_OPTIONS, *OF_FUNCTION)
@@ -76,7 +76,7 @@ def task_class(framework: Framework) -> type[Any]:
     return aliased(subclass)
 
 
-TaskWithOptions = task_class(MAIN)  # Django 6.1 lets users pickle tasks, which needs this name
+TaskWithOptions = task_class(MAIN)  # Django lets users pickle tasks, which needs this name
 
 
 def job_options(

@@ -8,7 +8,9 @@ import traceback
 from collections.abc import Callable
 from typing import Any, cast
 
-from coord.django.framework import framework_of, normalize_json
+from django.utils.json import normalize_json
+
+from coord.django.framework import framework_of
 from coord.django.results import (
     add_attempts,
     as_enqueued,

@@ -17,7 +17,8 @@ from functools import lru_cache, partial
 from inspect import Parameter
 from typing import Any
 
-from coord.django.framework import normalize_json
+from django.utils.json import normalize_json
+
 from coord.workers.errors import BadArguments
 from coord.workers.functions.arguments import Signature
 from coord.workers.functions.call import PackedArguments

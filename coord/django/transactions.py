@@ -6,8 +6,8 @@ from typing import Any, cast
 from weakref import WeakSet
 
 from django.db import DEFAULT_DB_ALIAS, connections, migrations, transaction
+from django.utils.json import normalize_json
 
-from coord.django import framework
 from coord.django.backend import Backend, coord_backends
 from coord.django.deferred_jobs import has_order
 from coord.django.rollbacks import unless_undone
@@ -43,8 +43,7 @@ def enqueue_on_commit(task: Any, /, *args: Any, using: str | None = None, **kwar
     else:  # with a copy of the arguments as they are now
         if isinstance(backend := task.get_backend(), Backend):
             backend.check_arguments(task, args, kwargs)
-        plain = framework.normalize_json
-        enqueue = partial(task.enqueue, *plain(list(args)), **plain(kwargs))
+        enqueue = partial(task.enqueue, *normalize_json(list(args)), **normalize_json(kwargs))
     transaction.on_commit(unless_undone(accepted_work()(enqueue), using), using)
 
 

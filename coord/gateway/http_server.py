@@ -91,7 +91,7 @@ class HttpServer:
         except h11.RemoteProtocolError as error:
             with contextlib.suppress(OSError):
                 await connection.refuse(error)
-        except (OSError, TimeoutError):
+        except OSError, TimeoutError:
             return  # the client has left, or is silent
         finally:
             del self._serving[task]
@@ -120,7 +120,7 @@ class HttpServer:
             await self._find(exchange)
         except (Fault, CoordError) as error:
             await exchange.send_page(_refusal(fault_for(error, _token(exchange.headers))))
-        except (OSError, h11.RemoteProtocolError):
+        except OSError, h11.RemoteProtocolError:
             raise
         except Exception:
             if not exchange.has_begun:

@@ -189,7 +189,7 @@ class _KitLogReporter(logging.Handler):
     @pytest.hookimpl(hookwrapper=True)
     def pytest_runtest_makereport(
         self, item: pytest.Item, call: pytest.CallInfo[None]
-    ) -> Generator[None, Any, None]:
+    ) -> Generator[None, Any]:
         """Add them to the report, which also reaches the main process of pytest-xdist."""
         if call.when == "call" and call.excinfo and (kit := item.stash.get(_KIT, None)):
             kit._check(may_raise=False)  # they may be why it has failed

@@ -92,7 +92,7 @@ def _decode_untyped(raw: bytes | memoryview) -> Any:
     """
     try:
         return _anything.decode(raw)
-    except (ProtocolError, TypeError):  # TypeError: a map with an unhashable key
+    except ProtocolError, TypeError:  # TypeError: a map with an unhashable key
         return None
 
 

@@ -85,7 +85,7 @@ def _events() -> int | None:
     try:
         ready = select.poll()
         ready.register(sys.stderr.fileno(), select.POLLOUT)
-    except (AttributeError, OSError, ValueError):
+    except AttributeError, OSError, ValueError:
         return None
     events = ready.poll(0)
     if sys.platform == "darwin" and events and events[0][1] & select.POLLNVAL:

@@ -123,7 +123,7 @@ def _run_on_request(package: str) -> NoReturn:
             size_bytes = int.from_bytes(parent.recv(_SIZE_BYTES, socket.MSG_WAITALL))
             command, environment = json.loads(parent.recv(size_bytes, socket.MSG_WAITALL))
             _imitate_start(command, environment)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             os._exit(0)
         parent.sendall(b".")
     del sys.modules[f"{package}.__main__"]  # runpy runs it again, under the name `__main__`

@@ -22,7 +22,7 @@ def own_memory() -> Memory:
             with open("/proc/self/statm", "rb") as statm:
                 pages = statm.read().split()[:2]
             return Memory(*(int(count) * os.sysconf("SC_PAGE_SIZE") for count in pages))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return Memory()
     else:
         import psutil
@@ -37,7 +37,7 @@ def resident_bytes(pid: int) -> int:
         try:
             with open(f"/proc/{pid}/statm", "rb") as statm:
                 return int(statm.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
-        except (OSError, ValueError, IndexError):
+        except OSError, ValueError, IndexError:
             return 0
     else:
         import psutil
@@ -75,6 +75,6 @@ def cpu_wait_ms() -> float:
             with open(f"/proc/self/task/{thread}/schedstat", "rb") as file:
                 running, waiting = file.read().split()[:2]
             waited_ns += int(waiting) - int(running)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0.0
     return waited_ns / 1e6

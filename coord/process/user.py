@@ -14,6 +14,6 @@ def this_person() -> str:
     """Return the user of this process and its machine: USER@HOST."""
     try:
         user = getpass.getuser()
-    except (OSError, KeyError):  # no entry for this user id
+    except OSError, KeyError:  # no entry for this user id
         user = "?"
     return f"{user}@{socket.gethostname()}"

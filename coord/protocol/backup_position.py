@@ -77,6 +77,6 @@ def values_of(kind: type[T], kvs: Iterable[KeyValue]) -> dict[bytes, T]:
     for kv in kvs:
         try:
             records[kv.key] = msgspec.json.decode(kv.value, type=kind)
-        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
             continue  # another kind, or the key of some other program
     return records

@@ -316,8 +316,8 @@ def _program(machine: Machine) -> str:
     for path in (python, python.resolve(), Path(__file__)):
         if machine.is_real and path.parts[1] in ("home", "root"):
             raise Misuse(
-                f"services cannot run {path}, which is in a home folder; install coord with the "
-                "system's Python: python3 -m venv /opt/coord"
+                f"services cannot run {path}, which is in a home folder; install coord with a "
+                "Python outside it: python3 -m venv /opt/coord"
             )
     script = python.with_name("coord")
     return _check_unquoted(script) if script.exists() else f"{_check_unquoted(python)} -m coord.cli"

@@ -93,4 +93,4 @@ class PartWriter:
         waiting = self._waiting
         self._waiting = {}
         self.waiting_bytes = 0
-        return map(NewParts, waiting, waiting.values())
+        return map(NewParts, waiting, waiting.values(), strict=False)

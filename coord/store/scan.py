@@ -149,7 +149,7 @@ class FrozenScan(Generic[K, T, V]):
         self.done = is_last_slice
         # Use the saved value of each changed key, and skip keys that were created since the start.
         if not self._old_values or self._old_values.keys().isdisjoint(keys):
-            return list(map(self._freeze, keys, map(self._table.__getitem__, keys)))
+            return list(map(self._freeze, keys, map(self._table.__getitem__, keys), strict=False))
         rows: list[V] = []
         for key in keys:
             if key not in self._old_values:

@@ -59,7 +59,7 @@ class KeptSegments:
             try:
                 next_head = read_segment_head(self._disk, self._log, number + 1)
                 self._disk.rename(name, name + KEPT_SUFFIX)
-            except (Corruption, FileNotFoundError):
+            except Corruption, FileNotFoundError:
                 pass  # the scrubber reports it if this member still needs the next segment
             except OSError as error:
                 if not (is_full(error) or is_shortage(error)):

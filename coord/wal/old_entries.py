@@ -111,7 +111,7 @@ class _FollowerReader:
                 cursor = yield from self._seek(wanted, missed_bytes_max)
             answer = yield from self._collect(cursor, wanted)
             self._cursor = cursor
-        except (_NotAvailable, Corruption, OSError):
+        except _NotAvailable, Corruption, OSError:
             answer = EntriesRead(wanted)
         yield answer
 

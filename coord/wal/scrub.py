@@ -38,7 +38,7 @@ class Scrubber:
         self._folder = folder
         self._identity = identity
         self._has_origin = ORIGIN_NAME in folder.list()
-        self._pass: Generator[int, None, None] | None = None
+        self._pass: Generator[int] | None = None
         self._checks_until_pass = 0
         # Part files outlive snapshots, so they have a pass of their own.
         self._unverified: dict[int, int] = {}  # the next offset to verify, by part file
@@ -139,7 +139,7 @@ class Scrubber:
 
     def _verify(
         self, first_segment: int, end: LogEnd, snapshot: SnapshotMark | None
-    ) -> Generator[int, None, None]:
+    ) -> Generator[int]:
         """Read everything once; yield the cost of each step in bytes."""
         if snapshot is not None:
             with self._open(snapshot.name) as file:

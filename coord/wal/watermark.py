@@ -58,7 +58,7 @@ def read_watermark(disk: ReadableDisk, log: int) -> Watermark | None:
     try:
         with contextlib.closing(disk.open(WATERMARK_NAME)) as file:
             mark = decode_watermark(file.read(0, _FILE_BYTES + 1))
-    except (FileNotFoundError, Corruption):
+    except FileNotFoundError, Corruption:
         return None
     return mark if mark.log == log else None
 

@@ -124,7 +124,7 @@ async def answer(chat: OwnChat, turn: int, allow: bool) -> None:
     try:
         job = await app.handle_async(chat.job_id)
         await job.signal(f"answer.{turn}", allow, idempotency_key=f"answer.{turn}")
-    except (Refused, UnknownJob):
+    except Refused, UnknownJob:
         raise HTTPException(409, "the chat is not running") from None
 
 

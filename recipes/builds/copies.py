@@ -81,7 +81,7 @@ class Copy:
                 filecmp.cmp(copy_file, target_file, shallow=False)
                 for copy_file, target_file in pairs
             )
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return False
 
     def link_to(self, path: Path) -> None:

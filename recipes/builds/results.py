@@ -215,7 +215,7 @@ def has_result(path: Path, result: bytes | Blob, is_folder: bool) -> bool:
         if not is_folder and path.stat().st_size != size_bytes:
             return False
         return digest_of(path) == wanted
-    except (OSError, Misuse):
+    except OSError, Misuse:
         return False  # whatever is there is replaced
 
 

@@ -82,7 +82,7 @@ class Hold:
             raise NotHolder
         try:
             await self._holds.release(self._session, self._place)
-        except (NotHolder, SessionLost, asyncio.CancelledError):
+        except NotHolder, SessionLost, asyncio.CancelledError:
             self._released = True
             raise
         self._released = True

@@ -133,7 +133,7 @@ def given_up(error: TimeoutError) -> Unavailable:
 
     `Holds.take` attaches `StillHeld` to its cancellation if it was waiting for another holder.
     """
-    cancelled = error.__cause__ or error.__context__  # Python 3.11.2 sets only the context
+    cancelled = error.__cause__
     if cancelled is not None and isinstance(cancelled.__cause__, StillHeld):
         return cancelled.__cause__
     return Unavailable("no member answered before the deadline")

@@ -87,7 +87,7 @@ def parse_job_key(places: Places, key: bytes) -> JobKey | None:
                 return JobKey(Kind.ERROR, _job(queue, item), state)
             case ["group", group, "open" | "ended" | "kept" as kind, job]:
                 return JobKey(Kind(f"group/{kind}"), JobId.parse(job), group)
-    except (Misuse, ValueError):
+    except Misuse, ValueError:
         return None
     return None
 

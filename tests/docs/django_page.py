@@ -12,17 +12,13 @@ from tests.docs.snippets import Snippets
 
 
 def main() -> None:
-    is_backport = django.VERSION < (6,)
     page = Snippets(ROOT / "docs" / "web" / "django.md", Path())
     sys.modules["page"] = page.module
-    page.given(INSTALLED_APPS=["django_tasks"] if is_backport else [])
+    page.given(INSTALLED_APPS=[])
     shown = page.run("import")
     settings.configure(INSTALLED_APPS=shown.INSTALLED_APPS, TASKS=shown.TASKS)
     django.setup()
     page.given(app=coord.django.get_app())
-    if is_backport:
-        assert callable(coord.django.job_options)  # imported before it can see the stand-in below
-        sys.modules["django.tasks"] = sys.modules["django_tasks"]
     page.run()
     page.close()
 

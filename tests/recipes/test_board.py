@@ -12,7 +12,7 @@ from coord.protocol.requests import Compact
 from coord.recipes.board import Notice, NoticeBoard
 from coord.testing.local import LocalCluster, in_loop, settle
 
-Pages = AsyncGenerator[tuple[Notice, ...], None]
+Pages = AsyncGenerator[tuple[Notice, ...]]
 
 
 class _Reader:

@@ -71,7 +71,7 @@ class _Flood:
             while True:
                 self._left = self._left or self._wave
                 self._left = self._left[self._stream.send(self._left) :]
-        except (BlockingIOError, ssl.SSLWantWriteError):
+        except BlockingIOError, ssl.SSLWantWriteError:
             return
 
 

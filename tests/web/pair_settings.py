@@ -1,11 +1,10 @@
 """The settings of `pair_shop` under Django."""
 
 import os
-from importlib.util import find_spec
 from pathlib import Path
 
 SECRET_KEY, USE_TZ, ALLOWED_HOSTS, ROOT_URLCONF = "test", True, ["*"], "pair_shop"
-INSTALLED_APPS = ["coord.django", *([] if find_spec("django.tasks") else ["django_tasks"])]
+INSTALLED_APPS = ["coord.django"]
 DATABASES = {
     "default": {
         "ENGINE": "django.db.backends.sqlite3",

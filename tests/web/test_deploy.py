@@ -14,9 +14,8 @@ pytestmark = [pytest.mark.integration, pytest.mark.long, pytest.mark.timeout(400
 GOLDEN = Path(__file__).parents[1] / "golden" / "django-releases-1.json"
 SETTINGS = """
     import os
-    from importlib.util import find_spec
     SECRET_KEY, USE_TZ = "test", True
-    INSTALLED_APPS = ["store", "coord.django"] + ["django_tasks"] * (not find_spec("django.tasks"))
+    INSTALLED_APPS = ["store", "coord.django"]
     OPTIONS = {"space": os.path.basename(os.environ["SCRATCH"]) + "/", "enqueue": "immediate"}
     TASKS = {"default": {"BACKEND": "coord.django.Backend", "OPTIONS": OPTIONS}}
 """

@@ -1,6 +1,5 @@
 """The Django project beside this file: its own cases, and real workers."""
 
-import sys
 import textwrap
 from contextlib import closing
 from pathlib import Path
@@ -163,7 +162,6 @@ def test_a_worker_starts_only_after_the_migration(start, manage, tmp_path):
     assert start(*worker, **site).wait() == 0, (tmp_path / "log").read_text()
 
 
-@pytest.mark.skipif(sys.version_info < (3, 14), reason="this machine evaluates annotations early")
 def test_a_task_may_have_an_annotation_that_only_type_checkers_know(manage, tmp_path):
     source = """
         from coord.django import get_app, job_options
@@ -289,13 +287,11 @@ def test_jobs_of_all_kinds_continue_after_the_server_has_ended_their_connections
 
 def test_the_checks_run_even_if_nothing_has_imported_a_task(start, tmp_path):
     script = """
-        from importlib.util import find_spec
         from django.conf import settings
         from django.core.management import execute_from_command_line
-        backport = [] if find_spec("django.tasks") else ["django_tasks"]
         backend = {"BACKEND": "coord.django.Backend", "QUEUES": ["a b"]}
         settings.configure(
-            INSTALLED_APPS=["coord.django", *backport],
+            INSTALLED_APPS=["coord.django"],
             DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.db"}},
             TASKS={"default": backend},
         )

@@ -100,7 +100,7 @@ def _follow_alert(record: Record, alert: Alert, has_new_kind: bool, now_unix_ms:
     has_expired = 0 < known.expires_unix_ms <= now_unix_ms
     is_repaired = is_event and not has_expired and not is_within(seen_extent, extent)
     if is_repaired:  # what is lost from now on counts as growth
-        known = replace(known, extent=tuple(map(min, known.extent, alert.extent)))
+        known = replace(known, extent=tuple(map(min, known.extent, alert.extent, strict=False)))
     # A kind that is gone is forgotten, so that it is new if it returns.
     kinds = tuple(kind for kind in known.kinds if kind in alert.kinds) or known.kinds
     if has_new_kind or alert.is_acknowledged or not known.kinds:

@@ -48,7 +48,7 @@ class _Connected:
     """A connected client, and the generator that closes it."""
 
     store: "JobStore"
-    lifetime: AsyncGenerator[JobClient, None]
+    lifetime: AsyncGenerator[JobClient]
 
 
 class Connections:
@@ -161,7 +161,7 @@ class Connections:
         lifetime = self._hold_client_open()
         return _Connected(self.store_on(await anext(lifetime)), lifetime)
 
-    async def _hold_client_open(self) -> AsyncGenerator[JobClient, None]:
+    async def _hold_client_open(self) -> AsyncGenerator[JobClient]:
         """Yield a client. A loop closes its generators when it ends, and so also this client."""
         pid = os.getpid()
         exit_stack = AsyncExitStack()

@@ -114,7 +114,7 @@ def _in_current_release(path: str, launch_folder: str) -> str:
     """Move a path from the command's folder to the current one, which a reload may have changed."""
     try:
         return str(Path.cwd() / Path(path).relative_to(launch_folder))
-    except (ValueError, FileNotFoundError):  # it lies elsewhere, or the current folder is deleted
+    except ValueError, FileNotFoundError:  # it lies elsewhere, or the current folder is deleted
         return path
 
 

@@ -106,5 +106,5 @@ def _find_spec(name: str) -> object:
     """Return the spec of a module; None if there is no module of this name."""
     try:
         return importlib.util.find_spec(name)
-    except (ImportError, ValueError):  # its parent is not a package
+    except ImportError, ValueError:  # its parent is not a package
         return None

@@ -294,7 +294,7 @@ class Producer(AppBase):
         timeout: Duration | None = None,
         as_ended: bool = False,
         progress: bool = False,
-    ) -> AsyncGenerator[JobResult[R], None]:
+    ) -> AsyncGenerator[JobResult[R]]:
         """Wait for many jobs and yield their results; cheaper than waiting for each.
 
         A failed job does not stop the iteration. Its error is raised when you call its `result()`.

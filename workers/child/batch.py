@@ -214,7 +214,7 @@ class BatchExecution(Execution):
                 waiting.append((member, steps))
             except StopIteration as stop:  # a hook has suppressed an exception
                 member.end(stop.value)
-            except (SoftLimitExceeded, WorkerStopping):
+            except SoftLimitExceeded, WorkerStopping:
                 raise  # these interrupt the whole call, not the job that happens to run
             except BaseException as error:  # noqa: BLE001 - user code may raise anything
                 member.fail(error)

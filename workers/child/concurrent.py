@@ -15,7 +15,6 @@ import traceback
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
-from operator import attrgetter
 from types import FrameType
 from typing import Any, NoReturn
 
@@ -104,8 +103,8 @@ def context_of(frames: Iterable[FrameType]) -> contextvars.Context:
     """Return the context in which an event loop runs these frames; an empty one if none does."""
     for frame in frames:
         if frame.f_code is _CALLBACK:
-            context: contextvars.Context = attrgetter("_context")(frame.f_locals["self"])
-            return context  # public since 3.12
+            context: contextvars.Context = frame.f_locals["self"].get_context()
+            return context
     return contextvars.Context()
 
 

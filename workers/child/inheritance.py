@@ -114,7 +114,7 @@ class Inheritance:
     def delete_folders(self) -> None:
         """Delete the temporary folders, before an exit that skips the exit handlers."""
         for folder in self._folders:
-            if getattr(folder, "_delete", True):  # an option since Python 3.12
+            if getattr(folder, "_delete", True):  # its option `delete`
                 folder.cleanup()
 
     def separate(self) -> None:

@@ -83,9 +83,8 @@ class _Setters:
         self.were_called = False
         environ = type(os.environ)
         setters = (_signal, "signal"), (environ, "__setitem__"), (environ, "__delitem__")
-        for owner, name in (*setters, (os, "reload_environ")):  # that one is new in Python 3.14
-            if hasattr(owner, name):
-                setattr(owner, name, self._track_calls(getattr(owner, name)))
+        for owner, name in (*setters, (os, "reload_environ")):
+            setattr(owner, name, self._track_calls(getattr(owner, name)))
 
     def _track_calls(self, setter: Callable[..., object]) -> Callable[..., object]:
         """Wrap `setter` so that each call sets `were_called`."""

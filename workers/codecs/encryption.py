@@ -98,7 +98,7 @@ class Encryption(Codec):
 def _decrypt(cipher: AESGCM, data: bytes, place: bytes) -> bytes:
     try:
         return cipher.decrypt(data[:_NONCE_BYTES], data[_NONCE_BYTES:], place)
-    except (InvalidTag, ValueError):
+    except InvalidTag, ValueError:
         detail = (
             "it was changed, copied from another argument or function, or encrypted with "
             "another key"
@@ -116,7 +116,7 @@ def _parse_key(label: str, raw_key: object) -> bytes:
             key = bytes.fromhex(text)
         else:
             key = decode_base64(text.rstrip("=") + "=", validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         key = b""
     if len(key) != _KEY_BYTES:
         detail = (

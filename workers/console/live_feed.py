@@ -90,7 +90,7 @@ class LiveFeed:
         self._stopping = False
         self._members: tuple[str, ...] = ()
 
-    async def listen(self, name: str) -> AsyncGenerator[Notification, None]:
+    async def listen(self, name: str) -> AsyncGenerator[Notification]:
         """Yield a notification immediately, after each change, and when the cluster is lost.
 
         Raises:

@@ -230,7 +230,7 @@ def failure_response(error: CoordError, status: int) -> Response:
     return respond(Failure.of(error), status)
 
 
-def event_stream(events: AsyncGenerator[bytes, None]) -> Response:
+def event_stream(events: AsyncGenerator[bytes]) -> Response:
     """Return a response of server-sent events, which proxies neither delay nor end as idle."""
     headers = {"cache-control": "no-store", "x-accel-buffering": "no"}
     return StreamingResponse(
@@ -243,7 +243,7 @@ def server_event(name: str, value: object) -> bytes:
     return f"event: {name}\ndata: ".encode() + _encode(value) + b"\n\n"
 
 
-async def _add_keepalives(events: AsyncGenerator[bytes, None]) -> AsyncIterator[bytes]:
+async def _add_keepalives(events: AsyncGenerator[bytes]) -> AsyncIterator[bytes]:
     """Yield events, and a comment whenever there has been none for a while."""
     buffer = asyncio.Queue[bytes](1)
 

@@ -47,7 +47,7 @@ class Unsealed:
 
 async def find_unsealed(
     store: JobStore, functions: Collection[str] | None = None
-) -> AsyncGenerator[Unsealed, None]:
+) -> AsyncGenerator[Unsealed]:
     """Yield each unsealed job, schedule and pipeline of some functions; for None, of all."""
 
     def is_chosen(function: str) -> bool:

@@ -53,7 +53,7 @@ def names_of(finding: Finding) -> list[str]:
 
 def is_within(extent: tuple[int, ...], known: tuple[int, ...]) -> bool:
     """Tell whether a problem is no worse, and no newer, than it was known to be."""
-    return len(extent) == len(known) and all(map(le, extent, known))
+    return len(extent) == len(known) and all(map(le, extent, known, strict=False))
 
 
 def as_acknowledged(

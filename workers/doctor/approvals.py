@@ -113,7 +113,7 @@ async def read_pipeline_approvals(
         if not (spec.signal_names and gates):
             return []
         explanation = await pipelines.explain(pipeline, brief=True)
-    except (UnknownPipeline, Misuse):
+    except UnknownPipeline, Misuse:
         return []  # it was just deleted, or it is unreadable and the steward will fail it
     if explanation.replaced_by:
         return []

@@ -175,7 +175,7 @@ async def read_stage_backlogs(
                 return None
             if await is_replaced(job_space, pipeline, run):
                 return None
-        except (UnknownPipeline, Misuse):
+        except UnknownPipeline, Misuse:
             return None  # deleted meanwhile, or unreadable, in which case the steward fails it
         reads = [
             ops.get(prefix, prefix=True, limit=1)

@@ -127,7 +127,7 @@ def _needs_name(work: object, frame: FrameType) -> bool:
     """Return whether a new task needs its own `TaskCalls`, named after its coroutine."""
     if getattr(work, "__name__", "") == "_drive":  # a call such as `flow.step`, already named
         return False
-    # Only Python 3.11 makes a task in `wait_for`; names must not change with an upgrade of Python.
+    # Python 3.11 made a task in `wait_for`, and stored journals have no name for that task.
     for _ in range(4):
         if frame.f_code is asyncio.wait_for.__code__:
             return False

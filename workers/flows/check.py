@@ -361,7 +361,7 @@ def _replay_job(run: DryRun, declared: tuple[Runnable, Parameters] | None) -> Fo
         returned: Any = function.call(run, run.job.args)  # type: ignore[arg-type]
         if function.is_async:
             asyncio.run(returned)
-    except (KeyboardInterrupt, MemoryError):
+    except KeyboardInterrupt, MemoryError:
         raise
     except BadArguments as error:
         return Forecast("stranded", "its arguments no longer match the function", message_of(error))

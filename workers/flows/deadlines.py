@@ -39,7 +39,7 @@ def length_ms(duration: Duration | None, parts: Parts) -> int:
         total_ms += sum(
             (0.0 + part) * ms for part, ms in zip(parts, _PART_MS, strict=False) if part
         )
-    except (TypeError, OverflowError):
+    except TypeError, OverflowError:
         total_ms = math.nan
     if not -math.inf < total_ms <= TIME_MS_MAX:
         raise Misuse("a duration must be a number of days, hours, etc., up to ten years")

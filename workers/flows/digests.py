@@ -29,7 +29,7 @@ def digest_of(arguments: object) -> bytes:
 def _encode_canonically(value: object) -> bytes:
     try:
         return msgspec.msgpack.encode(value, enc_hook=_encode_custom_type, order="deterministic")
-    except (TypeError, OverflowError):  # keys that are no texts, mixed sets, very large numbers
+    except TypeError, OverflowError:  # keys that are no texts, mixed sets, very large numbers
         if isinstance(value, dict):
             return _pack(sorted(map(_encode_canonically, value.items())))
         if isinstance(value, set | frozenset):

@@ -122,7 +122,7 @@ def _read_terms(instructions: Sequence[dis.Instruction]) -> list[_Term]:
     for instruction in instructions:
         name = instruction.opname
         operand = instruction.argval
-        if name.startswith(_VARIABLES):  # since Python 3.13, one instruction can load two
+        if name.startswith(_VARIABLES):  # one instruction can load two
             names = operand if type(operand) is tuple else (operand,)
             terms += [_Term("variable", variable) for variable in names]
         elif name.startswith(_CONSTANTS):
@@ -154,7 +154,7 @@ def _look_up(term: _Term, frame: FrameType) -> Any:
     key = _look_up(term.operand, frame)
     try:
         return owner[key] if type(owner) in (dict, tuple, list) else None
-    except (LookupError, TypeError):
+    except LookupError, TypeError:
         return None
 
 

@@ -83,5 +83,5 @@ def _evaluate_constant(node: ast.expr | None, namespace: Mapping[str, Any]) -> A
                 return _evaluate_constant(left, namespace) | _evaluate_constant(right, namespace)
             case _:
                 return Any
-    except (LookupError, AttributeError, TypeError):
+    except LookupError, AttributeError, TypeError:
         return Any

@@ -79,7 +79,7 @@ def plain(stored: bytes, codecs: Codecs | None) -> Any:
     """Return a stored value for JSON, or a text that says why it cannot be shown."""
     try:
         return msgspec.to_builtins(msgspec.msgpack.decode(unseal(codecs, stored)), str_keys=True)
-    except (Undecodable, StorageUnavailable):
+    except Undecodable, StorageUnavailable:
         return describe_sealed(stored)
     except (*UNREADABLE, TypeError):
         return "(JSON cannot show it)"

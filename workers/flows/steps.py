@@ -172,7 +172,7 @@ class Step:
         function = self.function.function if isinstance(self.function, JobType) else self.function
         try:
             inspect.signature(function, follow_wrapped=False).bind(*self.args, **self.kwargs)
-        except (ValueError, NameError):  # it has no signature
+        except ValueError, NameError:  # it has no signature
             return True
         except TypeError:
             return False

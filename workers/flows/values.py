@@ -395,7 +395,7 @@ def _is_inheritable(cls: type) -> bool:
         return False
     try:
         _create_blank_exception(_make_failure_class(_find_exception_class(qualified_name(cls))))
-    except (TypeError, LookupError):  # it is final, or generated at run time
+    except TypeError, LookupError:  # it is final, or generated at run time
         return False
     return True
 

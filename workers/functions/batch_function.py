@@ -200,7 +200,7 @@ def batch_function(
     takes_context = bool(parameters) and hints.means(parameters[0].name, Context)
     try:
         signature_of(item)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         _raise_misuse(
             name, f"cannot read the signature of {item!r:.100}; use a class such as a dataclass"
         )

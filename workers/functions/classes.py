@@ -175,7 +175,7 @@ def conforms(value: Any, kind: Any) -> bool:
         return True
     items: Any = value
     first = next(iter(items.items())) if type(items) is dict else (next(iter(items)),)
-    return all(map(conforms, first, type_arguments))
+    return all(map(conforms, first, type_arguments, strict=False))
 
 
 def _get_generic_metadata(cls: Any) -> Mapping[str, Any]:
@@ -335,7 +335,7 @@ def join(plain: Any, shape: Any, likely: tuple[type, ...] = (), *, may_import: b
     fields = {key: join_part(field, detail.get(key)) for key, field in plain.items()}
     if hasattr(cls, "model_construct"):
         parameters = tuple(find(class_name) for class_name in model_details[1:])
-        # Since Python 3.14, the name of any union is that of a class.
+        # The name of any union is that of a class.
         are_classes = all(parameters) and typing.Union not in parameters
         if parameters and are_classes and cls.__pydantic_generic_metadata__["parameters"]:
             cls = cls[parameters]

@@ -17,14 +17,14 @@ class DrivenStore(JobStore):
         raise NotImplementedError
 
 
-def driven(store: JobStore, items: AsyncGenerator[T, None]) -> AsyncGenerator[T, None]:
+def driven(store: JobStore, items: AsyncGenerator[T]) -> AsyncGenerator[T]:
     """Wrap a generator so that a `DrivenStore` runs jobs while each item is awaited."""
     return _iterate_while_running_jobs(store, items) if isinstance(store, DrivenStore) else items
 
 
 async def _iterate_while_running_jobs(
-    store: DrivenStore, items: AsyncGenerator[T, None]
-) -> AsyncGenerator[T, None]:
+    store: DrivenStore, items: AsyncGenerator[T]
+) -> AsyncGenerator[T]:
     async def read_next() -> list[T]:
         async for next_item in items:
             return [next_item]

@@ -450,7 +450,7 @@ def _explain_invalid_function(function: object) -> str:
         return "a generator cannot be a job; return a list instead"
     try:
         parameters = list(signature_of(function).parameters)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return "its signature cannot be read; declare a function that calls it"
     enclosing_scope, _, _ = getattr(function, "__qualname__", "").rpartition(".")
     in_class = enclosing_scope and not enclosing_scope.endswith("<locals>")

@@ -271,7 +271,7 @@ class AsyncJobHandle(Generic[R]):
 
     async def stream(
         self, name: str = DEFAULT_STREAM, kind: Any = Any, *, offset: int = 0
-    ) -> AsyncGenerator["StreamItem[Any]", None]:
+    ) -> AsyncGenerator["StreamItem[Any]"]:
         """Yield what the steps of a durable function emit, in order, until the job has ended.
 
         Args:
@@ -311,7 +311,7 @@ class AsyncJobHandle(Generic[R]):
         refuse_in_body("logs")
         return await LogReader(await self._get_store(), await self.status(), self.codecs).read_all()
 
-    async def follow_logs(self) -> AsyncGenerator[str, None]:
+    async def follow_logs(self) -> AsyncGenerator[str]:
         """Yield the output of all attempts as it is written, until the job has finished.
 
         The texts are parts of the output, and need not be whole lines.
@@ -548,7 +548,7 @@ class JobHandle(Generic[R]):
 
     def stream(
         self, name: str = DEFAULT_STREAM, kind: Any = Any, *, offset: int = 0
-    ) -> Generator["StreamItem[Any]", None, None]:
+    ) -> Generator["StreamItem[Any]"]:
         """Yield what the steps of a durable function emit, in order, until the job has ended.
 
         Args:
@@ -581,7 +581,7 @@ class JobHandle(Generic[R]):
         logs: list[AttemptLog] = self._wait(self._handle.logs())
         return logs
 
-    def follow_logs(self) -> Generator[str, None, None]:
+    def follow_logs(self) -> Generator[str]:
         """Yield the output of all attempts as it is written, until the job has finished.
 
         The texts are parts of the output, and need not be whole lines.
@@ -595,7 +595,7 @@ class JobHandle(Generic[R]):
         self._refuse_to_block_loop("follow_logs")
         yield from self._iterate(self._handle.follow_logs())
 
-    def _iterate(self, items: AsyncGenerator[T, None]) -> Generator[T, None, None]:
+    def _iterate(self, items: AsyncGenerator[T]) -> Generator[T]:
         """Yield from an async generator, blocking for each item; stop at a falsy one."""
 
         async def next_item() -> T | None:
@@ -752,7 +752,7 @@ async def collected(
     timeout_s: float | None,
     as_ended: bool,
     progress: bool,
-) -> AsyncGenerator[list[JobResult[Any]], None]:
+) -> AsyncGenerator[list[JobResult[Any]]]:
     """Yield results in batches, as they become known; see `App.results_async`."""
     buffered: dict[int, JobResult[Any]] = {}
     next_index = 0

@@ -5,6 +5,7 @@ time, such as a name imported under `TYPE_CHECKING`. Such an argument is not val
 as if it had no annotation. This is also logged once.
 """
 
+import annotationlib
 import functools
 import inspect
 import logging
@@ -20,10 +21,6 @@ from coord.workers.functions.context import DurableContext
 from coord.workers.functions.plain import builtin_container_of
 from coord.workers.functions.pydantic_types import validator_of
 
-if sys.version_info >= (3, 14):
-    import annotationlib
-
-
 log = logging.getLogger("coord.workers")
 FlowClass = Callable[[str], type[DurableContext]]
 """Returns the class for the hint "Flow" or "AsyncFlow", if only type checkers import it."""
@@ -37,13 +34,9 @@ def signature_of(
     Raises:
         ValueError, TypeError: the function has no signature.
     """
-    if sys.version_info >= (3, 14):
-        return inspect.signature(
-            function,
-            follow_wrapped=follow_wrapped,
-            annotation_format=annotationlib.Format.FORWARDREF,
-        )
-    return inspect.signature(function, follow_wrapped=follow_wrapped)
+    return inspect.signature(
+        function, follow_wrapped=follow_wrapped, annotation_format=annotationlib.Format.FORWARDREF
+    )
 
 
 class Hints:
@@ -183,6 +176,6 @@ def checkable(hint: Any) -> Any:
         msgspec.convert(None, builtin_container_of(hint) or hint)
     except msgspec.ValidationError:
         return hint
-    except (TypeError, NameError):  # NameError: a field's type is imported only for type checkers
+    except TypeError, NameError:  # NameError: a field's type is imported only for type checkers
         return Any
     return hint

@@ -114,7 +114,7 @@ class LogReader:
             return AttemptLog(attempt, CUT + tail if piece.start else tail)
         return AttemptLog(attempt, join_pages([*pages, _as_page(piece)]))
 
-    async def follow(self) -> AsyncGenerator[AttemptLog | LogPiece, None]:
+    async def follow(self) -> AsyncGenerator[AttemptLog | LogPiece]:
         """Yield the finished attempts, and then new output until the job has finished.
 
         Output is missing where a piece does not start at the end of the previous one. Attempts
@@ -145,7 +145,7 @@ class LogReader:
             if is_new and attempt.number not in followed:
                 yield await final.read_finished(index)
 
-    async def follow_text(self) -> AsyncGenerator[str, None]:
+    async def follow_text(self) -> AsyncGenerator[str]:
         """Yield the output of `follow` as text, with a line for each gap."""
         previous = None
         async with aclosing(self.follow()) as parts:

@@ -128,7 +128,7 @@ class NoteWriter:
                 return TypeNode(container.__name__, nodes)
         items = items_of(value, container)
         hints = member.item_hints(items) if member else [UNKNOWN] * len(items)
-        parts = list(map(self._describe, items, hints))
+        parts = list(map(self._describe, items, hints, strict=False))
         return TypeNode(container.__name__, parts if any(parts) else None)
 
     def _describe_rows(self, rows: Sequence[Any], hint: Any) -> list[TypeNode | None]:

@@ -70,7 +70,7 @@ def are_implied(values: Sequence[Any], hint: Any) -> bool:
     part_hints = member.part_hints()
     if member.cls is dict and len(part_hints) == 2:
         columns = chain.from_iterable(values), chain.from_iterable(map(dict.values, values))
-        return all(map(are_implied, map(list, columns), part_hints))
+        return all(map(are_implied, map(list, columns), part_hints, strict=False))
     is_uniform = member.cls in _FLAT_CONTAINERS and len(part_hints) == 1
     return is_uniform and are_implied(list(chain.from_iterable(values)), part_hints[0])
 
@@ -93,7 +93,7 @@ def have_only_implied_fields(objects: Sequence[Any], member: Member) -> bool:
         columns = [list(map(attrgetter(field.name), objects)) for field in fields]
     except AttributeError:  # a field without `init` was never set
         return False
-    return all(map(are_implied, columns, (field.hint for field in fields)))
+    return all(map(are_implied, columns, (field.hint for field in fields), strict=False))
 
 
 def _have_unset(objects: Sequence[Any]) -> bool:

@@ -283,7 +283,7 @@ def _find_parser(cls: Any) -> Callable[[str], object] | None:
 def _find_zone(name: str) -> ZoneInfo:
     try:
         return ZoneInfo(name)
-    except (KeyError, OSError):
+    except KeyError, OSError:
         raise ValueError(f"unknown time zone {name!r:.100}") from None
 
 

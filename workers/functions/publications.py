@@ -68,7 +68,7 @@ async def read_state(store: JobStore, job_id: JobId, name: str) -> bytes | None:
     return kv.value if kv else None
 
 
-async def follow_state(store: JobStore, job_id: JobId, name: str) -> AsyncGenerator[bytes, None]:
+async def follow_state(store: JobStore, job_id: JobId, name: str) -> AsyncGenerator[bytes]:
     """Yield the encoded value of a state once it has one, and after each change until the end.
 
     Raises:
@@ -81,7 +81,7 @@ async def follow_state(store: JobStore, job_id: JobId, name: str) -> AsyncGenera
             yield value
 
 
-async def follow_progress(store: JobStore, job_id: JobId) -> AsyncGenerator[Progress, None]:
+async def follow_progress(store: JobStore, job_id: JobId) -> AsyncGenerator[Progress]:
     """Yield the last progress report of a job, and each further one until the job has ended.
 
     Raises:
@@ -94,7 +94,7 @@ async def follow_progress(store: JobStore, job_id: JobId) -> AsyncGenerator[Prog
             yield msgspec.json.decode(value, type=Progress)
 
 
-async def _follow_value(store: JobStore, job_id: JobId, key: bytes) -> AsyncGenerator[bytes, None]:
+async def _follow_value(store: JobStore, job_id: JobId, key: bytes) -> AsyncGenerator[bytes]:
     """Yield a key's value, and each change to it, until the job has ended."""
     last_value = None
     async with aclosing(
@@ -109,7 +109,7 @@ async def _follow_value(store: JobStore, job_id: JobId, key: bytes) -> AsyncGene
 
 async def follow_stream(
     store: JobStore, job_id: JobId, name: str, offset: int
-) -> AsyncGenerator[list[StreamItem[bytes]], None]:
+) -> AsyncGenerator[list[StreamItem[bytes]]]:
     """Yield the items of a stream from an offset on, in batches, until the job has ended.
 
     Raises:
@@ -134,7 +134,7 @@ async def follow_stream(
 
 async def _follow_range(
     store: JobStore, job_id: JobId, start: bytes, end: bytes, *, is_log: bool
-) -> AsyncGenerator[Sequence[KeyValue], None]:
+) -> AsyncGenerator[Sequence[KeyValue]]:
     """Yield the keys of a range and all later puts until a job has ended, some of them twice.
 
     With `is_log`, keys are only appended, so that those before the last are not read again.

@@ -40,7 +40,7 @@ def shape_of(hint: object) -> object:
     """Return the shape of a type hint. Pydantic's validators may accept anything."""
     try:
         return ANY if validator_of(hint) else _build_shape(info.type_info(hint), DEPTH_MAX)
-    except (TypeError, NameError):
+    except TypeError, NameError:
         return ANY
 
 

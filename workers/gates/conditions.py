@@ -657,6 +657,6 @@ def time_text(unix_ms: int) -> str:
     """Return a time as text, in UTC."""
     try:
         moment = datetime.datetime.fromtimestamp(unix_ms / 1000, datetime.UTC)
-    except (OverflowError, ValueError, OSError):
+    except OverflowError, ValueError, OSError:
         return f"unix time {unix_ms} ms"
     return f"{moment:%Y-%m-%d %H:%M:%S}Z"

@@ -60,7 +60,7 @@ FIRST_PAGE_JOBS = 4  # the first job usually decides
 EVERY_REVISION = 2**63
 _GATE = b"gate-"
 _Span = tuple[bytes, bytes]
-_Pages = AsyncGenerator[tuple[list[Job], int], None]
+_Pages = AsyncGenerator[tuple[list[Job], int]]
 
 
 def is_returned(kv: KeyValue, job: Job) -> bool:

@@ -16,7 +16,7 @@ def encode_position(position: object) -> str:
     try:
         encoded = msgspec.json.encode(position)
         is_exact = msgspec.json.decode(encoded) == position
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         is_exact = False
     if not is_exact or len(encoded) > POSITION_BYTES_MAX:
         detail = f"position {position!r:.100}: must be numbers, strings, lists and dicts"

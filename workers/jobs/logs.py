@@ -69,7 +69,7 @@ async def log_so_far(store: JobStore, job_id: JobId) -> LogPiece | None:
     return None
 
 
-async def follow_log(store: JobStore, job_id: JobId) -> AsyncGenerator[LogPiece, None]:
+async def follow_log(store: JobStore, job_id: JobId) -> AsyncGenerator[LogPiece]:
     """Yield the output of a job, attempt by attempt, from its output so far until it ends.
 
     The first piece of an attempt may be empty. If output arrives faster than it can be passed on,

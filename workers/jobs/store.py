@@ -185,7 +185,7 @@ class JobStore:
 
     def endings(
         self, job_ids: Iterable[JobId | str], timeout: Duration | None = None
-    ) -> AsyncGenerator[list[IndexedOutcome], None]:
+    ) -> AsyncGenerator[list[IndexedOutcome]]:
         """Wait for many jobs, and yield their outcomes in batches as they become available.
 
         One read covers several hundred finished jobs. Unfinished jobs share a watch if they were
@@ -211,7 +211,7 @@ class JobStore:
 
     async def _resolve_and_collect(
         self, job_ids: list[str], timeout_s: float | None
-    ) -> AsyncGenerator[list[IndexedOutcome], None]:
+    ) -> AsyncGenerator[list[IndexedOutcome]]:
         """Do `endings` for ids that include outbox rows, which must be resolved first."""
         resolved_ids: dict[int, JobId] = {}
         errors: list[IndexedOutcome] = []

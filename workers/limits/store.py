@@ -314,7 +314,7 @@ def _parse_entry(prefix: bytes, kv: KeyValue) -> tuple[JobId, KeyValue] | None:
     """Return a waiting entry together with its job's id; None if the entry is invalid."""
     try:
         return JobId.parse(kv.key.removeprefix(prefix).decode()), kv
-    except (Misuse, UnicodeDecodeError):
+    except Misuse, UnicodeDecodeError:
         return None
 
 

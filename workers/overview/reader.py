@@ -116,7 +116,7 @@ async def _read_progress(store: JobStore) -> dict[str, Progress]:
             report = _progress.decode(kv.value)
             shown = msgspec.structs.replace(report, message=describe_encoded_values(report.message))
             progress_by_job[kv.key.removeprefix(prefix).decode()] = shown
-        except (msgspec.MsgspecError, UnicodeDecodeError):
+        except msgspec.MsgspecError, UnicodeDecodeError:
             continue  # not a progress report
     return progress_by_job
 

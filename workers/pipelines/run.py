@@ -431,7 +431,8 @@ def changed_stages(before: Run, after: Run) -> list[str]:
     """Return the stages whose `StageRun` objects were replaced between two run versions."""
     return list(
         compress(
-            after.stages, map(is_not, map(before.stages.get, after.stages), after.stages.values())
+            after.stages,
+            map(is_not, map(before.stages.get, after.stages), after.stages.values(), strict=False),
         )
     )
 

@@ -63,14 +63,14 @@ class KitStore(DrivenStore):
 
     def endings(
         self, job_ids: Iterable[JobId | str], *args: Any, **kwargs: Any
-    ) -> AsyncGenerator[list[IndexedOutcome], None]:
+    ) -> AsyncGenerator[list[IndexedOutcome]]:
         """Yield batches of outcomes like `JobStore.endings`, running the kit while waiting."""
         ids: list[str] = list(job_ids)
         return self._mark_as_seen(ids, driven(self, super().endings(ids, *args, **kwargs)))
 
     async def _mark_as_seen(
-        self, ids: list[str], batches: AsyncGenerator[list[IndexedOutcome], None]
-    ) -> AsyncGenerator[list[IndexedOutcome], None]:
+        self, ids: list[str], batches: AsyncGenerator[list[IndexedOutcome]]
+    ) -> AsyncGenerator[list[IndexedOutcome]]:
         async with aclosing(batches):
             async for batch in batches:
                 for number, _ in batch:

@@ -175,7 +175,7 @@ def _look_up(region: str, working_days: bool) -> str:
                 (code for code in region_holidays.subdivisions if code.upper() == part), part
             )
             region_holidays = holidays.country_holidays(country, subdivision or None, HOLIDAY_YEARS)
-        except (NotImplementedError, TypeError):
+        except NotImplementedError, TypeError:
             detail = "use the code of a country, a part of one or a market: US, DE-BY, NYSE"
             raise Misuse(f"holidays {region!r}: unknown; {detail}") from None
         off_flags = [
@@ -197,5 +197,5 @@ def _decode_bitmap(days_off: str) -> int:
     try:
         packed = base64.b64decode(days_off.partition(":")[2])
         return int.from_bytes(zlib.decompressobj().decompress(packed, _DAYS))
-    except (ValueError, zlib.error):
+    except ValueError, zlib.error:
         raise Misuse("days_off of a calendar is unreadable; leave it empty") from None

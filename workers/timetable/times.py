@@ -126,7 +126,7 @@ def _next_unmoved(rule: Rule, after_unix_ms: int) -> int | None:
             midnight = first_shown(
                 zone, datetime.combine(max(first_day, day + timedelta(1)), time())
             )
-        except (OverflowError, ValueError):  # beyond the year 9999
+        except OverflowError, ValueError:  # beyond the year 9999
             break
         due = _next_on_any_day(rule, max(due, midnight * 1000 - 1)) if day < last_day else None
     return None
@@ -372,7 +372,7 @@ def _find_line_error(line: str) -> str:
         CronSim(debian_line(line), wall_at(0, 0))
     except CronSimError as error:
         return str(error).lower()
-    except (AssertionError, ValueError, TypeError):  # raised for unexpected input
+    except AssertionError, ValueError, TypeError:  # raised for unexpected input
         return "not understood"
     return ""
 
@@ -452,7 +452,7 @@ def iso(unix_ms: int, zone: str = "UTC") -> str:
     """Return a time in ISO 8601 format, with the offset of the zone."""
     try:
         moment = datetime.fromtimestamp(unix_ms / 1000, UTC).astimezone(find_zone(zone))
-    except (OverflowError, ValueError, OSError):
+    except OverflowError, ValueError, OSError:
         return f"unix time {unix_ms} ms"  # after the year 9999, locally or in UTC
     text = moment.isoformat(timespec="milliseconds" if unix_ms % 1000 else "seconds")
     return text.replace("+00:00", "Z") if zone == "UTC" else text
@@ -471,6 +471,6 @@ def parse_time(text: str, zone: str = "UTC") -> int:
             ms = moment.microsecond // 1000
             return first_shown(find_zone(zone), whole_seconds) * 1000 + ms
         return round(moment.timestamp() * 1000)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         detail = f"time {text!r}: write 2026-11-22T03:00 or 2026-11-22T03:00:00+01:00"
         raise error_from(ErrorCode.INVALID_OPTION, detail) from None

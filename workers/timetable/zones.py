@@ -24,7 +24,7 @@ def find_zone(name: str) -> ZoneInfo:
     """
     try:
         return newest_zone(name)
-    except (LookupError, ValueError, OSError):
+    except LookupError, ValueError, OSError:
         detail = (
             f"zone {name!r}: unknown; use a name in the IANA database, such as Europe/Berlin or UTC"
         )

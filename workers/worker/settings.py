@@ -66,7 +66,7 @@ def _read_cpu_limit(folder: Path) -> float | None:
             quota = (folder / "cpu.cfs_quota_us").read_text()
             period = (folder / "cpu.cfs_period_us").read_text()
         return int(quota) / int(period) if int(quota) > 0 else None
-    except (OSError, ValueError):  # no such file, or the limit is "max"
+    except OSError, ValueError:  # no such file, or the limit is "max"
         return None
 
 

@@ -161,7 +161,7 @@ def follow(
             follower = begin()
             try:
                 _keep_saving(follower, interval_ms, report, report_to_cluster)
-            except (SystemExit, KeyboardInterrupt):
+            except SystemExit, KeyboardInterrupt:
                 _save_last_writes(follower, report)
                 raise
     except Exception as error:

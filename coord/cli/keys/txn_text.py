@@ -170,7 +170,7 @@ def _escaped(code: str) -> bytes:
 def _character(number: int) -> bytes:
     try:
         return chr(number).encode()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise _fault(f"{number:x} is not a valid Unicode code point") from None
 
 

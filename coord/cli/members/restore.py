@@ -286,7 +286,7 @@ def _last_access(member: LocalMember, revision: int, lineage: int) -> Keys | Non
 
     try:
         offline_member = read_folder(member.data)
-    except (Corruption, Misuse, OSError):  # the warnings of `restored_users` tell what that costs
+    except Corruption, Misuse, OSError:  # the warnings of `restored_users` tell what that costs
         return None
     if offline_member.lineage == lineage and offline_member.store.revision < revision:
         return None
@@ -306,6 +306,6 @@ def _cluster_of(folder: Path) -> int:
     """Return the id by which programs know the cluster of a data folder; 0 if it does not say."""
     try:
         origin = decode_origin((folder / ORIGIN_NAME).read_bytes())
-    except (OSError, Corruption):
+    except OSError, Corruption:
         return 0
     return origin.lineage or origin.cluster

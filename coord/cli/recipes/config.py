@@ -275,5 +275,5 @@ def _value(raw: bytes) -> object:
     """Return the JSON value, or the text if it is not JSON."""
     try:
         return msgspec.json.decode(raw)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return readable(raw)

@@ -122,7 +122,7 @@ async def _while_held(stage: Stage, hold: Hold, command: tuple[str, ...]) -> int
         return lost("lock")
     try:
         await hold.release()
-    except (NotHolder, SessionLost):
+    except NotHolder, SessionLost:
         return lost("lock")
     except NotDone as error:
         # The command was protected by the lock; closing the session releases it now.

@@ -76,7 +76,7 @@ def _print_once(tasks: Tasks, form: Format) -> None:
     print_result(
         form,
         {name: msgspec.to_builtins(task_progress) for name, task_progress in tasks.items()},
-        map(_line, tasks, tasks.values()),
+        map(_line, tasks, tasks.values(), strict=False),
         lambda: EscapingConsole(width=width).print(_table(tasks)),
     )
 

@@ -190,7 +190,7 @@ def _is_ending(holder: bytes) -> bool:
     """
     try:
         stat = Path(f"/proc/{int(holder)}/stat").read_text()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False  # unknown, or not started yet
     return stat.rpartition(")")[2].split()[0] in ("Z", "X")
 

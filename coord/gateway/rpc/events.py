@@ -24,7 +24,7 @@ class EventEncoder:
     def encode(self, events: tuple[Event, ...]) -> bytes:
         """Return the part of a WatchResponse that holds `events`."""
         last = self._events
-        if len(events) != len(last) or any(map(operator.is_not, events, last)):
+        if len(events) != len(last) or any(map(operator.is_not, events, last, strict=False)):
             self._encoded = _encoded(events)
             self._events = events
         return self._encoded

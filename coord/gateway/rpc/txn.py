@@ -183,7 +183,7 @@ def _compare_of(compare: Message) -> Compare:
         target = CompareTarget(compare.target)
         result = CompareResult(compare.result)
         field = _COMPARED[target]
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         # etcd accepts these, and treats every such condition as true.
         raise Fault(Code.INVALID_ARGUMENT, "etcdserver: unknown compare") from None
     return Compare(compare.key, target, result, getattr(compare, field), compare.range_end)

@@ -94,7 +94,7 @@ def split(text: str) -> tuple[str, str]:
     text = text.lstrip()
     try:
         _, end = _decoder.raw_decode(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return "", text
     return text[:end], text[end:]
 

@@ -59,7 +59,7 @@ class Admission:
         Returns:
             The frames to propose now, and those to refuse, if any.
         """
-        works = list(map(self._work_of, batch.encoded, batch.frames))
+        works = list(map(self._work_of, batch.encoded, batch.frames, strict=False))
         if not self._lines:
             work = sum(works)
             if not work or (self.has_room(applied) and self._work + work <= self._window_ops):

@@ -87,7 +87,7 @@ def _files(config: NodeConfig, tls: PortTls, port: str, *addresses: str) -> TlsF
 def _expiry(path: str) -> float:
     try:
         return _earliest_end(Path(path).read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0.0  # raises the same alert: the member could not start again with this file
 
 

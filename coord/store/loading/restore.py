@@ -242,7 +242,7 @@ class SnapshotLoader:
         if not self._reader.is_packed:
             return self._packed
         blocks = self._blocks
-        if not all(map(lt, [b.last for b in blocks], [b.first for b in blocks[1:]])):
+        if not all(map(lt, [b.last for b in blocks], [b.first for b in blocks[1:]], strict=False)):
             raise damaged("packed keys are out of order")
         if any(block.mod_max >= below for block in blocks):
             raise damaged("a packed key is newer than the history")
@@ -343,5 +343,5 @@ def _restored_leases(rows: list[LeaseState]) -> Leases:
 
 
 def _check_ascending(ids: list[int] | list[bytes], what: str) -> None:
-    if not all(map(lt, ids, ids[1:])):
+    if not all(map(lt, ids, ids[1:], strict=False)):
         raise damaged(f"{what} are out of order")

@@ -122,7 +122,7 @@ class Packer:
             below = (kept_from if packs_early else idle_below, idle_below, space.rollbacks)
             # A round is one pass over the unpacked keys. A new one can find more to pack only if a
             # revision limit has risen, or a rollback has left keys unpacked.
-            if self._next is None and any(map(gt, below, self._round)):
+            if self._next is None and any(map(gt, below, self._round, strict=False)):
                 self._next = b""
                 self._round = below
             if self._next is not None:

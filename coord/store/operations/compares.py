@@ -97,7 +97,7 @@ def fences_hold(space: Keyspace, op: ForEach) -> Iterator[bool]:
     prefix = op.columns[0].prefix
     current = space.current
     kvs = [current(prefix + item) or _NOTHING for item in op.items]
-    return map(eq, map(_FIELDS[op.target], kvs), op.fences)
+    return map(eq, map(_FIELDS[op.target], kvs), op.fences, strict=False)
 
 
 def _is_proven(compare: Compare, part: Summary) -> bool:

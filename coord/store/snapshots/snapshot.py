@@ -296,7 +296,7 @@ class Contents:
         if rows:
             yield rows
 
-    def _find_links(self) -> Generator[bool, None, None]:
+    def _find_links(self) -> Generator[bool]:
         """Find the deletes before keys that were created again after their tombstone's eviction.
 
         Undo steps need those tombstones. `_links` gets their revisions by the key and revision of

@@ -1,13 +1,10 @@
 """The shop's background tasks."""
 
+from django.tasks import task
+
 from coord.django import call_of, get_app, job_options
 from coord.workers import Limit, PipelineBuilder, current_job
 from shop.models import Order
-
-try:
-    from django.tasks import task
-except ImportError:  # before Django 6
-    from django_tasks import task
 
 
 @task

@@ -131,7 +131,7 @@ class MemberChanges:
                 try:
                     await change(client)
                     return
-                except (NotDone, MaybeDone):
+                except NotDone, MaybeDone:
                     await asyncio.sleep(_POLL_S)
 
     async def _settle(self) -> None:

@@ -143,7 +143,7 @@ def fuzz_batch(data: bytes) -> None:
     """Read a log payload."""
     try:
         batch = decode_batch(data)
-    except (ProtocolError, Misuse):
+    except ProtocolError, Misuse:
         return
     frames = tuple(client_frames.encode(frame) for frame in batch.frames)
     assert decode_batch(encode_batch(batch.time_ms, frames, batch.budget, batch.unix_ms)) == batch

@@ -142,7 +142,7 @@ class WalMachine:
             calls = self._rng.choice((0, 1, 2, 2, 3, 4, 6, 10))
             try:
                 storage.crash(self._rng.randint, calls)
-            except (OSError, Corruption):
+            except OSError, Corruption:
                 storage.crash(self._rng.randint)  # it had been ended by a full disk or by damage
 
     def slow_down(self, sync_ms: float) -> None:

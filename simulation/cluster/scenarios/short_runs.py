@@ -117,7 +117,9 @@ def with_faults(rng: Random, swarm: Swarm, kinds: list[str], first_ms: float = E
     times_ms = sorted(rng.uniform(first_ms, swarm.fault_ms - 100) for _ in kinds)
     blows = [_shortened(FAULT_KINDS[kind](rng, swarm)) for kind in kinds]
     bursts_ms = tuple(at_ms - _BURST_LEAD_MS for at_ms in times_ms)
-    return attrs.evolve(swarm, bursts_ms=bursts_ms), tuple(map(Fault, times_ms, blows))
+    return attrs.evolve(swarm, bursts_ms=bursts_ms), tuple(
+        map(Fault, times_ms, blows, strict=False)
+    )
 
 
 def _draw_requests(rng: Random) -> Requests:

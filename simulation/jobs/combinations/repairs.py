@@ -80,7 +80,7 @@ def _run(
             _play(record, story(record))
     except Violation as violation:
         failure = f"Violation: {violation}"
-    except (Exception, asyncio.CancelledError):  # noqa: BLE001 - it has ended a process: a finding
+    except Exception, asyncio.CancelledError:  # noqa: BLE001 - it has ended a process: a finding
         failure = traceback.format_exc()
     finally:
         logging.disable(logging.NOTSET)

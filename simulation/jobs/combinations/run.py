@@ -69,7 +69,7 @@ def run_seed(seed: int, show: Callable[[str], None] | None = None) -> Outcome:
             run.play()
     except Violation as violation:
         failure = f"Violation: {violation}"
-    except (Exception, asyncio.CancelledError):  # noqa: BLE001 - it has ended a process: a finding
+    except Exception, asyncio.CancelledError:  # noqa: BLE001 - it has ended a process: a finding
         failure = traceback.format_exc()
     finally:
         structlog.configure(**before)

@@ -198,7 +198,7 @@ def test_celery_shows_no_password(start: str) -> None:
         try:
             assert SECRET not in app.conf.humanize()
             shown = f"{app.connection().as_uri()} {app.connection().info()} {app.backend.as_uri()}"
-        except (Misuse, ValueError):  # kombu parses it first
+        except Misuse, ValueError:  # kombu parses it first
             shown = traceback.format_exc()
     assert SECRET not in shown
 

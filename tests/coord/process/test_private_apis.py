@@ -1,7 +1,6 @@
 """What coord uses of other libraries although they do not promise it, and why it has to.
 
-This also runs with the lowest versions that coord declares, and on the newest Python. Where one
-of these names is missing, coord raises an error with that name.
+Where one of these names is missing, coord raises an error with that name.
 """
 
 import ast
@@ -23,7 +22,7 @@ SUBCLASS = "a transport or result backend is a subclass, and these are what its 
 # "module:owner name ...", whose source must have the names.
 PRIVATE = {
     "asyncio:TaskGroup _is_base_error _tasks _base_error": "lets Cancelled pass as it is",
-    "asyncio:Handle _run _context": "finds the callback, and so the job, that blocks a loop",
+    "asyncio:Handle _run": "finds the callback, and so the job, that blocks a loop",
     "asyncio:BaseEventLoop _ready": "the test kit must know when no task can go on",
     "asyncio: _get_running_loop": "asks for the running loop without raising, for each request",
     "concurrent.futures._base: _create_and_install_waiters": "sees which calls a job waits for",
@@ -60,13 +59,12 @@ PRIVATE = {
     "pg8000.core:CoreConnection _sock": "likewise",
     "requests:Response _content _content_consumed": "rebuilds the response that a step returned",
     "structlog:BoundLoggerBase _processors": "tells whether the worker's own renderer is in use",
+    "tempfile:TemporaryDirectory _delete": "a fork deletes only what Python would",
 }
-if sys.version_info >= (3, 12):
-    PRIVATE["tempfile:TemporaryDirectory _delete"] = "a fork deletes only what Python would"
 # Replaced by wrappers, because Celery has no hooks to hide a password or to send a group at once.
 WRAPPED = (
     "celery.app.utils:filter_hidden_settings",
-    "celery.app.utils:maybe_sanitize_url|sanitize_url",
+    "celery.app.utils:sanitize_url",
     "celery.canvas:group.apply_async",
     "celery.worker.consumer.connection:Connection.info",
     "kombu.connection:Connection.info",
@@ -105,18 +103,18 @@ def test_a_function_is_wrapped(place):
     from coord.celery.pipeline import send_groups_at_once
 
     module, _, path = place.partition(":")
-    *classes, names = path.split(".")
+    *classes, name = path.split(".")
     owner = importlib.import_module(module)
     owner = getattr(owner, classes[0]) if classes else owner
     hide_passwords()
     send_groups_at_once()
-    assert any(hasattr(getattr(owner, name, None), "coord_wrapper") for name in names.split("|"))
+    assert hasattr(getattr(owner, name), "coord_wrapper")
 
 
-@pytest.mark.parametrize("path", ["gone", "Gone.method", "old|new"])
+@pytest.mark.parametrize("path", ["gone", "Gone.method"])
 def test_a_missing_function_is_named(monkeypatch, path):
     monkeypatch.setitem(sys.modules, "library", types.ModuleType("library"))
-    with pytest.raises(Misuse, match=rf"library\.{re.split('[.|]', path)[0]}, which"):
+    with pytest.raises(Misuse, match=rf"library\.{path.partition('.')[0]}, which"):
         wrap_once("library", path, print)
 
 

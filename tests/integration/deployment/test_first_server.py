@@ -126,18 +126,18 @@ def test_connection_url_works_for_celery(server, broker):
 
 
 def test_connection_url_works_for_django_and_its_worker(server, tmp_path):
-    pytest.importorskip("django_tasks")
+    pytest.importorskip("django")
     options = {"endpoints": server.variables["COORD_ENDPOINTS"], "enqueue": "immediate"}
     backend = {"BACKEND": "coord.django.Backend", "QUEUES": ["web"], "OPTIONS": options}
     (tmp_path / "settings.py").write_text(
         "SECRET_KEY = 'x'; USE_TZ = True\n"
-        "INSTALLED_APPS = ['django_tasks', 'coord.django', 'chores']\n"
+        "INSTALLED_APPS = ['coord.django', 'chores']\n"
         f"TASKS = {{'default': {backend!r}}}\n"
     )
     (tmp_path / "chores").mkdir()
     (tmp_path / "chores/__init__.py").touch()
     (tmp_path / "chores/tasks.py").write_text(
-        "from django_tasks import task\n@task(queue_name='web')\ndef sweep(): return 'swept'\n"
+        "from django.tasks import task\n@task(queue_name='web')\ndef sweep(): return 'swept'\n"
     )
     site = {
         "COORD_ENDPOINTS": "",

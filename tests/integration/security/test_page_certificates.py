@@ -88,7 +88,7 @@ def without_appended(fields, before):
     """Drop the fields that later releases have appended, also in nested structs."""
     if not (isinstance(fields, list) and isinstance(before, list) and before):
         return fields
-    return list(map(without_appended, fields, before))
+    return list(map(without_appended, fields, before, strict=False))
 
 
 def test_a_status_with_an_expiring_certificate_is_stable() -> None:

@@ -115,7 +115,7 @@ def test_in_a_django_project_its_application_is_named(
 def test_the_error_for_missing_django_settings_explains_how_to_set_them(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    pytest.importorskip("django_tasks")
+    pytest.importorskip("django")
     monkeypatch.delenv("DJANGO_SETTINGS_MODULE", raising=False)
     command = [sys.executable, "-m", "coord.cli", "diff", "-A", "coord.django.backends:default"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)

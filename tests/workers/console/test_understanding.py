@@ -37,7 +37,7 @@ async def fail_orders(jobs, timeouts=300, expired=40):
     causes = [f"TimeoutError: order {n}" for n in range(timeouts)] + [
         f"Expired: card {n}" for n in range(expired)
     ]
-    await asyncio.gather(*map(worker.bury, await worker.take("mail"), causes))
+    await asyncio.gather(*map(worker.bury, await worker.take("mail"), causes, strict=False))
 
 
 def test_each_kind_of_error_has_its_true_number_and_is_retried_or_discarded(browser):

@@ -57,7 +57,7 @@ def test_a_job_enqueued_by_a_failing_or_cancelled_function_still_runs(
         try:
             if await do(flow.wait("trouble")) == "step":
                 await do(flow.step(decline))
-        except (Cancelled, StepFailed):
+        except Cancelled, StepFailed:
             await shop.enqueue(mail, "sorry")
             await do(flow.sleep(1))
             raise

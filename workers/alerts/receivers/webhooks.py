@@ -37,7 +37,7 @@ def create_webhook(url: str, headers: Mapping[str, str] | None = None) -> Webhoo
     """
     try:
         return _AlertWebhook(url, None, headers or {}, TIMEOUT_S)
-    except (Misuse, ValueError):
+    except Misuse, ValueError:
         detail = "an HTTP URL must have the form https://HOST/PATH, without a user or password"
         raise Misuse(detail) from None
 

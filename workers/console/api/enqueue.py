@@ -178,7 +178,7 @@ async def _build_jobs(
     cache = console_of(request).registry
     try:
         return await _build_jobs_for(request, await cache.read(), bodies)
-    except (Misuse, Refused):  # the event of a new worker may still be on its way
+    except Misuse, Refused:  # the event of a new worker may still be on its way
         cache.forget()
         return await _build_jobs_for(request, await cache.read(), bodies)
 

@@ -95,7 +95,7 @@ async def follow_job(request: Request, id: Id) -> Response:
     handle = _make_handle(request, id)
     store = console_of(request).jobs
 
-    async def events() -> AsyncGenerator[bytes, None]:
+    async def events() -> AsyncGenerator[bytes]:
         async with aclosing(follow_progress(store, handle.id)) as reports:
             async for report in reports:
                 yield server_event("progress", report)
@@ -111,7 +111,7 @@ async def follow_stream(
     handle = _make_handle(request, id)
     check_name("stream", name)
 
-    async def events() -> AsyncGenerator[bytes, None]:
+    async def events() -> AsyncGenerator[bytes]:
         async with aclosing(handle.stream(name, offset=last_event_id + 1)) as items:
             async for emitted in items:
                 item = StreamItem(
@@ -193,13 +193,13 @@ async def _read_job(handle: AsyncJobHandle[object]) -> Job:
 
 
 async def _stream_until_end(
-    handle: AsyncJobHandle[object], events: AsyncGenerator[bytes, None]
+    handle: AsyncJobHandle[object], events: AsyncGenerator[bytes]
 ) -> Response:
     """Stream `events`, followed by an `end` event with the job or a `failure` event."""
     # Fail for an unknown or forbidden job now, while the HTTP status can still be set.
     await handle.status()
 
-    async def all_events() -> AsyncGenerator[bytes, None]:
+    async def all_events() -> AsyncGenerator[bytes]:
         yield b": following\n\n"  # some proxies and clients wait for the first bytes
         try:
             with suppress(JobFailed), explaining_codecs():

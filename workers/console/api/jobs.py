@@ -321,7 +321,7 @@ async def follow_output(request: Request, id: Id) -> Response:
     job_id = JobId.parse(id)
     await find_surely(console.jobs.job_space, job_id)
 
-    async def events() -> AsyncGenerator[bytes, None]:
+    async def events() -> AsyncGenerator[bytes]:
         error_text = ""
         try:
             async with aclosing(follow_log(console.jobs, job_id)) as pieces:

@@ -30,7 +30,7 @@ async def follow(request: Request, topic: str = "all") -> Response:
     notifications = console_of(request).feed.listen(topic)
     first = await anext(notifications)
 
-    async def events() -> AsyncGenerator[bytes, None]:
+    async def events() -> AsyncGenerator[bytes]:
         try:
             yield server_event("news", first)
             async for notification in notifications:

@@ -43,9 +43,7 @@ class KeyChanges(msgspec.Struct):
     is_cut: bool
 
 
-async def versions_of(
-    client: JobClient, key: bytes, revision: int = 0
-) -> AsyncGenerator[KeyValue, None]:
+async def versions_of(client: JobClient, key: bytes, revision: int = 0) -> AsyncGenerator[KeyValue]:
     """Yield the versions of a key, newest first; raise Refused at the first compacted one."""
     while kvs := (await client.get(key, revision=revision)).kvs:
         yield kvs[0]

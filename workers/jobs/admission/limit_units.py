@@ -35,5 +35,5 @@ def units_of(job: Job, cost: str) -> int | None:
     raw_cost = job.args.get(cost, job.headers.get(cost))
     try:
         return min(max(1, math.ceil(float(raw_cost))), NUMBER_MAX)  # type: ignore[arg-type]
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         return None

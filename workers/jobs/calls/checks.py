@@ -147,8 +147,8 @@ def check_job(job: Job, own_limit: str = "") -> None:  # noqa: C901 - one test f
     # This runs for every enqueued job, so the usual case is fast. Only errors take the slow path.
     is_within_bounds = (
         set(map(type, numbers)) == _INT
-        and all(map(le, _LOWEST, numbers))
-        and all(map(le, numbers, _HIGHEST))
+        and all(map(le, _LOWEST, numbers, strict=False))
+        and all(map(le, numbers, _HIGHEST, strict=False))
     )
     if not is_within_bounds:
         for name, (least, most) in _BOUNDS.items():

@@ -38,7 +38,7 @@ def partition_name(job: str, template: str, args: Mapping[str, object]) -> str:
     )  # one argument may hold the whole name
     try:
         parts = [_normalize_period(period), *map(name_of_text, inner_parts)]
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise BadArguments(f"{job}: the partition {period!r:.100} {_EXPECTED}") from None
     for part in filter(None, other_templates):
         parts.append(name_of_text(filled(job, part, args)) if "{" in part else limit_name(part))

@@ -128,7 +128,7 @@ def _render_parts(template: str, args: Mapping[str, object]) -> list[str]:
     try:
         for separator, field in _parse_plain_fields(template):
             texts += (separator, str(Formatter().get_field(field, (), args)[0]))
-    except (LookupError, ValueError, TypeError):
+    except LookupError, ValueError, TypeError:
         return []
     return texts
 

@@ -231,7 +231,7 @@ def _encode_canonically(plain: object) -> bytes:
     for encode in _CANONICAL_ENCODERS:
         try:
             return encode(plain)
-        except (TypeError, ValueError, OverflowError):
+        except TypeError, ValueError, OverflowError:
             continue
     return b""  # storing the value fails too, and reports why
 

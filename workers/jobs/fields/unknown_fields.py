@@ -130,7 +130,7 @@ def _restore_unknown(known: Any, data: Any) -> Any:
                 fields |= {f"unknown_{index}": data[name] for index, name in enumerate(unknown)}
             return kind(**fields)
         case tuple() | list(), list():
-            return type(known)(map(_restore_unknown, known, data))
+            return type(known)(map(_restore_unknown, known, data, strict=False))
         case dict(), dict():
             return {key: _restore_unknown(element, data.get(key)) for key, element in known.items()}
     return known

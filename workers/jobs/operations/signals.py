@@ -122,7 +122,7 @@ async def send_signal(
                 status = await find_moved(job_space, job_id)
                 guards = await _require_can_receive(job_space, status)
                 job_id = status.id
-        except (UnknownJob, SignalRefused):
+        except UnknownJob, SignalRefused:
             if await _find_earlier_recipient(job_space, delivery):
                 return
             raise

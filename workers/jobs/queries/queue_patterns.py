@@ -84,7 +84,7 @@ async def first_keys(
     high: bytes,
     parts: Sequence[bytes],
     revision: int = 0,
-) -> AsyncGenerator[tuple[str, bytes], None]:
+) -> AsyncGenerator[tuple[str, bytes]]:
     """Yield (queue, first key) for each queue in a range that has keys in any of `parts`.
 
     It costs at most one read for each part of each queue, however many jobs they have.

@@ -403,7 +403,7 @@ class SharedWaits:
 
 async def collect(
     waits: Callable[[str], SharedWaits], job_ids: Sequence[JobId], timeout_s: float | None
-) -> AsyncGenerator[list[IndexedOutcome], None]:
+) -> AsyncGenerator[list[IndexedOutcome]]:
     """Yield the outcomes of jobs in batches, as they become known; see `JobStore.endings`.
 
     Args:

@@ -70,7 +70,10 @@ async def _read_last_runs(
                 page.kvs[bisect_left(keys, start) : bisect_left(keys, end)]
                 for start, end in zip(starts, ends, strict=True)
             ]
-    return [reply.kvs for reply in await read_each(job_space.client, [*map(Range, starts, ends)])]
+    return [
+        reply.kvs
+        for reply in await read_each(job_space.client, [*map(Range, starts, ends, strict=False)])
+    ]
 
 
 def _try_store_runs(

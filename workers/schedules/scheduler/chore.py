@@ -419,7 +419,7 @@ class _Scheduler:
                 if interval.stage and not interval.continues:
                     check_alone(schedule, interval.stage)
                 intervals.append(await with_period(self._job_space, schedule, interval))
-            except (PipelineStillRunning, NothingToRetry):
+            except PipelineStillRunning, NothingToRetry:
                 log.info("repaired meanwhile", schedule=schedule.name, pipeline=failed_run)
             except (Refused, Misuse) as error:
                 log.warning("a run cannot be continued", pipeline=failed_run, error=str(error))

@@ -182,7 +182,7 @@ def active_job(places: SchedulePlaces, name: str, kv: KeyValue) -> StartedId | N
     """Return the run's ID from a key under `places.standing(name)`; None if it is invalid."""
     try:
         return started_id(kv.key.removeprefix(places.standing(name)).decode())
-    except (CoordError, UnicodeDecodeError):
+    except CoordError, UnicodeDecodeError:
         return None
 
 

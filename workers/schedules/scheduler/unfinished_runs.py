@@ -82,7 +82,7 @@ class StoppedRuns(msgspec.Struct, frozen=True):
     stopped: Annotated[int, Since(8, is_optional=True)] = 0
 
     def __add__(self, other: "StoppedRuns") -> "StoppedRuns":
-        return StoppedRuns(*map(add, astuple(self), astuple(other)))
+        return StoppedRuns(*map(add, astuple(self), astuple(other), strict=False))
 
     @property
     def warning(self) -> str:

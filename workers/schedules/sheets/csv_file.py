@@ -162,7 +162,7 @@ def _decode(data: bytes, encoding: str) -> str:
             f"{error} or .xlsx, or choose its encoding, {examples}. Only UTF-8, UTF-16 and UTF-32 "
             "are recognized, because a wrong guess would garble your texts"
         ) from None
-    except (LookupError, ValueError):
+    except LookupError, ValueError:
         raise Misuse(f"the encoding {encoding!r:.50} is unknown; choose one {examples}") from None
 
 

@@ -136,7 +136,7 @@ class BulkActions(ScheduleReads):
         decide = actions.build_update_decision(changes, next_period=next_period)
         return tuple(await actions.plan([*changes], decide))
 
-    async def actions(self) -> AsyncGenerator[ScheduleAction, None]:
+    async def actions(self) -> AsyncGenerator[ScheduleAction]:
         """Yield the bulk actions of the last 30 days, newest first."""
         for action in await newest_actions(self.client, self.places):
             yield action

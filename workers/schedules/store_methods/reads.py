@@ -322,7 +322,7 @@ class ScheduleReads:
         after = max(snapshot.state.settled_unix_ms, self._context.timer.now_unix_ms())
         return tuple(islice(dues(snapshot.schedule.rule, after, 2**63), count))
 
-    async def changes(self) -> AsyncGenerator[tuple[str, Schedule | None], None]:
+    async def changes(self) -> AsyncGenerator[tuple[str, Schedule | None]]:
         """Yield all schedules by name, then each edited one; None for a removed schedule."""
         prefix = self._context.places.specs
         async with Mirror(self._context.client, prefix) as mirror:

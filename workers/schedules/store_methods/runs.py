@@ -407,7 +407,7 @@ class ScheduleRuns(ScheduleReads):
         """Return the last ten jobs a schedule enqueued, oldest first; see also `runs`."""
         return await self._last_firings(check_name("schedule", name), FIRINGS_KEPT)
 
-    async def new_firings(self, name: str) -> AsyncGenerator[Fired, None]:
+    async def new_firings(self, name: str) -> AsyncGenerator[Fired]:
         """Yield each job that a schedule enqueues from now on."""
         check_name("schedule", name)
         prefix = self._context.places.firings(name)

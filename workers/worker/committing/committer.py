@@ -304,7 +304,7 @@ class Committer:
         self._refusals = 0
         slot_handover.process_replies(reply.replies)
         replies = iter(reply.replies)
-        results = list(filter(None, map(self._on_reply, singles, replies)))
+        results = list(filter(None, map(self._on_reply, singles, replies, strict=False)))
         if self._check_lease and any(status is Settled.STALE for _, _, status in results):
             await self._check_lease()
         for op, bulk_rows in bulks:

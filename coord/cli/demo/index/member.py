@@ -79,7 +79,7 @@ async def _take_part(client: aio.Client, name: str, directory: Path, tally: Work
                     after = built.revision
         except SessionLost:
             continue
-        except (Unavailable, MaybeDone):
+        except Unavailable, MaybeDone:
             await asyncio.sleep(PAUSE_S)
 
 

@@ -76,7 +76,7 @@ def _yaml_line(text: str, path: DataPath) -> int:
             for document in yaml.compose_all(plain, yaml.BaseLoader)
             if document.value != ""
         )
-    except (yaml.YAMLError, StopIteration):
+    except yaml.YAMLError, StopIteration:
         return 1
     mark = node.start_mark
     for step in path:

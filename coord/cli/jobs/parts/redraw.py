@@ -94,7 +94,7 @@ def _on_broken_pipe(callback: Callable[[], None]) -> Iterator[None]:
     try:
         out = sys.stdout.fileno()
         is_pipe = stat.S_ISFIFO(os.fstat(out).st_mode)
-    except (io.UnsupportedOperation, OSError, ValueError):  # not a file, or closed
+    except io.UnsupportedOperation, OSError, ValueError:  # not a file, or closed
         is_pipe = False
     if not is_pipe:
         yield

@@ -188,6 +188,6 @@ async def history(store: ScheduleStore, form: Format, name: str) -> None:
     if not versions:
         raise UnknownSchedule(name)
     befores = [None, *(version.edit.schedule for version in versions)]
-    texts = list(map(version_line, versions, befores))
+    texts = list(map(version_line, versions, befores, strict=False))
     table = Table(("number", "edit"), (text.split("  ", 1) for text in texts))
     print_result(form, map(version_json, versions), texts, table)

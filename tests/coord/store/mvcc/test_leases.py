@@ -178,7 +178,7 @@ def test_many_keys_of_a_lease_go_in_one_revision_with_pauses_and_nothing_made_fo
     assert feed.store.key_count == 4 * PORTION_KEYS - len(held)
     record = feed.store._space.history.entry(before + 1)
     assert isinstance(record, Record)
-    assert all(map(is_, record.each(), held))
+    assert all(map(is_, record.each(), held, strict=False))
     (events,) = feed.store.events(before + 1, before + 1)
     assert {event.cause for event in events} == {Cause.EXPIRED}
     assert [event.prev_kv for event in events] == held

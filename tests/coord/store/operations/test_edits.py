@@ -212,7 +212,7 @@ def test_a_long_delete_makes_nothing_for_each_key_and_is_undone_with_pauses_too(
     store.apply(3, Batch(0, (WriteFrame(INTERNAL_WRITER, 0, 1, (everything,)),)))
     record = store._space.history.entry(store.revision)
     assert isinstance(record, Record)
-    assert all(map(is_, record.each(), held.values()))
+    assert all(map(is_, record.each(), held.values(), strict=False))
     assert not store._space.tombstones
 
 

@@ -41,7 +41,7 @@ def meaning(op: Any, reply: Any) -> Any:
         return reply.revision, list((rows_done if op.items else sequenced_keys)(op, reply))
     if type(reply) is TxnReply:
         branch = op.success if reply.succeeded else op.failure
-        return reply.revision, list(map(meaning, branch, reply.replies))
+        return reply.revision, list(map(meaning, branch, reply.replies, strict=False))
     return reply
 
 

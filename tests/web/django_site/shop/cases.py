@@ -14,7 +14,6 @@ from importlib.util import find_spec
 from pathlib import Path
 from unittest import mock
 
-import django
 from django.apps import apps
 from django.conf import settings
 from django.contrib.auth.models import Permission, User
@@ -38,7 +37,7 @@ from coord.django import (
 )  # fmt: skip
 from coord.django.commits import enqueue_at_commit
 from coord.django.databases import mode_of
-from coord.django.framework import IS_BACKPORT, MAIN
+from coord.django.framework import MAIN
 from coord.django.models import OutboxRow
 from coord.django.signatures import misfit
 from coord.errors import ErrorCode, Misuse, Unavailable
@@ -145,7 +144,6 @@ class Results(InKit, SimpleTestCase):
         )
         assert get_app().jobs.find(result.id).ending.limits == ("order.7",)
 
-    @unittest.skipIf(django.VERSION < (6, 1), "the decorator passes options on from Django 6.1")
     def test_the_decorator_takes_options_of_coord(self):
         assert call_of(root.task(attempts_max=9)(tasks.echo.func)).options.attempts_max == 9
 
@@ -245,7 +243,7 @@ class Results(InKit, SimpleTestCase):
             errors = self.ended(tasks.reserve.enqueue()).errors
         assert [each.exception_class for each in errors] == [OSError, tasks.OutOfStock]
 
-    @unittest.skipIf(IS_BACKPORT or not find_spec("django_tasks"), "needs both frameworks")
+    @unittest.skipIf(not find_spec("django_tasks"), "needs both frameworks")
     def test_a_task_of_the_backport_has_its_signals_and_exceptions_on_django_6(self):
         import django_tasks.signals
 

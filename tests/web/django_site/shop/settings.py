@@ -1,14 +1,12 @@
 """Two databases, and a backend whose cluster and space are those of the environment."""
 
 import os
-from importlib.util import find_spec
 from pathlib import Path
 
 SCRATCH = Path(os.environ["SCRATCH"])
 SECRET_KEY, DEBUG, ROOT_URLCONF, STATIC_URL = "test", True, "shop.urls", "static/"
 CONTRIB = ("admin", "auth", "contenttypes", "messages", "sessions")
 INSTALLED_APPS = ["coord.django", "shop.apps.Shop", *(f"django.contrib.{each}" for each in CONTRIB)]
-INSTALLED_APPS += [] if find_spec("django.tasks") else ["django_tasks"]
 MIDDLEWARE = [
     "django.contrib.sessions.middleware.SessionMiddleware",
     "django.contrib.auth.middleware.AuthenticationMiddleware",

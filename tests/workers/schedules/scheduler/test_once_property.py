@@ -154,14 +154,14 @@ class _Play:
     async def _switch(self, change: Callable[[str], Any]) -> None:
         try:
             await change("s")
-        except (UnknownSchedule, NothingToUndo):
+        except UnknownSchedule, NothingToUndo:
             return
         await self.books.note()
 
     async def _run(self) -> None:
         try:
             self.books.by_hand.add(await self.world.schedules.run("s"))
-        except (UnknownSchedule, DuplicateJob):
+        except UnknownSchedule, DuplicateJob:
             return
 
 
