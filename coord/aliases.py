@@ -31,7 +31,6 @@ Duration: TypeAlias = timedelta | float | str
 ALIAS: Any = ...
 """The default of a field that declares an alias to type checkers."""
 
-T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
 
 _WITH_UNIT = (timedelta, str)
@@ -89,7 +88,7 @@ def milliseconds(name: str, duration: object) -> int:
 @overload
 def to_ms(name: str, duration: Duration | None) -> int | None: ...
 @overload
-def to_ms(name: str, duration: Duration | None, default_ms: T) -> int | T: ...
+def to_ms[T](name: str, duration: Duration | None, default_ms: T) -> int | T: ...
 def to_ms(name: str, duration: Duration | None, default_ms: object = None) -> object:
     """Like `milliseconds`, but None gives the default, and `math.inf` is returned as it is."""
     if duration is None:
@@ -238,7 +237,7 @@ def _read(name: str, instance: object) -> object:
     return timedelta(milliseconds=value) if unit == "ms" else timedelta(seconds=value)
 
 
-def aliased(cls: type[T]) -> type[T]:
+def aliased[T](cls: type[T]) -> type[T]:
     """Let an attrs class or a dataclass take and show its fields by their aliases too.
 
     For type checkers, the aliases are the fields of a base class that exists only for them.
@@ -289,7 +288,7 @@ def _by_keywords(struct: msgspec.Struct) -> tuple[Callable[[], object], tuple[()
     return functools.partial(type(struct), **msgspec.structs.asdict(struct)), ()
 
 
-def from_data(data: object, kind: type[T]) -> T:
+def from_data[T](data: object, kind: type[T]) -> T:
     """Like `msgspec.convert`, for what people write: see `resolved_names`, at any depth.
 
     A struct can refuse more in `_check_written`, which gets its data as written and as resolved.

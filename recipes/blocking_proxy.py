@@ -18,7 +18,7 @@ import importlib
 import inspect
 import threading
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from coord.client.blocking import Client, Session
 from coord.client.concurrency.callbacks import check_callback, is_async
@@ -27,8 +27,6 @@ from coord.errors import Misuse
 from coord.recipes import stm
 from coord.recipes.parts.threads import calling_thread
 from coord.recipes.view import View
-
-T = TypeVar("T")
 
 
 def faces(package: str, homes: Mapping[str, str]) -> Callable[[str], type["BlockingProxy"]]:
@@ -84,7 +82,7 @@ def wrap(
     return proxy
 
 
-def transact(
+def transact[T](
     client: Client,
     work: Callable[["BlockingProxy"], T],
     isolation: stm.Isolation = stm.Isolation.SERIALIZABLE_SNAPSHOT,

@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from attrs import frozen
 
@@ -36,7 +36,6 @@ from coord.recipes.parts.waits import while_kept
 ITEMS = b"items"
 MEMBERS = b"members"
 CLAIMS = b"claims"
-T = TypeVar("T")
 AT_ONCE = 64  # claims requested or given up concurrently
 
 
@@ -352,7 +351,7 @@ class Partitioner:
                 raise _WorkFailed(error)
 
 
-async def _each(act: Callable[[T], Coroutine[Any, Any, None]], arguments: Sequence[T]) -> None:
+async def _each[T](act: Callable[[T], Coroutine[Any, Any, None]], arguments: Sequence[T]) -> None:
     """Call `act` for each argument, in concurrent batches. Raise an error after its batch ends."""
     for start in range(0, len(arguments), AT_ONCE):
         acting = map(act, arguments[start : start + AT_ONCE])

@@ -11,7 +11,6 @@ written all the time.
 
 from collections.abc import Awaitable, Callable
 from enum import Enum
-from typing import TypeVar
 
 from attrs import define
 
@@ -23,7 +22,6 @@ from coord.protocol.requests import Compare, DeleteRange, Put, RangeReply, TxnOp
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import KeyStore, only
 
-T = TypeVar("T")
 TRIES_MAX = 1000
 
 
@@ -144,7 +142,7 @@ class Transaction:
             )
 
 
-async def transact(
+async def transact[T](
     client: KeyStore,
     work: Callable[[Transaction], Awaitable[T]],
     isolation: Isolation = Isolation.SERIALIZABLE_SNAPSHOT,

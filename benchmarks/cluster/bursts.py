@@ -16,14 +16,13 @@ import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
 from itertools import islice
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
 from benchmarks.support.coord_cluster import CoordCluster
 from coord import aio, ops
 
-T = TypeVar("T")
 Burst = Callable[[aio.Client, int], AsyncIterator[None]]
 """Prepares, yields once, and then does what is measured."""
 
@@ -36,7 +35,7 @@ STEP = 1_000
 HELD = "held/"
 
 
-async def _all(calls: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
+async def _all[T](calls: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
     """Start all calls without waiting for answers, but let the event loop run in between."""
     tasks: list[asyncio.Task[T]] = []
     left = iter(calls)

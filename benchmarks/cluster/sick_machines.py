@@ -25,7 +25,6 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import TypeVar
 
 import attrs
 import click
@@ -39,7 +38,6 @@ PLACES = ("leader", "follower", "two-of-five", "all")
 VALUE, WRITE_PAUSE_S = bytes(2_000), 0.05
 PATIENCE_S = 60.0
 _SYNCS = "fsync,fdatasync,pwritev2"
-_T = TypeVar("_T")
 
 
 @attrs.frozen
@@ -192,7 +190,7 @@ def _write(system: System, acknowledged: dict[str, float], ended: threading.Even
             acknowledged[f"k{number}"] = time.monotonic()
 
 
-def _patiently(ask: Callable[..., _T], *arguments: object) -> _T:
+def _patiently[T](ask: Callable[..., T], *arguments: object) -> T:
     end_s = time.monotonic() + PATIENCE_S
     while time.monotonic() < end_s:
         with contextlib.suppress(UnansweredError):

@@ -18,7 +18,7 @@ import sys
 import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import attrs
 import click
@@ -42,8 +42,6 @@ HERE = Path(__file__).resolve().parent
 TRIAL_SHARE = 0.25  # of a full run, when settings are tried
 KEYS_PER_RUN = 1_000_000  # each run writes keys of its own
 IDLE_S = 2.0
-
-Setting = TypeVar("Setting")
 
 
 @attrs.define
@@ -167,14 +165,14 @@ def alone(other: CoordCluster | EtcdCluster) -> Iterator[None]:
         other.thaw()
 
 
-def trials(
+def trials[Setting](
     settings: tuple[Setting, ...], run: Callable[[Setting], Result]
 ) -> list[tuple[Setting, Result]]:
     """Try each setting once, briefly."""
     return [(setting, run(setting)) for setting in settings]
 
 
-def fastest(tried: list[tuple[Setting, Result]]) -> tuple[Setting, Result]:
+def fastest[Setting](tried: list[tuple[Setting, Result]]) -> tuple[Setting, Result]:
     """Return the trial with the highest rate."""
     return max(tried, key=lambda one: float(one[1]["per_second"]))
 

@@ -4,8 +4,6 @@ They sort after all other keys. Once there are users, a range that begins before
 them, so "all keys" does not include them.
 """
 
-from typing import TypeVar
-
 from msgspec.structs import replace
 
 from coord.protocol.frames import WatchCreate
@@ -25,8 +23,6 @@ TOKENS = SYSTEM + b"auth/token/"
 USERS = SYSTEM + b"auth/user/"
 
 _FROM_KEY = b"\0"
-
-_Ranged = TypeVar("_Ranged", Range, DeleteRange, Compare, WatchCreate)
 
 
 def user_key(name: str) -> bytes:
@@ -63,7 +59,7 @@ def whose(key: bytes) -> str:
     return ""
 
 
-def narrowed(op: _Ranged) -> _Ranged:
+def narrowed[Ranged: (Range, DeleteRange, Compare, WatchCreate)](op: Ranged) -> Ranged:
     """Return a range request without the internal keys, unless it begins there."""
     end = op.range_end
     if end and op.key < SYSTEM and (end == _FROM_KEY or end > SYSTEM):

@@ -25,7 +25,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from coord.client.client import Client
 from coord.client.retrying import RETRY_S, until_answered
@@ -40,7 +40,6 @@ _CLIENT_TIMEOUT_S = 10.0  # the timeout of a request
 _TRY_MS_MAX = WRITER_TTL_MS / 2  # the cluster remembers its answers for longer
 _REQUESTS = frozenset({"get", "put", "delete", "txn", "grant"})
 
-R = TypeVar("R")
 log = logging.getLogger("coord.celery")
 _minimum_wait_s = ContextVar("coord_celery_recording", default=0.0)
 _deadline_s = ContextVar("coord_celery_deadline", default=0.0)
@@ -90,7 +89,7 @@ def patience_s() -> float:
     return max(_minimum_wait_s.get(), outage_s(task.app.conf.broker_transport_options))
 
 
-async def patiently(work: Coroutine[Any, Any, R], wait_s: float, *, warn: bool = True) -> R:
+async def patiently[R](work: Coroutine[Any, Any, R], wait_s: float, *, warn: bool = True) -> R:
     """Await a coroutine whose requests through a `PatientClient` may wait `wait_s` in total."""
     text = "a task is waiting for the cluster, which has not answered for %g s"
     warning = asyncio.get_running_loop().call_later(WARN_S, log.warning, text, WARN_S)
@@ -119,7 +118,7 @@ class PatientClient:
         )
 
 
-async def _retry_through_outage(
+async def _retry_through_outage[R](
     request: Callable[..., Awaitable[R]], /, *args: Any, **options: Any
 ) -> R:
     def attempt() -> Awaitable[R]:

@@ -89,7 +89,7 @@ def _completed_from_url(typed: Access) -> Access:
     )
 
 
-def access_options(command: Callable[..., R]) -> Callable[..., R]:
+def access_options[R](command: Callable[..., R]) -> Callable[..., R]:
     """Add the options; `access()` returns their values while the command runs."""
 
     @click.option(
@@ -114,7 +114,7 @@ f"{PASSWORD_FILE}, then a prompt.",
     return run
 
 
-def tls_access_options(command: Callable[..., R]) -> Callable[..., R]:
+def tls_access_options[R](command: Callable[..., R]) -> Callable[..., R]:
     """Add only the TLS options, for a command that does not log in itself."""
 
     @click.option(

@@ -11,7 +11,7 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from types import FrameType
-from typing import Any, TypeVar
+from typing import Any
 
 import attrs
 import click
@@ -22,7 +22,6 @@ from coord.cli.arguments import SECONDS
 from coord.cli.embedded_warning import warn_own_store
 from coord.cli.exits import ExitCode
 
-R = TypeVar("R")
 Command = Callable[..., int | None]
 
 
@@ -51,7 +50,7 @@ def with_client(command: Command) -> Command:
     return run
 
 
-def cluster_options(command: Callable[..., R]) -> Callable[..., R]:
+def cluster_options[R](command: Callable[..., R]) -> Callable[..., R]:
     """Add the options that select a cluster, passed as `endpoints` and `timeout_ms`."""
     timeout = click.option(
         "--timeout",

@@ -11,15 +11,13 @@ import json
 import sys
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from enum import StrEnum
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, TypeAlias
 
 import click
 from attrs import frozen
 
 from coord.process.terminal import escaped, escaped_for
 from coord.protocol.model import KeyValue
-
-T = TypeVar("T")
 
 PIPED_WIDTH = 200  # width of a table if the output is not a terminal
 WRAPPED_WIDTH_MIN = 12  # of a column whose text is wrapped
@@ -79,7 +77,7 @@ def print_note(form: Format, text: Text, table: Text = None) -> None:
         _print_text(_choose_text(form, text, table))
 
 
-def _choose_text(form: Format, text: T, table: T | None) -> T:
+def _choose_text[T](form: Format, text: T, table: T | None) -> T:
     return table if table is not None and form is Format.TABLE else text
 
 

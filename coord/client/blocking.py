@@ -12,7 +12,7 @@ import threading
 from collections.abc import Callable, Coroutine, Iterable
 from contextlib import AbstractContextManager
 from types import TracebackType
-from typing import Any, Concatenate, ParamSpec, TypeVar, Unpack
+from typing import Any, Concatenate, Unpack
 
 from coord.aliases import Duration, refuses_bare_ms
 from coord.client import auth, factory, session, watch
@@ -26,11 +26,8 @@ from coord.client.locks import Held, block_locks
 from coord.client.ops import Text
 from coord.process import forks as process
 
-P = ParamSpec("P")
-R = TypeVar("R")
 
-
-def _portal_method(
+def _portal_method[**P, R](
     method: Callable[Concatenate[aio.Client, P], Coroutine[Any, Any, R]],
 ) -> Callable[Concatenate[Client, P], R]:
     @functools.wraps(method)
@@ -40,7 +37,7 @@ def _portal_method(
     return call
 
 
-def _portal_watch(
+def _portal_watch[**P](
     method: Callable[Concatenate[aio.Client, P], watch.Watch],
 ) -> Callable[Concatenate[Client, P], Watch]:
     @functools.wraps(method)
@@ -53,7 +50,7 @@ def _portal_watch(
     return call
 
 
-def _portal_auth(
+def _portal_auth[**P, R](
     method: Callable[Concatenate[auth.Auth, P], Coroutine[Any, Any, R]],
 ) -> Callable[Concatenate[Auth, P], R]:
     @functools.wraps(method)

@@ -2,12 +2,10 @@
 
 from collections.abc import Callable
 from functools import cache
-from typing import TypeGuard, TypeVar
-
-T = TypeVar("T")
+from typing import TypeGuard
 
 
-def implements(client: object, protocol: Callable[..., T]) -> TypeGuard[T]:
+def implements[T](client: object, protocol: Callable[..., T]) -> TypeGuard[T]:
     """Tell whether a client has all methods of a protocol.
 
     Use this instead of `isinstance`, which ignores a proxy's `__getattr__`.

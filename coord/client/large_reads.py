@@ -43,7 +43,7 @@ def options(op: Range) -> dict[str, Any]:
     }
 
 
-async def read_async(ask: Callable[[Range], Awaitable[RangeReply]], reading: Reading[T]) -> T:
+async def read_async[T](ask: Callable[[Range], Awaitable[RangeReply]], reading: Reading[T]) -> T:
     """Send each request of `reading` with `ask`, and return the result of `reading`.
 
     Raises:
@@ -62,7 +62,7 @@ async def read_async(ask: Callable[[Range], Awaitable[RangeReply]], reading: Rea
             resume = partial(reading.throw, error)
 
 
-def read(ask: Callable[[Range], RangeReply], reading: Reading[T]) -> T:
+def read[T](ask: Callable[[Range], RangeReply], reading: Reading[T]) -> T:
     """Like `read_async`, for an `ask` that blocks."""
 
     async def ask_async(op: Range) -> RangeReply:

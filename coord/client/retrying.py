@@ -6,11 +6,10 @@ that timeout to, so it keeps retrying until the client is closed.
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import NoReturn, TypeAlias, TypeVar
+from typing import NoReturn, TypeAlias
 
 from coord.errors import CoordError, ErrorCode, MaybeDone, Unavailable
 
-T = TypeVar("T")
 RETRY_S = 0.2  # avoids a busy loop where a request fails immediately
 _NO_SPACE_S = 1.0  # space is freed slowly, and each retry sends all its bytes again
 OUTAGE = (Unavailable, MaybeDone)
@@ -20,7 +19,7 @@ OnError: TypeAlias = Callable[[CoordError], object]
 Errors: TypeAlias = type[CoordError] | tuple[type[CoordError], ...]
 
 
-async def until_answered(
+async def until_answered[T](
     request: Callable[[], Awaitable[T]], on_error: OnError | None = None, *, on: Errors = OUTAGE
 ) -> T:
     """Return the result of `request()`, which is called again after each error of the kinds `on`.

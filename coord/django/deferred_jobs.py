@@ -40,7 +40,7 @@ def choose_database(mode: str, aliases: Sequence[str], calls: Sequence[Call[Any]
     return aliases[0] if follows_rows and not is_forbidden(aliases[0]) else None
 
 
-def defer(
+def defer[R](
     app: App, call: Call[R], mode: str, using: str, *, waits_for_cluster: bool = False
 ) -> AsyncJobHandle[R]:
     """Enqueue a call when the transaction of a database commits, and return its handle."""

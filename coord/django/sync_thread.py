@@ -2,15 +2,12 @@
 
 import asyncio
 from collections.abc import Callable
-from typing import TypeVar
 
 from asgiref.sync import SyncToAsync, sync_to_async
 from django.db import connections
 
-R = TypeVar("R")
 
-
-async def call_on_sync_thread(function: Callable[..., R], *args: object) -> R:
+async def call_on_sync_thread[R](function: Callable[..., R], *args: object) -> R:
     """Call a function on the thread that has the caller's connections and their transactions.
 
     That thread may have ended with its request, or be blocked in `asyncio.run`. The function then

@@ -7,15 +7,13 @@ later check therefore finds a difference again, until it is repaired.
 
 import asyncio
 from collections.abc import Awaitable, Mapping
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from coord.errors import CoordError, ErrorCode
 from coord.protocol.limits import HASH_SLICE_BYTES
 from coord.protocol.requests import HashReply, HashSlice, HashSliceReply
 
 _SLICE_TIMEOUT_MS = 10_000
-
-T = TypeVar("T")
 
 
 class HashesSlices(Protocol):
@@ -24,7 +22,9 @@ class HashesSlices(Protocol):
     async def _hash_slice(self, endpoint: str, request: HashSlice) -> HashSliceReply: ...
 
 
-async def ask_each(calls: Mapping[str, Awaitable[T]]) -> tuple[dict[str, T], dict[str, CoordError]]:
+async def ask_each[T](
+    calls: Mapping[str, Awaitable[T]],
+) -> tuple[dict[str, T], dict[str, CoordError]]:
     """Await calls concurrently; return the replies and the errors under the keys of the calls."""
     outcomes = await asyncio.gather(*calls.values(), return_exceptions=True)
     replies: dict[str, T] = {}

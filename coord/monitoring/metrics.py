@@ -73,7 +73,7 @@ def metrics_page(find: Callable[[], Iterable[Family]]) -> Page:
     return answer
 
 
-def read_metrics(metrics: Iterable[Metric[Source]], source: Source) -> Iterator[Family]:
+def read_metrics[Source](metrics: Iterable[Metric[Source]], source: Source) -> Iterator[Family]:
     """Yield the current value of each metric, also under etcd's name."""
     for metric in metrics:
         reading = metric.read(source)
@@ -94,7 +94,7 @@ class _Found(Collector):
         return self._families
 
 
-def _family(
+def _family[Source](
     name: str, labels: tuple[str, ...], metric: Metric[Source], reading: Value | Labelled
 ) -> Family:
     values = reading if isinstance(reading, Mapping) else {(): reading}

@@ -8,7 +8,6 @@ Followers before 0.7.0 write `coord-backup/PLACE`, which all machines with that 
 """
 
 from collections.abc import Iterable
-from typing import TypeVar
 
 import msgspec
 
@@ -19,8 +18,6 @@ PREFIX = b"coord-backup/"
 """Followed by the folder or URL of the backup."""
 CHECK_SUFFIX = b"#check"
 """After the key of a position, for the result of that backup's last check."""
-
-T = TypeVar("T")
 
 
 class Site(msgspec.Struct, frozen=True):
@@ -71,7 +68,7 @@ class BackupDeclaration(msgspec.Struct, frozen=True):
     """Its last error."""
 
 
-def values_of(kind: type[T], kvs: Iterable[KeyValue]) -> dict[bytes, T]:
+def values_of[T](kind: type[T], kvs: Iterable[KeyValue]) -> dict[bytes, T]:
     """Return the values of one kind by their keys."""
     records = {}
     for kv in kvs:

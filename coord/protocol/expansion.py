@@ -4,7 +4,6 @@ Permission and memory checks use this expansion, and logs of an older format sto
 """
 
 from collections.abc import Iterable, Iterator
-from typing import TypeVar
 
 from coord.protocol.limits import TXN_DEPTH_MAX
 from coord.protocol.requests import (
@@ -21,7 +20,6 @@ from coord.protocol.requests import (
     WriteOp,
 )
 
-_Op = TypeVar("_Op", bound=WriteOp | TxnOp)
 _OP_BYTES = 32  # maximum size of an encoded operation or compare, without key and value
 _SEQUENCE_DIGITS = 4  # the last hexadecimal digits of a sequenced key
 
@@ -57,7 +55,7 @@ def _fenced_row(op: ForEach, row: int) -> Txn:
     return Txn((fence,), tuple(edits))
 
 
-def expand_all(op: _Op) -> _Op | Txn:
+def expand_all[Op: WriteOp | TxnOp](op: Op) -> Op | Txn:
     """Return an operation with each ForEach in it expanded."""
     if isinstance(op, Txn):
         success, failure = (tuple(map(expand_all, branch)) for branch in (op.success, op.failure))

@@ -28,7 +28,7 @@ def next_int(key: int) -> int:
     return key + 1
 
 
-def _last_key(removed: tuple[Sequence[K], object]) -> K:
+def _last_key[K: (bytes, int)](removed: tuple[Sequence[K], object]) -> K:
     return removed[0][-1]
 
 

@@ -20,7 +20,7 @@ import itertools
 from collections import deque
 from collections.abc import Callable, Coroutine, Generator, Iterable
 from contextlib import AbstractAsyncContextManager
-from typing import Any, ParamSpec, Self, TypeVar
+from typing import Any, Self, TypeVar
 
 from coord.aliases import Duration, milliseconds, refuses_bare_ms, to_ms
 from coord.client import ops
@@ -60,11 +60,10 @@ from coord.store.state_machine import Store
 from coord.testing.local_claims import Link, LocalCarrier, LocalClaims
 
 R = TypeVar("R")
-P = ParamSpec("P")
 _UNRECORDED_WRITER = 1
 
 
-def in_loop(test: Callable[P, Coroutine[Any, Any, None]]) -> Callable[P, None]:
+def in_loop[**P](test: Callable[P, Coroutine[Any, Any, None]]) -> Callable[P, None]:
     """Run a test that is a coroutine function in its own event loop."""
 
     @functools.wraps(test)
@@ -428,7 +427,7 @@ class LocalClient:
         return _expect(self.cluster.store.read(op), kind)
 
 
-def _expect(reply: Reply, kind: type[R]) -> R:
+def _expect[R](reply: Reply, kind: type[R]) -> R:
     if isinstance(reply, ErrorReply):
         raise error_from(ErrorCode(reply.code), reply.detail)
     assert isinstance(reply, kind), reply

@@ -6,6 +6,7 @@ OSError; after a failed sync, the contents of that file are unknown. Only one pr
 lock.
 """
 
+import builtins
 import errno
 import os
 import secrets
@@ -60,7 +61,7 @@ class ReadableDisk(Protocol):
         """Open an existing file."""
         ...
 
-    def list(self) -> list[str]:
+    def list(self) -> builtins.list[str]:
         """All names, sorted."""
         ...
 
@@ -295,7 +296,7 @@ class RealDisk:
         """Remove a name."""
         os.unlink(name, dir_fd=self._fd)
 
-    def list(self) -> list[str]:
+    def list(self) -> builtins.list[str]:
         """All names, sorted."""
         # Open it again: on btrfs, an open folder does not list names created since its last
         # listing.
@@ -360,7 +361,7 @@ class PathDisk:
         """Open an existing file for reading."""
         return RealFile(os.open(os.path.join(self._path, name), os.O_RDONLY | os.O_CLOEXEC))
 
-    def list(self) -> list[str]:
+    def list(self) -> builtins.list[str]:
         """All names, sorted."""
         return sorted(os.listdir(self._path))
 

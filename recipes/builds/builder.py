@@ -17,7 +17,7 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from functools import partial
 from os import PathLike
 from pathlib import Path
-from typing import Any, NoReturn, TypeVar, cast
+from typing import Any, NoReturn, cast
 
 from attrs import define
 
@@ -40,7 +40,6 @@ from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.threads import in_thread, is_computing
 from coord.recipes.parts.waits import through_outages, while_kept
 
-T = TypeVar("T")
 _NAME_BYTES_MAX = 200
 _NOT_ENDED = (
     "the end of an attempt at the build %s was not stored, "
@@ -250,7 +249,7 @@ class Builder:
             running.result().close()  # of a lambda around an `async def`
 
 
-async def _repeat_until_answered(session: KeptLease, request: Callable[[], Awaitable[T]]) -> T:
+async def _repeat_until_answered[T](session: KeptLease, request: Callable[[], Awaitable[T]]) -> T:
     """Repeat a write whose answer was lost; the repetition finds what it has done."""
     while True:
         try:
@@ -259,7 +258,7 @@ async def _repeat_until_answered(session: KeptLease, request: Callable[[], Await
             continue
 
 
-async def _while_leading(leadership: Leadership, awaited: Coroutine[Any, Any, T]) -> T:
+async def _while_leading[T](leadership: Leadership, awaited: Coroutine[Any, Any, T]) -> T:
     """Await `awaited`. If the leadership ends first, cancel it and raise NotLeader."""
 
     async def refuse() -> NoReturn:

@@ -19,7 +19,7 @@ version. Until the key exists, only the views' `error` tells you that a version 
 """
 
 from collections.abc import Mapping
-from typing import Annotated, Self, TypeVar
+from typing import Annotated, Self
 
 import msgspec
 from attrs import field, frozen
@@ -29,7 +29,6 @@ from coord.protocol.model import KeyValue
 from coord.recipes.errors import StorageUnavailable
 from coord.recipes.parts.decoding import UNREADABLE
 
-T = TypeVar("T")
 LISTED = b"coord.builds/"
 """Followed by a build's prefix, this is an empty key by which the doctor finds the build."""
 RESULT = b"result"
@@ -278,7 +277,7 @@ def _error_text(failure: BaseException) -> str:
     return text.encode(errors="backslashreplace").decode()
 
 
-def decode_or_none(kv: KeyValue | None, kind: type[T]) -> T | None:
+def decode_or_none[T](kv: KeyValue | None, kind: type[T]) -> T | None:
     """Return the value of a key; None if it is missing or unreadable."""
     try:
         return None if kv is None else msgspec.json.decode(kv.value, type=kind)

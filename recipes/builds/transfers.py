@@ -5,16 +5,13 @@ import threading
 from _queue import SimpleQueue  # gevent replaces the one in `queue`
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TypeVar
 
 from coord.client.concurrency.loop_caller import LoopCaller
 from coord.client.concurrency.shield import outlasting
 from coord.recipes.parts.threads import in_thread
 
-T = TypeVar("T")
 
-
-async def on_disk(work: Callable[[], T]) -> T:
+async def on_disk[T](work: Callable[[], T]) -> T:
     """Run `work` on a thread of its own. If it hangs, it delays no other work and no exit."""
     return await outlasting(in_thread(work, is_real=True))
 

@@ -1,7 +1,5 @@
 """Gates as they are stored, read and explained."""
 
-from typing import TypeVar
-
 import msgspec
 from attrs import frozen
 
@@ -10,8 +8,6 @@ from coord.protocol.requests import RangeReply, Reply
 from coord.recipes.gates.condition_reads import Epoch
 from coord.recipes.gates.conditions import Condition, ConditionState, Met
 from coord.recipes.parts.decoding import UNREADABLE
-
-T = TypeVar("T")
 
 
 class Declared(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -89,7 +85,7 @@ def all_of(reply: Reply) -> tuple[KeyValue, ...]:
     return reply.kvs
 
 
-def decoded(kv: KeyValue | None, kind: type[T]) -> T | None:
+def decoded[T](kv: KeyValue | None, kind: type[T]) -> T | None:
     """Decode the value of a key. Return None if there is no key or it has another format."""
     if kv is None:
         return None

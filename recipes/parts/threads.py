@@ -4,14 +4,11 @@ import asyncio
 import contextvars
 import threading
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 from weakref import WeakValueDictionary
 
 from coord.client.concurrency.greenlets import compute_aside, under_gevent
 from coord.client.concurrency.loop_caller import LoopCaller
-
-T = TypeVar("T")
-F = TypeVar("F", bound=Callable[..., Any])
 
 # A future cannot hold the first. The others would stop the event loop, or pass for a cancellation.
 _NOT_FOR_FUTURES = (StopIteration, SystemExit, KeyboardInterrupt, asyncio.CancelledError)
@@ -32,7 +29,7 @@ def running_threads() -> list[asyncio.Future[Any]]:
     return [outcome for outcome in outcomes if outcome.get_loop() is loop and not outcome.done()]
 
 
-def calls_in_thread(method: F) -> F:
+def calls_in_thread[F: Callable[..., Any]](method: F) -> F:
     """Mark a method that calls the plain functions it is given with `in_thread`.
 
     Such functions may wait, so a blocking face gives them blocking arguments.
@@ -41,13 +38,13 @@ def calls_in_thread(method: F) -> F:
     return method
 
 
-def thread_safe(method: F) -> F:
+def thread_safe[F: Callable[..., Any]](method: F) -> F:
     """Mark a method that any thread may call, so that a blocking face calls it directly."""
     vars(method)["thread_safe"] = True
     return method
 
 
-def in_thread(function: Callable[[], T], *, is_real: bool = False) -> asyncio.Future[T]:
+def in_thread[T](function: Callable[[], T], *, is_real: bool = False) -> asyncio.Future[T]:
     """Call a function on a new thread, for which the program does not wait when it ends.
 
     A thread cannot be cancelled, so await the future with `outlasting`. Whatever the function

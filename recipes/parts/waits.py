@@ -5,7 +5,7 @@ They use watches and never poll.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from coord.client.concurrency.tasks import first_of as first_of
 from coord.client.ops import Text
@@ -16,17 +16,15 @@ from coord.recipes.errors import StillHeld, session_lost
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer
 
-T = TypeVar("T")
 
-
-async def through_outages(session: KeptLease, attempt: Callable[[], Awaitable[T]]) -> T:
+async def through_outages[T](session: KeptLease, attempt: Callable[[], Awaitable[T]]) -> T:
     """Await `attempt()`. If the session is `patient`, retry until the cluster answers."""
     if not getattr(session, "patient", False):
         return await attempt()
     return await until_answered(attempt, on=Unavailable)
 
 
-async def while_kept(session: KeptLease, awaited: Coroutine[Any, Any, T]) -> T:
+async def while_kept[T](session: KeptLease, awaited: Coroutine[Any, Any, T]) -> T:
     """Await `awaited` until the session ends.
 
     Returns:
@@ -109,7 +107,7 @@ async def until_gone(
         seen_revision = reply.revision
 
 
-async def within(timeout_ms: float | None, taking: Awaitable[T | None]) -> T:
+async def within[T](timeout_ms: float | None, taking: Awaitable[T | None]) -> T:
     """Await the acquisition `taking` for at most `timeout_ms` milliseconds; None for no limit.
 
     With 0, `taking` must not wait for others, and returns None if it would have to.

@@ -8,13 +8,12 @@ It is an error if the loop does not come to rest, or if an exception is not hand
 """
 
 import asyncio
-from collections.abc import Callable, Coroutine, Generator
+from collections.abc import Callable, Coroutine
 from contextvars import Context
-from typing import Any, TypeVar
+from typing import Any
 
 from simulation.cluster.violation import Violation
 
-T = TypeVar("T")
 _ROUNDS_MAX = 5_000  # iterations at one time; each runs everything that was ready at its start
 
 
@@ -23,7 +22,7 @@ class _NumberedTask(asyncio.Task[Any]):
 
     def __init__(
         self,
-        coro: Coroutine[Any, Any, Any] | Generator[Any, None, Any],
+        coro: Coroutine[Any, Any, Any],
         *,
         loop: "VirtualLoop",
         context: Context | None = None,
@@ -141,9 +140,9 @@ class VirtualLoop(asyncio.BaseEventLoop):
             self._wake()
 
 
-def _make_task(
+def _make_task[T](
     loop: asyncio.AbstractEventLoop,
-    coro: Coroutine[Any, Any, T] | Generator[Any, None, T],
+    coro: Coroutine[Any, Any, T],
     **options: Any,
 ) -> asyncio.Task[T]:
     assert isinstance(loop, VirtualLoop)

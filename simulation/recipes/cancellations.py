@@ -6,18 +6,16 @@ continues for a while, concurrently with the program's next requests.
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from coord.errors import CoordError
 from simulation.recipes.actor import Actor
-
-T = TypeVar("T")
 
 _TIMEOUTS_S = (0.0, 0.0, 0.001, 0.005, 0.02, 0.3)
 _PAUSES_S = (0.0, 0.0, 0.001, 0.005, 0.02)
 
 
-async def request_briefly(
+async def request_briefly[T](
     actor: Actor, ask: Callable[[], Coroutine[Any, Any, T]], most: int = 1
 ) -> list[T]:
     """Start up to `most` identical requests, and cancel those that are not answered quickly.
@@ -48,7 +46,9 @@ async def request_briefly(
     return answers
 
 
-async def request_with_cancellations(actor: Actor, ask: Callable[[], Coroutine[Any, Any, T]]) -> T:
+async def request_with_cancellations[T](
+    actor: Actor, ask: Callable[[], Coroutine[Any, Any, T]]
+) -> T:
     """Request something until it succeeds, sometimes after a few cancelled attempts."""
     while actor.rng.random() < 0.2:
         if answers := await request_briefly(actor, ask):

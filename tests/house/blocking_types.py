@@ -65,9 +65,10 @@ class Stub:
             for module, name in (
                 ("collections.abc", "Callable"), ("typing", "TypeVar"), (FACE, "BlockingProxy"),
                 ("coord.recipes.balancer", "Balancer"),
-                (FACE, "T"), (BLOCKING, "Client"), ("coord.recipes.stm", "Isolation"),
+                (BLOCKING, "Client"), ("coord.recipes.stm", "Isolation"),
             ):  # fmt: skip
                 self.use(module, name)
+            self._variables.add("T")  # for `transact`
             self.face_of(importlib.import_module("coord.recipes.stm").Transaction)
         # Grows while it is walked: what a method returns may have a face too.
         classes = [_ClassStub(self, kind, made=kind in self._made).text() for kind in self._faces]

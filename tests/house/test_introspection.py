@@ -63,3 +63,27 @@ def test_help_shows_a_blocking_method_with_its_arguments_and_contract() -> None:
     text = pydoc.plain(pydoc.render_doc(blocking.Lock))
     assert "|  acquire(" in text
     assert "StillHeld" in text
+
+
+def test_no_method_hides_a_name_in_the_annotations_of_its_class() -> None:
+    """Annotations are evaluated late, so `list[str]` would then subscript the method `list`."""
+    hidden = []
+    for folder in ("coord", "recipes", "transport", "workers"):
+        for path in (ROOT / folder).rglob("*.py"):
+            for node in ast.walk(ast.parse(path.read_text())):
+                if isinstance(node, ast.ClassDef):
+                    hidden += [f"{path}:{name.lineno}" for name in _find_hidden_names(node)]
+    assert hidden == []
+
+
+def _find_hidden_names(owner: ast.ClassDef) -> list[ast.Name]:
+    methods = [
+        node for node in owner.body if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
+    ]
+    annotations = [node.annotation for node in owner.body if isinstance(node, ast.AnnAssign)]
+    for method in methods:
+        arguments = (node for node in ast.walk(method.args) if isinstance(node, ast.arg))
+        annotations += filter(None, (method.returns, *(each.annotation for each in arguments)))
+    names = {method.name for method in methods}
+    nodes = (node for annotation in annotations for node in ast.walk(annotation))
+    return [node for node in nodes if isinstance(node, ast.Name) and node.id in names]

@@ -9,7 +9,7 @@ import asyncio
 import hashlib
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import msgspec
 from attrs import define, field, frozen
@@ -26,7 +26,6 @@ from coord.workers.jobs.lifecycle.transitions import unchanged_since
 from coord.workers.jobs.queries.lookup import range_replies
 
 ROWS_MAX = 12
-T = TypeVar("T")
 
 
 class Change(msgspec.Struct, frozen=True):
@@ -110,7 +109,7 @@ class StalePlan(Refused):
         self.plan = plan
 
 
-async def apply_confirmed(
+async def apply_confirmed[T](
     job_space: JobSpace,
     token: str,
     planner: Planner,

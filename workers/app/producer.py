@@ -60,7 +60,6 @@ if TYPE_CHECKING:
     from coord.workers.worker_registry import WorkerEntry
 
 R = TypeVar("R")
-F = TypeVar("F", bound=Callable[..., object])
 
 
 def _check_call(call: object, has_extra_args: bool = False) -> None:
@@ -70,7 +69,7 @@ def _check_call(call: object, has_extra_args: bool = False) -> None:
         raise Misuse(detail)
 
 
-def _takes_a_call(method: F) -> F:
+def _takes_a_call[F: Callable[..., object]](method: F) -> F:
     """Decorate a method to reject RQ's `enqueue(function, *args)` form with a clear error."""
 
     @functools.wraps(method)

@@ -342,7 +342,7 @@ class SequentialRunner:
             raise SoftLimitExceeded
 
 
-def _pop_requests(requests: dict[int, T], run: RunJob) -> list[T]:
+def _pop_requests[T](requests: dict[int, T], run: RunJob) -> list[T]:
     """Remove and return the saved requests for a run or its batch members."""
     if not requests:
         return []

@@ -33,7 +33,6 @@ from coord.workers.jobs.fields.encoded import (
 from coord.workers.jobs.fleet.space_rules import SpaceRules
 from coord.workers.jobs.job import Attempt, JobOutcome, is_json, own_args
 
-R = TypeVar("R")
 E = TypeVar("E", Attempt, JobOutcome)
 RESULT = "the result"
 OUTPUT = "the output"
@@ -299,7 +298,7 @@ class Codecs:
         return names, encoded_text(names, data) if names or is_encoded(plain) else plain
 
 
-async def run_without_blocking(codecs: Codecs | None, work: Callable[[], R]) -> R:
+async def run_without_blocking[R](codecs: Codecs | None, work: Callable[[], R]) -> R:
     """Call `work`, in a thread if any of the codecs does blocking I/O."""
     return await asyncio.to_thread(work) if codecs is not None and codecs.blocks else work()
 

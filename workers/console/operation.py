@@ -9,7 +9,7 @@ import re
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext
 from functools import cached_property, partial
-from typing import Annotated, Any, Literal, TypeVar, get_origin, get_type_hints
+from typing import Annotated, Any, Literal, get_origin, get_type_hints
 
 import msgspec
 from attrs import field, frozen
@@ -33,7 +33,6 @@ from coord.workers.jobs.operations.ids import resolved
 
 HEADERS = {"idempotency_key": "Idempotency-Key", "last_event_id": "Last-Event-ID"}
 WAIT_S_MAX = 50  # proxies usually give up after 60 s
-T = TypeVar("T")
 JsonObject = dict[str, Any]
 Handler = Callable[..., Awaitable[Any]]
 Wait = Annotated[
@@ -219,7 +218,7 @@ def operation(
     )
 
 
-async def _call(
+async def _call[T](
     function: Callable[..., Awaitable[T]], request: Request, arguments: dict[str, Any]
 ) -> T:
     """Call a function with those of the arguments that it takes."""

@@ -5,7 +5,7 @@ import re
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from http import HTTPStatus
-from typing import Any, Literal, Self, TypeVar
+from typing import Any, Literal, Self
 
 import msgspec
 from starlette.requests import Request
@@ -42,7 +42,6 @@ ACCESS_STATUS = {
     ErrorCode.LOG_IN_NEEDED: 401,
     ErrorCode.LOG_IN_FAILED: 401,
 }
-T = TypeVar("T")
 Handler = Callable[[Request], Awaitable[object]]
 """Returns a value for JSON, or a complete response."""
 
@@ -127,7 +126,7 @@ def post(path: str, handler: Handler) -> Route:
     return Route(path, _make_endpoint(handler), methods=["POST"])
 
 
-async def read_body(request: Request, kind: type[T]) -> T:
+async def read_body[T](request: Request, kind: type[T]) -> T:
     """Return the JSON body of a request; an empty body counts as `{}`.
 
     Raises:
@@ -138,7 +137,7 @@ async def read_body(request: Request, kind: type[T]) -> T:
     )
 
 
-async def decode_body(request: Request, decode: Callable[[bytes], T]) -> T:
+async def decode_body[T](request: Request, decode: Callable[[bytes], T]) -> T:
     """Read and decode the body, and keep its bytes in `request.state`; see `read_body`."""
     request.state.body = body = await read_bytes(request)
     try:

@@ -1,14 +1,14 @@
 """What Flow and AsyncFlow have in common: most of their calls, and the link to the worker."""
 
 import itertools
-import random
 import threading
-import uuid
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from datetime import UTC, datetime, timedelta
+from random import Random
 from typing import Any, Generic, ParamSpec, Protocol, TypeVar, cast
+from uuid import UUID
 
 from attrs import evolve
 
@@ -204,7 +204,7 @@ class FlowBase(DurableContext, Generic[Done, Won]):
         return self._running.cancelled
 
     @property
-    def random(self) -> random.Random:
+    def random(self) -> Random:
         """A random generator that repeats its values in every replay. Do not use it for secrets."""
         run = self._replay.run
         task_calls = self._task_calls()
@@ -213,15 +213,15 @@ class FlowBase(DurableContext, Generic[Done, Won]):
             legacy_generator = run.old_draws.generator(
                 task_calls.prefix, seed, lambda: body_here.get() is self
             )
-            task_calls.chance = legacy_generator or random.Random(seed)
+            task_calls.chance = legacy_generator or Random(seed)
         return task_calls.chance
 
-    def uuid(self) -> uuid.UUID:
+    def uuid(self) -> UUID:
         """Return a new UUID that is the same in every replay. Do not use it for secrets."""
         run = self._replay.run
         task_calls = self._task_calls()
         hex_digits = run.key(task_calls.name("@uuid"))
-        return uuid.UUID(run.old_draws.uuid(task_calls.prefix, hex_digits), version=4)
+        return UUID(run.old_draws.uuid(task_calls.prefix, hex_digits), version=4)
 
     def now(self) -> datetime:
         """Return the current time in UTC. A replay returns the recorded time."""

@@ -334,7 +334,7 @@ class Flow(FlowBase[None, Winner]):
         return answer
 
 
-async def await_within_limit(work: Coroutine[Any, Any, R], options: StepOptions) -> R:
+async def await_within_limit[R](work: Coroutine[Any, Any, R], options: StepOptions) -> R:
     """Await the coroutine of a step, and cancel it at its time limit."""
     if not options.hard_limit_ms:
         return await work

@@ -139,7 +139,7 @@ def _extend_digest(digest: bytes, item: object) -> bytes:
     return digest_of((digest, Hasher().parts({"": item})))
 
 
-def _hash_while_iterating(loop: OpenLoop, items: Iterator[T]) -> Iterator[T]:
+def _hash_while_iterating[T](loop: OpenLoop, items: Iterator[T]) -> Iterator[T]:
     """Yield items, adding each to the loop's digest when its round has finished."""
     for item in items:
         digest = _extend_digest(loop.progress.items, item)  # before the round can change the item

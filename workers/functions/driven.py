@@ -17,12 +17,12 @@ class DrivenStore(JobStore):
         raise NotImplementedError
 
 
-def driven(store: JobStore, items: AsyncGenerator[T]) -> AsyncGenerator[T]:
+def driven[T](store: JobStore, items: AsyncGenerator[T]) -> AsyncGenerator[T]:
     """Wrap a generator so that a `DrivenStore` runs jobs while each item is awaited."""
     return _iterate_while_running_jobs(store, items) if isinstance(store, DrivenStore) else items
 
 
-async def _iterate_while_running_jobs(
+async def _iterate_while_running_jobs[T](
     store: DrivenStore, items: AsyncGenerator[T]
 ) -> AsyncGenerator[T]:
     async def read_next() -> list[T]:

@@ -8,7 +8,7 @@ gate/history/NAME/SEQ        its history, oldest event first              value:
 queue/Q/shut/gate-NAME       exists while the gate keeps queue Q closed to new jobs
 """
 
-from typing import Any, Literal, TypeVar, cast, get_args
+from typing import Any, Literal, cast, get_args
 
 import msgspec
 from attrs import frozen
@@ -38,7 +38,6 @@ from coord.workers.jobs.keys import Places
 
 ALLOWED = (*(kind for kind in get_args(StoreLeaf) if kind is not RunDone), Signal, Time)
 NOTE_CHARS_MAX = 1000
-V = TypeVar("V")
 
 
 class Gate(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -222,7 +221,7 @@ def encode(value: Gate | GateState | GateEvent) -> bytes:
     return msgspec.json.encode(value)
 
 
-def decode(value: bytes, kind: type[V]) -> V | None:
+def decode[V](value: bytes, kind: type[V]) -> V | None:
     """Return a decoded value; None if it is not of this type."""
     return decode_as(value, kind)
 

@@ -6,7 +6,6 @@ backfill of last month finds last month's runs. `upstream_times` selects the sch
 
 from collections.abc import Sequence
 from functools import partial
-from typing import TypeVar
 
 import msgspec
 from attrs import evolve, frozen
@@ -45,7 +44,6 @@ from coord.workers.timetable.timeline import RuleVersion, Timeline, owes_all
 
 FIRST_PAGE_RUNS = 8  # most runs wait for the last few
 PAGE_EDITS = 16
-T = TypeVar("T")
 _STAGE_ENDED = ("done", "skipped", "failed", "cancelled")
 
 
@@ -625,7 +623,7 @@ async def read_upstream_names(client: KeyStore, places: Places, schedule: str) -
     return {leaf.schedule for leaf in conditions if isinstance(leaf, RunDone)}
 
 
-async def read_schedule_as(
+async def read_schedule_as[T](
     client: KeyStore, places: Places, name: str, kind: type[T], *, after_revision: int = 0
 ) -> T | None:
     """Read a schedule, decoding only the fields that the struct `kind` declares.

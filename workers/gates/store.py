@@ -5,6 +5,7 @@ is safe, with two exceptions. `open` and `shut` are recorded twice. And if a bat
 signal or a one-batch opening in between, the repeated call applies to the next batch.
 """
 
+import builtins
 from functools import partial
 
 from attrs import frozen
@@ -105,7 +106,7 @@ class GateStore:
             if is_person(by):
                 await self.activity.record("set", "gate", gate.name, by=by)
 
-    async def list(self) -> list[tuple[Gate, GateState]]:
+    async def list(self) -> builtins.list[tuple[Gate, GateState]]:
         """Return all gates and their states, by name."""
         prefix = self._places.now
         kvs, revision = await read_all(self._client, prefix, prefix=True)

@@ -2,15 +2,11 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TypeVar
-
-T = TypeVar("T")
-R = TypeVar("R")
 
 AT_ONCE = 64
 
 
-async def with_each(items: Sequence[T], work: Callable[[T], Awaitable[R]]) -> list[R]:
+async def with_each[T, R](items: Sequence[T], work: Callable[[T], Awaitable[R]]) -> list[R]:
     """Run `work` on the items, AT_ONCE at a time, and return the results in order.
 
     Raises:

@@ -6,6 +6,7 @@ repeated `replay` is refused. A repeated `enqueue` may enqueue the job twice, un
 key: with `WhenTaken.KEEP`, the second call returns the id of the first job.
 """
 
+import builtins
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
 from contextlib import aclosing
 from functools import cache, partial
@@ -132,7 +133,7 @@ class JobStore:
             self._newest = job_id, self.job_space.timer.now_unix_ms()
         return job_id
 
-    async def enqueue_many(self, news: Iterable[NewJob]) -> list[JobId]:
+    async def enqueue_many(self, news: Iterable[NewJob]) -> builtins.list[JobId]:
         """Enqueue jobs in order, about a thousand per transaction.
 
         Each transaction is atomic. If one fails, the jobs from earlier transactions remain
@@ -185,7 +186,7 @@ class JobStore:
 
     def endings(
         self, job_ids: Iterable[JobId | str], timeout: Duration | None = None
-    ) -> AsyncGenerator[list[IndexedOutcome]]:
+    ) -> AsyncGenerator[builtins.list[IndexedOutcome]]:
         """Wait for many jobs, and yield their outcomes in batches as they become available.
 
         One read covers several hundred finished jobs. Unfinished jobs share a watch if they were
@@ -210,8 +211,8 @@ class JobStore:
         return self._resolve_and_collect(checked_ids, timeout_s)
 
     async def _resolve_and_collect(
-        self, job_ids: list[str], timeout_s: float | None
-    ) -> AsyncGenerator[list[IndexedOutcome]]:
+        self, job_ids: builtins.list[str], timeout_s: float | None
+    ) -> AsyncGenerator[builtins.list[IndexedOutcome]]:
         """Do `endings` for ids that include outbox rows, which must be resolved first."""
         resolved_ids: dict[int, JobId] = {}
         errors: list[IndexedOutcome] = []

@@ -8,7 +8,7 @@ import itertools
 import math
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from functools import partial
-from typing import Self, TypeVar
+from typing import Self
 
 import msgspec
 from attrs import define, field, frozen
@@ -56,7 +56,6 @@ PAGES_AT_ONCE = 4
 OPS_MAX = 900  # per transaction; each job needs two, and one per limit
 VALUES_BYTES_MAX = 768 * 1024
 
-T = TypeVar("T")
 PageCalls = Callable[[int], AsyncIterator[JobTemplate]]
 """Yields the calls of a page, from a position."""
 Decide = Callable[[JobTemplate], StageNote | ItemRecord | None]
@@ -279,7 +278,7 @@ def _with_args(calls: Calls, added_args: Mapping[str, object]) -> Calls:
     return tuple(with_notes(call, notes_of(added_args)) for call in extended)
 
 
-async def _iter_from(items: Sequence[T], first: int) -> AsyncIterator[T]:
+async def _iter_from[T](items: Sequence[T], first: int) -> AsyncIterator[T]:
     for item in items[first:]:
         yield item
 

@@ -6,6 +6,7 @@ MaybeDone. Repeating it does no harm, except for `start`, which starts a second 
 has a key, and for `retry` with `again`, which restarts its stages a second time.
 """
 
+import builtins
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from datetime import date
 
@@ -160,7 +161,7 @@ class PipelineStore:
         limit: int = LIST_PIPELINES,
         after: str = "",
         newest_first: bool = False,
-    ) -> list[tuple[str, Run]]:
+    ) -> builtins.list[tuple[str, Run]]:
         """Return the ids and progress of pipelines, oldest first.
 
         Args:

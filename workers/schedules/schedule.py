@@ -10,7 +10,7 @@ msgpack if arguments contain bytes. The first byte distinguishes the two, as for
 
 from datetime import datetime, timedelta
 from enum import Enum
-from typing import TYPE_CHECKING, Annotated, Any, Literal, Self, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, Literal, Self, TypeAlias
 
 import msgspec
 
@@ -526,17 +526,6 @@ class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 Kept = Schedule | Edit | ScheduleState | Interval | Backfill | Deadline | MissedDeadline
-T = TypeVar(
-    "T",
-    Schedule,
-    Edit,
-    ScheduleState,
-    Interval,
-    Backfill,
-    Deadline,
-    MissedDeadline,
-    RunOutcome,
-)
 
 _json = msgspec.json.Encoder()
 _msgpack = msgspec.msgpack.Encoder()
@@ -570,7 +559,9 @@ def rule_header(rule: Rule) -> str:
     return _json.encode(compact_rule).decode()
 
 
-def decode(value: bytes, kind: type[T]) -> T | None:
+def decode[
+    T: (Schedule, Edit, ScheduleState, Interval, Backfill, Deadline, MissedDeadline, RunOutcome)
+](value: bytes, kind: type[T]) -> T | None:
     """Deserialize a stored value as the type `kind`; None if it is not of this type."""
     return decode_as(value, kind)
 

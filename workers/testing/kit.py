@@ -61,7 +61,6 @@ if TYPE_CHECKING:
     from coord.workers import blocking
 
 R = TypeVar("R")
-S = TypeVar("S")
 
 
 class _Common:
@@ -429,7 +428,7 @@ def _lend_app_to_kit(app: App, world: KitWorld, portal: KitPortal) -> Iterator[N
             portal.stop()
 
 
-def _make_store(kind: Callable[[LocalClient, Places, Timer], S], world: KitWorld) -> S:
+def _make_store[S](kind: Callable[[LocalClient, Places, Timer], S], world: KitWorld) -> S:
     return kind(world.client, world.app.places, world.timer)
 
 

@@ -1,7 +1,7 @@
 """Remembers which jobs have failed in a test kit, and whether the test has looked at them."""
 
 from collections.abc import Iterable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from attrs import frozen
 
@@ -17,7 +17,6 @@ from coord.workers.worker.held_job import Decision, End, Leave, RetryLater
 from coord.workers.worker.telemetry import WorkerCounters
 
 SHOWN_MAX = 5
-E = TypeVar("E", bound=BaseException)
 
 
 class UnnoticedFailure(AssertionError):
@@ -38,7 +37,9 @@ class JobFailure:
         return f"job {self.name} ({self.id}) {state_text}: {headline(self.cause)}"
 
 
-def build_failure_error(kind: type[E], summary: str, failures: Sequence[JobFailure]) -> E:
+def build_failure_error[E: BaseException](
+    kind: type[E], summary: str, failures: Sequence[JobFailure]
+) -> E:
     """Return an error that begins with some failures, and has their tracebacks as notes."""
     shown = failures[:SHOWN_MAX]
     omitted_count = len(failures) - SHOWN_MAX

@@ -79,7 +79,7 @@ class KitStore(DrivenStore):
                 yield batch
 
 
-def patch_store_wait(store: T, world: World) -> T:
+def patch_store_wait[T](store: T, world: World) -> T:
     """Patch a pipeline or gate store so that its `wait` runs the kit's jobs; return it."""
     wait: Method = store.wait  # type: ignore[attr-defined]
     vars(store)["wait"] = lambda *args, **kwargs: world.awaited(wait(*args, **kwargs))

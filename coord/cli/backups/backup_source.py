@@ -5,7 +5,7 @@ import re
 from collections.abc import Callable
 from datetime import timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     from coord.backup.description import Listing
     from coord.backup.replay import Restored
 
-R = TypeVar("R")
 _DAYS_MAX = 1000 * 365
 _RAW_KEY_BYTES = 32
 _KEY_FILE_BYTES_MAX = 1024
@@ -51,7 +50,7 @@ class PathOrUrl(click.Path):
         return value if "://" in str(value) else super().convert(value, param, ctx)
 
 
-def point_options(command: Callable[..., R]) -> Callable[..., R]:
+def point_options[R](command: Callable[..., R]) -> Callable[..., R]:
     """Add the options passed as `until`, `revision`, `cluster` and `encryption_key_file`."""
     until = click.option(
         "--until",

@@ -8,11 +8,10 @@ import asyncio
 import os
 import sys
 from collections.abc import Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from coord.errors import Misuse
 
-R = TypeVar("R")
 _STANDARD_ERROR = 2
 
 
@@ -57,7 +56,7 @@ def refuse_to_stop_loop(call: str, instead: str) -> None:
         raise Misuse(detail)
 
 
-def run(work: Coroutine[Any, Any, R]) -> R:
+def run[R](work: Coroutine[Any, Any, R]) -> R:
     """Run `work` on a new event loop, like asyncio.run."""
     with asyncio.Runner(loop_factory=new_event_loop) as runner:
         return runner.run(work)

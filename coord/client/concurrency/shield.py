@@ -1,12 +1,9 @@
 """Awaits shared work that continues when one of its waiting tasks is cancelled."""
 
 import asyncio
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-async def outlasting(work: asyncio.Future[T]) -> T:
+async def outlasting[T](work: asyncio.Future[T]) -> T:
     """Await `work`, which continues if the waiting task is cancelled.
 
     Unlike `asyncio.shield`, this never logs an error if the work then fails and nobody is waiting.
@@ -19,6 +16,6 @@ async def outlasting(work: asyncio.Future[T]) -> T:
     return work.result()
 
 
-def _retrieve_exception(work: asyncio.Future[T]) -> None:
+def _retrieve_exception[T](work: asyncio.Future[T]) -> None:
     if not work.cancelled():
         work.exception()

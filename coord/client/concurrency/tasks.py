@@ -3,10 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Coroutine, Sequence
 from contextlib import asynccontextmanager
-from typing import Any, TypeVar
-
-T = TypeVar("T")
-D = TypeVar("D")
+from typing import Any
 
 
 async def first_of(*awaited: Coroutine[Any, Any, object]) -> None:
@@ -17,14 +14,14 @@ async def first_of(*awaited: Coroutine[Any, Any, object]) -> None:
                 task.result()
 
 
-async def first_result(*awaited: Coroutine[Any, Any, T]) -> T:
+async def first_result[T](*awaited: Coroutine[Any, Any, T]) -> T:
     """Like `first_of`, but return the result. Of those that end together, the first one counts."""
     async with _raced(awaited) as tasks:
         result: T = next(task for task in tasks if task.done()).result()
         return result
 
 
-async def unless(
+async def unless[T, D](
     stop: Coroutine[Any, Any, object], work: Coroutine[Any, Any, T], otherwise: D
 ) -> T | D:
     """Return the result of `work`; if `stop` returns first, cancel it and return `otherwise`.
@@ -53,7 +50,7 @@ async def _raced(
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-def join(group: asyncio.TaskGroup, work: Coroutine[object, object, T]) -> asyncio.Task[T] | None:
+def join[T](group: asyncio.TaskGroup, work: Coroutine[object, object, T]) -> asyncio.Task[T] | None:
     """Start a task in a group. If the group is ending, close the coroutine and return None.
 
     Callbacks can still run between the failure of one task and the end of the others. The work they

@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Iterable, Mapping
-from typing import Any, NamedTuple, Self, TypeVar, cast
+from typing import Any, NamedTuple, Self, cast
 
 import msgspec
 
@@ -21,10 +21,8 @@ from coord.client.config.settings import (
     names_cluster,
 )
 
-E = TypeVar("E", bound=str | Iterable[str] | None)
 
-
-def unpack_connection(
+def unpack_connection[E: str | Iterable[str] | None](
     endpoints: E, access: Access, environment: Mapping[str, str]
 ) -> tuple[E | str, Access]:
     """Turn a URL or a connection file into plain addresses and arguments; return all else as is.

@@ -7,7 +7,6 @@ Without users, nothing is checked.
 
 import sys
 from collections.abc import Callable, Collection
-from typing import TypeVar
 
 import attrs
 
@@ -24,8 +23,6 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import ErrorReply, Range, RangeReply, ReadOp, Txn
 from coord.store.state_machine import Store
 from coord.transport.base import ClientListener
-
-_V = TypeVar("_V")
 
 STRANGER = "log in with a user and a password; this client may be too old for that"
 """The message for clients that do not know the error code."""
@@ -258,7 +255,7 @@ def read_auth_keys(store: Store) -> list[KeyValue]:
         low = reply.kvs[-1].key + b"\0"
 
 
-def _put_bounded(table: dict[bytes, _V], route: bytes, value: _V) -> None:
+def _put_bounded[V](table: dict[bytes, V], route: bytes, value: V) -> None:
     """Add an item; if there are too many, drop the oldest."""
     table.pop(route, None)
     table[route] = value

@@ -36,7 +36,7 @@ S = TypeVar("S", bound=Summary)
 _first, _last, _count, _key = map(attrgetter, ("first", "last", "count", "key"))
 
 
-def overlapping(parts: list[S], low: bytes, high: bytes | None) -> list[S]:
+def overlapping[S: Summary](parts: list[S], low: bytes, high: bytes | None) -> list[S]:
     """Return those of some blocks or pages in ascending order that may have keys of a range."""
     start = bisect_left(parts, low, key=_last)
     return parts[start : None if high is None else bisect_left(parts, high, start, key=_first)]

@@ -8,7 +8,6 @@ files until `adopt`, so a snapshot that fails does not harm it.
 from collections.abc import Callable, Container, Generator, Iterable, Iterator
 from hashlib import blake2b
 from itertools import islice
-from typing import TypeVar
 from zlib import crc32
 
 from msgspec.structs import replace
@@ -54,8 +53,6 @@ _ROW_BYTES = 32
 _BYTES_PER_WORK = 256
 _LISTED_PAGES = 8  # in one block of the list, which is loaded without a pause
 _LISTED_ROWS = 32
-
-T = TypeVar("T")
 
 
 class IncrementalSnapshot:
@@ -319,7 +316,7 @@ class IncrementalSnapshot:
         return list(map(load_value, rows))
 
 
-def _listed(kind: Callable[[list[T]], Block], rows: list[T], count: int) -> Iterator[Block]:
+def _listed[T](kind: Callable[[list[T]], Block], rows: list[T], count: int) -> Iterator[Block]:
     return (kind(rows[at : at + count]) for at in range(0, len(rows), count))
 
 

@@ -65,8 +65,6 @@ _decode_keys = msgspec.msgpack.Decoder(list[KeyValue]).decode
 _decode_undo = msgspec.msgpack.Decoder(list[Undo | bytes]).decode
 _new_value = attrgetter("kv.value")
 
-K = TypeVar("K", bytes, int)
-T = TypeVar("T")
 V = TypeVar("V")
 
 
@@ -417,7 +415,7 @@ def _load_undo(row: Undo | bytes) -> Undo | bytes:
     return Undo(load_value(row.before), row.what)
 
 
-def _slices(scan: FrozenScan[K, T, V]) -> Iterator[list[V]]:
+def _slices[K: (bytes, int), T, V](scan: FrozenScan[K, T, V]) -> Iterator[list[V]]:
     return scan.slices(_SLICE_ROWS)
 
 

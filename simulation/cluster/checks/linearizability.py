@@ -153,7 +153,7 @@ class _Search(Generic[S, C, A]):
         self._previous[after] = place
 
 
-def check(
+def check[S: Hashable, C, A](
     model: Model[S, C, A], history: Sequence[Operation[C, A]], steps_max: int = 200_000
 ) -> SearchResult:
     """Decide whether one key's history is linearizable.

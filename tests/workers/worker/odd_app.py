@@ -14,13 +14,11 @@ from concurrent.futures import ThreadPoolExecutor
 from fractions import Fraction
 from functools import wraps
 from pathlib import Path
-from typing import Any, ParamSpec, TypeVar, cast
+from typing import Any, cast
 
 from coord.workers import App, Context, NoRetry, Retry
 
 app = App("tcp://127.0.0.1:1")
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class Mute(Exception):
@@ -207,7 +205,7 @@ def enqueue_wrongly() -> None:
     in_child.enqueue(what="?")  # type: ignore[call-arg]
 
 
-def traced(function: Callable[P, Awaitable[T]]) -> Callable[P, Awaitable[T]]:
+def traced[**P, T](function: Callable[P, Awaitable[T]]) -> Callable[P, Awaitable[T]]:
     @wraps(function)
     def call(*args: P.args, **kwargs: P.kwargs) -> Awaitable[T]:
         return function(*args, **kwargs)

@@ -11,7 +11,7 @@ import hashlib
 import logging
 import zlib
 from collections.abc import Mapping, Sequence
-from typing import Annotated, Any, NamedTuple, TypeVar
+from typing import Annotated, Any, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -21,7 +21,6 @@ from coord.workers.jobs.fields.encoded import ENCODED, ENCRYPTED
 from coord.workers.jobs.fields.headers import HEADERS_BYTES_MAX, exchange_headers
 from coord.workers.jobs.fields.stored_fields import Since
 
-T = TypeVar("T")
 NOTE_HEADER = "coord-types."  # followed by the name of an argument
 SENT_OBJECTS_LEVEL = 8  # the format level from which every worker restores a `SentObject`
 NO_ROOM = "it is too close to the size limit"
@@ -157,7 +156,7 @@ def decode_note(note: str) -> tuple[int, TypeNode] | None:
     return _decode(note, _decoder)
 
 
-def _decode(note: str, decoder: msgspec.msgpack.Decoder[T]) -> T | None:
+def _decode[T](note: str, decoder: msgspec.msgpack.Decoder[T]) -> T | None:
     if not note.startswith((_COMPRESSED, _UNCOMPRESSED)):
         return None
     try:

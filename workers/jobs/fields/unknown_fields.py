@@ -54,7 +54,7 @@ class Decoder(Generic[T]):
 _decoder_of: Callable[[type], Decoder[Any]] = functools.cache(Decoder)
 
 
-def decode_as(value: bytes, kind: type[T]) -> T | None:
+def decode_as[T](value: bytes, kind: type[T]) -> T | None:
     """Decode a stored record as `kind`, keeping unknown fields; None if it is unreadable."""
     record: T | None = _decoder_of(kind).decode(value)
     return record

@@ -17,7 +17,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from itertools import groupby, islice, product
-from typing import TypeAlias, TypeVar
+from typing import TypeAlias
 
 from coord.client import ops
 from coord.errors import CoordError, ErrorCode, Misuse, Refused, Unavailable
@@ -42,7 +42,6 @@ from coord.workers.jobs.states import State
 
 log = logging.getLogger("coord.workers")
 
-R = TypeVar("R")
 Warn: TypeAlias = Callable[[str], object] | None
 CHUNK_JOBS = 64  # per transaction; each job needs about ten operations
 _NEED_FEWER = (ErrorCode.DUPLICATE_KEY, ErrorCode.REQUEST_TOO_LARGE)
@@ -126,7 +125,7 @@ async def read_order_limits(job_space: JobSpace, job_ids: Iterable[JobId]) -> di
     }
 
 
-async def end_each(
+async def end_each[R](
     job_space: JobSpace, job_ids: Sequence[JobId], end: Callable[[JobId], Awaitable[R]]
 ) -> list[R]:
     """Call `end` for each job, and return the results in the order of `job_ids`.

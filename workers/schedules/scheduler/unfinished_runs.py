@@ -16,7 +16,7 @@ from collections.abc import (
 from contextlib import suppress
 from functools import partial
 from operator import add
-from typing import Annotated, TypeAlias, TypeVar
+from typing import Annotated, TypeAlias
 
 import msgspec
 from msgspec.structs import astuple
@@ -49,7 +49,6 @@ from coord.workers.schedules.scheduler.spawned_jobs import (
 )
 from coord.workers.timetable.intervals import read_fired
 
-R = TypeVar("R")
 LINE_JOBS = 64  # read at once from the line of an order key
 _UNFINISHED = frozenset({State.RUNNING, *WAITING})
 ALL_RUNS = 0
@@ -243,7 +242,7 @@ async def cancel_started(job_space: JobSpace, started: Sequence[str], reason: st
     return sum(counts, StoppedRuns())
 
 
-async def end_started(
+async def end_started[R](
     job_space: JobSpace, started: Sequence[str], end: Callable[[str], Awaitable[R]]
 ) -> list[R]:
     """Call `end` for each pipeline and job; the first job of an order key comes last."""

@@ -3,7 +3,6 @@
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from typing import TypeVar
 
 import msgspec
 from attrs import Factory, frozen
@@ -20,7 +19,6 @@ from coord.workers.pipelines.keys import PipelinePlaces, group_of
 from coord.workers.pipelines.results import result_of
 from coord.workers.pipelines.run import RUN_ENDED, Run, RunState, decode_run
 
-T = TypeVar("T")
 _PLACES = Places(keys.ROOT)
 _PIPELINES = PipelinePlaces(_PLACES)
 
@@ -188,5 +186,5 @@ def count_admitted(kvs: Mapping[bytes, KeyValue]) -> int:
     return sum(key.startswith(places) for key in kvs)
 
 
-def _read(kv: KeyValue, kind: type[T]) -> T:
+def _read[T](kv: KeyValue, kind: type[T]) -> T:
     return msgspec.json.decode(kv.value, type=kind)

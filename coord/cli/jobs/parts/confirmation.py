@@ -3,7 +3,7 @@
 import sys
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -20,7 +20,6 @@ from coord.workers.jobs.role_fallback import if_permitted
 if TYPE_CHECKING:
     from coord.workers.actions.jobs import Action
 
-T = TypeVar("T")
 REASON = click.option("--reason", required=True, help="Reason to record with your name.")
 YES = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 FORCE_RETRY = click.option(
@@ -46,7 +45,7 @@ def confirm(what: str, yes: bool) -> None:
     click.confirm(f"This will {what}. Continue?", abort=True, err=True)
 
 
-async def confirm_plan(
+async def confirm_plan[T](
     job_space: JobSpace,
     planner: Planner,
     apply: Callable[[JobSpace, Plan], Awaitable[T]],

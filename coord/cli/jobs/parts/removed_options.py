@@ -1,11 +1,9 @@
 """The options that say what clean-ups have deleted, for all commands that continue a pipeline."""
 
 from collections.abc import Callable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 import click
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 _REMOVED = click.option(
     "--removed",
@@ -20,7 +18,7 @@ _NOTHING = click.option(
 )
 
 
-def removed_options(command: F) -> F:
+def removed_options[F: Callable[..., Any]](command: F) -> F:
     """Give a command --removed and --nothing-removed."""
     return _REMOVED(_NOTHING(command))
 
