@@ -17,7 +17,6 @@ from coord.workers.flows.suspensions import SuspendedGroup
 from coord.workers.functions.catalog import Application
 from coord.workers.gates.explanation import GateExplanation
 from coord.workers.gates.gate import Gate, GateEvent, GateState
-from coord.workers.gates.store import builtins
 from coord.workers.jobs.activity import Activity, AffectedRuns, Source
 from coord.workers.jobs.calls.new_job import NewJob, WhenTaken
 from coord.workers.jobs.job import Job, JobId, JobOutcome
@@ -31,7 +30,6 @@ from coord.workers.jobs.queries.waits import IndexedOutcome
 from coord.workers.jobs.quota import Quota, QuotaView
 from coord.workers.jobs.run_info import RunLabel
 from coord.workers.jobs.states import State
-from coord.workers.jobs.store import builtins as Jobsbuiltins
 from coord.workers.limits.rule import Limit
 from coord.workers.limits.store import LimitStatus, LimitView
 from coord.workers.pipelines.explanation import PipelineExplanation
@@ -40,7 +38,6 @@ from coord.workers.pipelines.results import Failure
 from coord.workers.pipelines.retry_plan import StageRetry
 from coord.workers.pipelines.run import Run
 from coord.workers.pipelines.spec import Pipeline
-from coord.workers.pipelines.store import builtins as Pipelinesbuiltins
 from coord.workers.reconcile.plan import Drift
 from coord.workers.schedules.bulk_actions.action_plans import ManyAction, Planned
 from coord.workers.schedules.bulk_actions.action_records import ScheduleAction
@@ -207,7 +204,7 @@ class JobStore:
         quota_wait: Duration | None = ...,
     ) -> JobId:
         """Enqueue one job in one transaction."""
-    def enqueue_many(self, news: Iterable[NewJob]) -> Jobsbuiltins.list[JobId]:
+    def enqueue_many(self, news: Iterable[NewJob]) -> builtins.list[JobId]:
         """Enqueue jobs in order, about a thousand per transaction."""
     def find(self, job_id: JobId | str) -> JobStatus | None:
         """Return a job's current status; None if it does not exist, or its result has expired."""
@@ -215,7 +212,7 @@ class JobStore:
         """Wait for a job to end, without polling, and return its outcome."""
     def endings(
         self, job_ids: Iterable[JobId | str], timeout: Duration | None = ...
-    ) -> Iterator[Jobsbuiltins.list[IndexedOutcome]]:
+    ) -> Iterator[builtins.list[IndexedOutcome]]:
         """Wait for many jobs, and yield their outcomes in batches as they become available."""
     def cancel(
         self, job_id: JobId | str, reason: str = ..., *, now: bool = ..., by: str = ...
@@ -346,7 +343,7 @@ class PipelineStore:
         """Return the definition of a pipeline, without jobs stored in pages."""
     def list(
         self, *, ended: bool = ..., limit: int = ..., after: str = ..., newest_first: bool = ...
-    ) -> Pipelinesbuiltins.list[tuple[str, Run]]:
+    ) -> builtins.list[tuple[str, Run]]:
         """Return the ids and progress of pipelines, oldest first."""
     def wait(self, pipeline: str, timeout: Duration | None = ...) -> Run:
         """Wait until a pipeline has ended, with a watch, and return its final progress."""

@@ -87,6 +87,8 @@ class Stub:
 
     def use(self, module: str, name: str) -> str:
         """Import a name, and return what it is called here."""
+        if name == "builtins":  # the stub imports it anyway
+            return name
         if isinstance(getattr(importlib.import_module(module), name), typing.TypeVar):
             self._variables.add(name)
             return name
