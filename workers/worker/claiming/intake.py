@@ -10,6 +10,7 @@ from coord.client.retrying import until_answered
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.lifecycle import attempts
+from coord.workers.jobs.lifecycle.durable import FlowKeys
 from coord.workers.jobs.lifecycle.error_kinds import is_scheduled_retry
 from coord.workers.jobs.queries.newer_jobs import read_position, superseded_text
 from coord.workers.worker.claiming.circuit_breaker import CircuitBreaker
@@ -175,11 +176,18 @@ class Intake:
     async def _stop_if_unwanted(self, held: HeldJob) -> Decision | None:
         if held.job.latest_wins:  # its order key keeps newer jobs from starting meanwhile
             await self._cancel_if_superseded(held)
+        if held.job.is_durable and await self._is_asked_to_undo(held):
+            return None  # neither a pause nor a taken key may delay its undos
         if is_scheduled_retry(held.job) and (pause := await stop_if_unwanted(self._context, held)):
             return pause
         if held.cancel_reason is None and may_need_key(self._context, held.job):
             return await take_declared_key(self._context, held)
         return None
+
+    async def _is_asked_to_undo(self, held: HeldJob) -> bool:
+        read = partial(self._context.client.get, FlowKeys(self._context.places, held.id).undo)
+        reply = await until_answered(read, warn("cluster unavailable", worker=self._name))
+        return bool(reply.kvs)
 
     async def _cancel_if_superseded(self, held: HeldJob) -> None:
         read = partial(read_position, self._context.client, self._context.places, held.id, held.job)

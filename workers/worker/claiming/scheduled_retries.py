@@ -7,7 +7,8 @@ worker reads that definition before a retry starts, and no editor has to look fo
   that no push goes out after the pause.
 - After a removal, the retry is cancelled.
 - A default retry that waited for a worker beyond the schedule's catch-up window is cancelled too.
-- A durable function is never cancelled, because its undos would not run.
+- A durable function is never cancelled, because its undos would not run. If a person cancels it,
+  the pause no longer holds it.
 
 Runs that a user has requested, the jobs of pipelines, and spawned jobs are not stopped.
 """

@@ -527,6 +527,30 @@ def test_a_pause_stops_a_retry(overlap, stop, state):
         assert [job.state for job in kit.jobs()] == [state]
 
 
+def test_a_pause_does_not_hold_the_undos_of_a_cancelled_function():
+    app = App()
+    ledger = []
+
+    def ship() -> None:
+        raise ConnectionRefusedError
+
+    @app.job
+    def order(flow: Flow) -> None:
+        flow.undo(ledger.append, "refunded")
+        flow.step(ship)
+
+    with Kit(app, start=START) as kit:
+        app.schedule("order", "0 1 * * *", order)
+        kit.advance(hours=1, minutes=1)
+        kit.schedules.pause("order")
+        kit.advance(minutes=10)
+        (job,) = kit.jobs()
+        app.handle(job.id).cancel()
+        kit.advance(seconds=1)
+        assert [job.state for job in kit.jobs()] == [State.CANCELLED]
+    assert ledger == ["refunded"]
+
+
 def test_the_explanation_of_a_held_retry_mentions_the_pause():
     loader = Loader()
     loader.error = ConnectionRefusedError()
