@@ -258,6 +258,7 @@ class PipelineLog:
         self.dropped = 0
         self._stops: dict[str, list[tuple[Stop, int]]] = defaultdict(list)
         self._retries: Counter[str] = Counter()
+        self._replaced: set[str] = set()
         self._may_overlap = may_overlap
         self._space = places
         self._places = PipelinePlaces(places)
@@ -319,14 +320,23 @@ class PipelineLog:
     def _check_start(self, pipeline_id: str, run: Run | None) -> None:
         """Check that a schedule starts one pipeline per scheduled time, after the previous one."""
         if run is not None and run.info is not None and run.info.cause == "backfill":
+            self._replaced.update(
+                self.dues[tags] for tags in self.dues if set(tags) <= set(run.tags)
+            )
             return  # it repeats scheduled times on purpose; `schedule_checks` has its rules
         if run is not None and run.schedule and not run.retries:
-            overlaps = not set(self.dues.values()) <= set(self.ends)
+            unfinished = set(self.dues.values()) - set(self.ends)
+            overlaps = not all(map(self._has_given_way, unfinished))
             if run.tags in self.dues or (overlaps and not self._may_overlap):
                 raise Violation(
                     f"pipeline {pipeline_id} {run.tags} repeats or overlaps {self.dues}"
                 )
             self.dues[run.tags] = pipeline_id
+
+    def _has_given_way(self, pipeline_id: str) -> bool:
+        """Tell whether a backfill has replaced a pipeline, and none of its jobs is unfinished."""
+        groups = (group_of(pipeline_id, stage.name) for stage in self._specs[pipeline_id].stages)
+        return pipeline_id in self._replaced and not any(self._open[group] for group in groups)
 
     def _check_stop(self, group: str, kv: KeyValue) -> None:
         """Check that a job that was claimed after its pipeline stopped has not begun."""

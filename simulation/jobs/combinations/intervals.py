@@ -148,7 +148,9 @@ class Intervals:
             # Shortly before a scheduled time, where it is in the way.
             await asyncio.sleep((-store.timer.now_unix_ms() - 100) % _EVERY_MS / 1000)
             try:
-                await store.run("load", due=iso(_past_due(began_unix_ms)), again=True)
+                # `again` would ask for a second charge.
+                due = iso(_past_due(began_unix_ms))
+                await store.run("load", due=due, again=not self._is_billed)
                 counts["intervals: runs for a past due time"] += 1
             except NotEnded:
                 pass

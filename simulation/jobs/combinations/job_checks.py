@@ -332,7 +332,9 @@ def _check_outcome(record: Record, trace: JobTrace, stay: Stay, outcome: JobOutc
             )
             # An interrupted attempt of a step counts too, but only a failure ends the job.
             step_attempts = sum(start.step_attempts for start in starts) if failures else 0
-            attempts = max(outcome.attempt, failures, step_attempts)
+            # Its undos reset the count in the outcome, so a lost attempt shows only in the starts.
+            last_attempt = starts[-1].attempt if failures else 0
+            attempts = max(outcome.attempt, failures, step_attempts, last_attempt)
             is_right = is_hopeless or attempts >= job.attempts_max
         case State.EXPIRED:
             if record.requests[stay.label].way is EnqueueMethod.SCHEDULE and not job.is_durable:

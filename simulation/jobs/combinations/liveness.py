@@ -37,7 +37,7 @@ from simulation.jobs.combinations.history import IN_LINE, PLACES, JobTrace, run_
 from simulation.jobs.combinations.job_checks import serves
 from simulation.jobs.combinations.limit_checks import ahead_of
 from simulation.jobs.combinations.plan import SIGNAL
-from simulation.jobs.combinations.record import Record
+from simulation.jobs.combinations.record import EnqueueMethod, Record
 from simulation.jobs.doctor_rules import check_doctor
 from simulation.jobs.schedule_programs import LoopTimer
 
@@ -191,7 +191,7 @@ class Rest:
         job = trace.last.job
         if job.due_unix_ms != UNIX_MS_MAX:
             is_delayed = self._record.requests[trace.last.label].delay_ms == FAR_MS
-            return is_delayed or self._awaits_resumed_schedule(trace)
+            return is_delayed or self._awaits_resumed_schedule(trace) or self._awaits_key(trace)
         if self._awaits_cancelled_child(trace):
             return True
         starts = (start for start in self._record.starts if start.job == trace.id)
@@ -217,6 +217,17 @@ class Rest:
             and (job.is_durable or schedule.overlap in (Overlap.QUEUE_ALL, Overlap.MERGE))
             and bool(job.history or job.failed_step)
             and run_ms(job.due_unix_ms) > self._now_ms
+        )
+
+    def _awaits_key(self, trace: JobTrace) -> bool:
+        """Tell whether another unfinished job has the key that a schedule's job needs to start."""
+        requests = self._record.requests
+        request = requests[trace.last.label]
+        if request.way is not EnqueueMethod.SCHEDULE or not request.declared_key:
+            return False
+        return any(
+            other.last.is_open and requests[other.last.label].unique_key == request.declared_key
+            for other in self._history.traces.values()
         )
 
     def _awaits_cancelled_child(self, trace: JobTrace) -> bool:
@@ -314,6 +325,8 @@ class Rest:
                 continue
             elif state is not StageState.WAITING:
                 what = None
+            elif explanation.replaced_by:
+                what = "a person, after a replacement" if self._is_replaced(run) else None
             elif awaits_stages(stage, run) or (stage.gate and not moment.holds(stage.gate)):
                 what = "earlier stages" if awaits_stages(stage, run) else "their gate"
                 what = what if _is_unmet(explained.waits_for) else None
@@ -326,6 +339,15 @@ class Rest:
         if not counted:
             raise Violation(f"pipeline {pipeline_id} does not end, although all its stages have")
         return counted
+
+    def _is_replaced(self, run: Run) -> bool:
+        """Tell whether a later pipeline of the schedule has started for the same time."""
+        own = run.info
+        others = (other.info for other in runs(self._history, self._revision).values())
+        return own is not None and any(
+            other and other.due_unix_ms == own.due_unix_ms and other.number > own.number
+            for other in others
+        )
 
 
 def _is_unmet(evaluation: Evaluation | None) -> bool:

@@ -38,10 +38,14 @@ _KEYS = SchedulePlaces(PLACES)
 
 @frozen
 class _Run:
-    """A run; `is_exclusive` if it keeps others from starting."""
+    """A run; `is_exclusive` if it keeps others from starting.
+
+    It stands for the scheduled times from `first_due_unix_ms` to `due_unix_ms`.
+    """
 
     number: int
     id: str
+    first_due_unix_ms: int
     due_unix_ms: int
     is_backfill: bool
     is_exclusive: bool
@@ -142,15 +146,37 @@ class ScheduleLog:
             del self._to_fill[0]
             max_running = self._backfill.max_running
         blocking = self._blocking()
-        others = [run for run in blocking if run.id != fired.job_id]
+        others = [
+            run for run in blocking if run.id != fired.job_id and not self._has_given_way(run)
+        ]
         if max_running and len(others) >= max_running:
             raise Violation(f"{fired} overlaps {others}")
         own = (run for run in blocking if run.id == fired.job_id)
         keeps_turn = any(self._state(run, self._revision - 1) == "running" for run in own)
         is_exclusive = max_running > 0 or keeps_turn
+        first_due = fired.firing.merged_from_unix_ms or due
         self._runs.append(
-            _Run(fired.number, fired.job_id, due, is_backfill, is_exclusive, self._revision)
+            _Run(
+                fired.number,
+                fired.job_id,
+                first_due,
+                due,
+                is_backfill,
+                is_exclusive,
+                self._revision,
+            )
         )
+
+    def _has_given_way(self, run: _Run) -> bool:
+        """Tell whether a pipeline was replaced and has no unfinished job. It then only waits."""
+        is_replaced = any(
+            later.due_unix_ms == run.due_unix_ms
+            and later.number > run.number
+            and later.id != run.id
+            for later in self._runs
+        )
+        stays = (trace.at(self._revision) for trace in self._jobs(run))
+        return is_replaced and not any(stay and stay.is_open for stay in stays)
 
     def _check_retry(self, pipeline: str) -> None:
         traces = self._record.history.traces.values()
@@ -281,7 +307,11 @@ class ScheduleLog:
         if seen_ms[self._revision] < at_ms - 1:
             raise Violation(f"{deadline} was checked early")
         before = max(revision for revision, ms in seen_ms.items() if ms < at_ms - 1)
-        own = [run for run in self._runs if run.due_unix_ms == deadline.due_unix_ms]
+        own = [
+            run
+            for run in self._runs
+            if run.first_due_unix_ms <= deadline.due_unix_ms <= run.due_unix_ms
+        ]
         if is_reported:
             done = [run for run in own if self._state(run, before) == "done"]
             if any(deadline.kind == "finish_by" or self._may_meet(run, deadline) for run in done):

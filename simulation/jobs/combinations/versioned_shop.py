@@ -103,7 +103,13 @@ class _Shop:
     def _declare_uploads(self) -> None:
         state = self._state
 
-        @self._app.job(name="upload", queue="uploads", partition="{day}/{shop}", latest_wins=True)
+        @self._app.job(
+            name="upload",
+            queue="uploads",
+            partition="{day}/{shop}",
+            latest_wins=True,
+            max_attempts=5,
+        )
         def upload(ctx: Context, day: date, shop: str, sold: int, fate: str) -> None:
             if fate == "dies" or (fate == "is retried" and ctx.attempt == 1):
                 state.files[shop] = _PARTIAL
@@ -117,30 +123,30 @@ class _Shop:
             if fate != "has no version":
                 ctx.data_version(str(sold))
 
-        @self._app.job(name="deliver")
+        @self._app.job(name="deliver", max_attempts=5)
         def deliver(ctx: Context, shop: str, sold: int, fate: str) -> None:
             ctx.spawn(upload.call(_DAY, shop, sold, fate))
 
     def _declare_stages(self) -> None:
         state = self._state
 
-        @self._app.job(name="scan")
+        @self._app.job(name="scan", max_attempts=5)
         def scan() -> int:
             sold = sum(state.files.values())
             if state.outputs.get("scan") != sold:
                 state.events.append("changed total")
             return self._write("scan", sold)
 
-        @self._app.job(name="total")
+        @self._app.job(name="total", max_attempts=5)
         def total(ctx: Context, sold: int) -> int:
             ctx.data_version(str(sold))
             return self._write("total", sold)
 
-        @self._app.job(name="mail")
+        @self._app.job(name="mail", max_attempts=5)
         def mail(sold: int) -> None:
             self._write("mail", sold)
 
-        @self._app.job(name="report")
+        @self._app.job(name="report", max_attempts=5)
         def report() -> None:
             self._write("report", state.outputs[state.awaited_stage or "mail"])
 
@@ -164,8 +170,14 @@ class _Shop:
         report = PipelineBuilder("report")
         report.stage(job("report"), gate=RunDone("nightly", stage=self._state.awaited_stage))()
         for pipeline in (night.build(), report.build()):
+            # The previous release can read only schedules with its own defaults.
             self._app.schedule(
-                pipeline.name, "30 23 1 3 *", pipeline, covers="same day", recompute="35d"
+                pipeline.name,
+                "30 23 1 3 *",
+                pipeline,
+                covers="same day",
+                recompute="35d",
+                overlap="skip",
             )
 
     def _dies(self, has_jobs: bool) -> bool:

@@ -51,6 +51,12 @@ def test_a_few_seeds_keep_every_promise(outcomes) -> None:
         430353553,
         469641827,
         469641999,
+        868714822,  # a replaced pipeline gives way to a backfill
+        868714935,  # a replaced pipeline waits for a person
+        868715023,  # a merged run meets the deadline of an earlier time
+        868715474,  # a replaced pipeline gives way to the next scheduled time
+        868715573,  # a durable function loses an attempt, and is undone
+        868715674,  # a scheduled job waits for the key of a sleeping function
         534138526,
         730103105,
         924460743,
