@@ -72,6 +72,10 @@ class User:
         self.page.click("button:enabled", f"Select all {count}")
         self.page.click(".bulk button:enabled", label)
 
+    def agree(self, question, label):
+        self.page.wait_for("dialog > p:first-child", question)
+        self.page.click("dialog button.strong", label)
+
     def planned(self, offset, text=""):
         page = do(self.served, lambda store: store.day(self.day(offset), text=text))
         return [line for line in page.due_times if line.outcome == "planned"]
@@ -183,8 +187,8 @@ def delay_eight_pushes(user):
     user.open_day(2, "search=yoga")
     user.act_on_all(8, "Move…")
     user.page.choose("dialog [name=time]", "15:00")
-    user.page.press("Enter")
     user.see("dialog .effect", "15:00 UTC")
+    user.page.type("dialog [name=why]", "the teacher is late")
     user.page.press("Enter")
     user.page.wait_for("#message", "8 runs moved")
     assert [line.at_unix_ms % DAY_MS for line in user.planned(2, "yoga")] == [15 * 3_600_000] * 8
@@ -195,8 +199,8 @@ def shift_two_holidays_and_skip_the_rest(user):
     user.act_on_all(10, "Move…")
     user.page.choose("dialog [name=day]", str(user.day(4)))
     user.see("dialog", "the same number of days")
-    user.page.press("Enter")
-    user.page.click("dialog button", "Move 10 runs")
+    user.page.wait_for("dialog .effect", "New times:")
+    user.agree("Move 10 runs", "Move")
     user.page.wait_for("#message", "10 runs moved")
     user.open_day(2, f"last_day={user.day(3)}&outcome=planned")
     user.act_on_all(3, "Skip")
@@ -231,8 +235,8 @@ def resend_after_an_outage_and_stop_one(user):
     user.page.click(".needs a", "Show the runs to send")
     user.act_on_all(5, "Send now")
     user.see("dialog", "Bins in street 4")
-    user.page.click("dialog button.strong")
-    user.page.wait_for("#message", "5 runs started")
+    user.agree("Send 5 runs", "Send")
+    user.page.wait_for("#message", "5 runs queued")
     user.open("schedules?search=p0")
     user.page.confirm("td button", "Pause")
     user.page.wait_for("#message", "Pause: done")
@@ -262,8 +266,10 @@ def retry_one_kind_of_error(user):
     user.see("h2", "KeyError: 'currency'")
     user.page.click("summary", "KeyError")
     assert user.page.shows(".ends", ":")
-    user.page.confirm("button", "Retry these 3")
-    user.page.wait_for("#message", "done for receipt")
+    user.page.click("button", "Retry these 3")
+    user.see("dialog", "3 receipt jobs")
+    user.page.click("dialog button", "Retry these 3")
+    user.page.wait_for("#message", "Retry: 3 jobs")
 
 
 def read_the_log_of_a_dead_job(user):

@@ -4,7 +4,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from coord.workers import Backoff, Cron, Job, Schedule, ScheduleStore, State
+from coord.workers import App, Backoff, Cron, Flow, Job, Schedule, ScheduleStore, State
 from coord.workers.jobs.calls.new_job import NewJob
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.testing.hand_timer import HandTimer
@@ -25,6 +25,13 @@ RECORD_POSTS = """const send = fetch;
         if (options?.method === "POST") posted.push(String(url).split("/").at(-1));
         return send(url, options);
     };"""
+app = App()
+
+
+@app.job(name="refund", queue="ops")
+def refund_with_optional_answer(flow: Flow, order: int) -> str:
+    """A wait for exactly `bool` has only buttons in the console. This one also has a field."""
+    return "refunded" if flow.wait("approved", bool | None) else "declined"
 
 
 @pytest.fixture
@@ -82,20 +89,21 @@ def test_marketing_sends_and_skips_pushes_while_no_worker_runs(user):
     user.open("schedules/sauna")
     user.page.click("button", "Skip overdue run")
     user.see("dialog", "The sauna is closed")
-    user.page.click("dialog button", "Skip 1 run")
+    user.agree("Skip 1 run", "Skip")
     user.page.wait_for(".obstacle", "4 schedules are overdue")
 
     user.open("schedules?search=gym")
     user.see("td .badge", "overdue")
     user.act_on_all(1, "Skip next run")
-    user.page.click("dialog button", "Skip 1 run")
+    user.page.wait_for("dialog", "The gym is closed")
+    user.agree("Skip 1 run", "Skip")
     user.page.wait_for(".obstacle", "3 schedules are overdue")
 
     user.page.click(".obstacle a", "Show the overdue runs")
     user.page.click("button", "Select the overdue runs")
     user.page.click(".bulk button:enabled", "Send now")
     user.see("dialog .obstacle", "No worker is running")
-    user.page.click("dialog button", "Send 3 runs")
+    user.agree("Send 3 runs", "Send")
     user.page.wait_for(".obstacle", "4 schedules have a run that waits")
 
     user.open("schedules/new?once")
@@ -247,12 +255,14 @@ def test_a_retry_counts_all_errors_and_the_page_drops_the_messages_of_retried_jo
 @pytest.mark.parametrize("is_typed", [False, True], ids=["button", "typed"])
 def test_a_manager_approves_a_durable_function(user, is_typed):
     served = user.served
-    with running_worker(served.endpoints, served.space, APP, "ops"):
+    app_path = f"{__name__}:app" if is_typed else APP
+    with running_worker(served.endpoints, served.space, app_path, "ops"):
         user.enqueue("refund", order=7)
         user.open("jobs?text=order=7")
         user.page.wait_for("td", "waiting for signal approved")
         user.page.click("td a", "Answer")
         user.see(".signal", "approved")
+        assert user.page.shows(".signal input") == is_typed
         if is_typed:
             user.page.type(".signal input", "yes")
         user.page.click(".signal button", "Send" if is_typed else "Answer yes")
