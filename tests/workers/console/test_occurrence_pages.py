@@ -76,6 +76,7 @@ def test_an_outage_and_a_holiday_are_one_action_each(served, page, count, failed
     page.click("a", "Show the runs to send")
     page.wait_for(".outcomes a", f"{failed} failed")
     open_day(0)
+    page.wait_for(".obstacle")  # on a busy machine it comes late, and moves the totals down
     page.click(".outcomes a", f"{failed} failed")
     page.wait_for(".outcomes a[aria-current]")
     select_all(page, failed)
@@ -105,6 +106,26 @@ def test_an_outage_and_a_holiday_are_one_action_each(served, page, count, failed
         open_day(offset)
         page.wait_for(".outcomes a", f"{moved:,} planned")
     assert page.complaints() == []
+
+
+def test_the_messages_of_the_week_do_not_move_the_list(served, page):
+    """They arrive after the list, when somebody may already be aiming at one of its buttons."""
+
+    async def create(jobs):
+        store = ScheduleStore(jobs.client, jobs.places)
+        for number in range(4):
+            job = Job("push", {"text": f"Sale {number}"})
+            await store.set(Schedule(f"p{number}", job, Cron("0 9 1 3 *"), queue="mail"))
+        await store.pause("p3")
+
+    def list_top(day, last_to_load):
+        page.open(f"{served.address}/schedules?view=day&zone=UTC&day={day}")
+        page.wait_for(".obstacle")
+        page.wait_for(".week small", last_to_load)
+        return page.run("return document.querySelector('.list-head').offsetTop")
+
+    served.do(create)
+    assert list_top("2098-03-01", "Sale 2") == list_top("2098-02-01", "none")
 
 
 def test_enter_moves_but_does_not_send_and_a_changed_text_is_rejected(served, page):
