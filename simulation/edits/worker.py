@@ -82,6 +82,8 @@ class MemoryWorker:
             given = {"leave": self._leave, "service": self._perform, **values}
             self._module = ModuleType(name)
             vars(self._module).update(runpy.run_path(file.name, given, name))
+            # Python warns of a `__spec__` of None whenever it formats a traceback.
+            del self._module.main.__globals__["__spec__"]
 
     def check(self) -> Forecast:
         """Return what the check of a release says about the job."""

@@ -303,6 +303,7 @@ def test_the_outbox_gets_a_row(page, shop):
         with engine.begin() as connection:
             assert connection.exec_driver_sql("DELETE FROM coord_outbox").rowcount == 1
         page.run()
+    page.close()  # first, because its kit reads the outbox once more
     engine.dispose()
 
 

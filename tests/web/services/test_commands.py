@@ -1,5 +1,6 @@
 """`coord_worker` and the plugin for pytest, in real processes."""
 
+import os
 import shutil
 import signal
 import socket
@@ -67,7 +68,23 @@ def test_a_reload_of_coord_worker_follows_a_link_to_the_next_release(start, endp
         assert release.enqueue().result(timeout=200) == ["two", "two"]
 
 
-def test_call_command_returns_also_with_django_configurations(start, tmp_path):
+# Version 2.5.1 implements only `load_module`, which Python 3.15 no longer calls.
+REPAIR_LOADER = """
+from configurations.importer import ConfigurationLoader
+
+def exec_module(self, module):
+    self.spec.loader.exec_module(module)
+    self.load_module(module.__name__)
+
+ConfigurationLoader.create_module = lambda self, spec: None
+ConfigurationLoader.exec_module = exec_module
+"""
+
+
+def test_call_command_returns_also_with_django_configurations(start, environment, tmp_path):
+    (tmp_path / "startup").mkdir()
+    (tmp_path / "startup/sitecustomize.py").write_text(REPAIR_LOADER)
+    environment["PYTHONPATH"] += f"{os.pathsep}{tmp_path / 'startup'}"
     (tmp_path / "classes.py").write_text(
         "import configurations, shop.settings as base\n"
         "names = {name: value for name, value in vars(base).items() if name.isupper()}\n"

@@ -491,7 +491,7 @@ async def test_the_races_notice_a_mistake(
     monkeypatch.setattr(owner, name, mistake)
 
     async def race_often() -> None:
-        for seed in range(12):
+        for seed in (28, *range(12)):  # the first finds the rarest mistake
             await _Race(seed).run()
 
     with pytest.raises(AssertionError, match="exceed"):

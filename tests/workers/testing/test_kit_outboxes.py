@@ -178,7 +178,9 @@ async def test_an_async_engine_in_memory_keeps_its_rows(shop: Shop) -> None:
 def test_a_session_commits_within_the_transaction_of_a_test(
     shop: Shop, kit: Kit, mode: str
 ) -> None:
-    engine = pytest.importorskip("sqlalchemy").create_engine(shop.url)
+    library = pytest.importorskip("sqlalchemy")
+    # Without a pool, because the kit connects once more when it closes.
+    engine = library.create_engine(shop.url, poolclass=library.NullPool)
     sessions = pytest.importorskip("sqlalchemy.orm").sessionmaker(join_transaction_mode=mode)
     with engine.connect() as connection:
         connection.exec_driver_sql("BEGIN")

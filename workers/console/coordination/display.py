@@ -11,6 +11,7 @@ from coord.protocol.model import KeyValue
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.line import lease_name
 from coord.workers.formatting.redaction import redacted
+from coord.workers.jobs.fields.depth import check_depth
 from coord.workers.jobs.fields.secret_patterns import HIDDEN, mentions_secret
 from coord.workers.jobs.keys import Places
 
@@ -84,8 +85,9 @@ def _format_value(kv: KeyValue, places: Places, bytes_max: int) -> tuple[str, st
         return "hidden", ""
     if len(kv.value) > bytes_max:
         return "large", ""
-    with suppress(*UNREADABLE):  # the value is not JSON
+    with suppress(*UNREADABLE, ValueError):  # the value is not JSON, or too deep to indent
         value = msgspec.json.decode(kv.value)
+        check_depth(value)
         safe_value = without_secrets(value)
         # Encoding it again could round its numbers.
         is_plain = safe_value == value and not mentions_secret(kv.value.decode())

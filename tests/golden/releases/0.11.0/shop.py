@@ -601,7 +601,7 @@ def finish_since_0_9(waiting: dict[str, str]) -> dict[str, object]:
     incomplete = waiting.pop("statement")
     jobs = {name: app.handle(job_id) for name, job_id in waiting.items()}
     first_key = jobs["keyed"].logs()[0].text.split()[0]
-    for name in ("superseded", "large argument", "keyed"):
+    for name in ("superseded", "correction", "large argument", "keyed"):
         app.jobs.wake(jobs[name].id)
     app.pipelines.signal(incomplete, "checked")
     assert jobs["keyed"].result(timeout=WAIT_S) == first_key
