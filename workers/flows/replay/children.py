@@ -80,6 +80,7 @@ from coord.workers.jobs.job import (
 )
 from coord.workers.jobs.lifecycle.durable import DEAD_OUTCOME, NOTES
 from coord.workers.jobs.operations.debounce import is_debounced
+from coord.workers.jobs.states import State
 
 CHILDREN_AT_ONCE = 1_000  # per record of their ids, and per request for their outcomes
 _OLD_WORKER = "a worker below format level 8 could replay the durable function"
@@ -161,7 +162,8 @@ class Children:
         if not answer.found:
             return True  # the job is unfinished again
         outcome = decode_outcome(answer.found[0][1])
-        return outcome is not None and outcome.ended_unix_ms != fatal[name].ended_unix_ms
+        recorded = State.DEAD, fatal[name].ended_unix_ms
+        return outcome is not None and (outcome.state, outcome.ended_unix_ms) != recorded
 
     def forget(self, prefix: str) -> list[Change]:
         """Forget the children of a finished round of a loop; return the changes for the store."""
