@@ -19,6 +19,7 @@ _decoder = json.JSONDecoder()
 # The alphabets of Go's encoding/base64: one text uses only one of them.
 _BASE64 = re.compile(r"(?:[A-Za-z0-9+/]*|[A-Za-z0-9_-]*)={0,2}")
 _LINE_ENDS = str.maketrans("", "", "\r\n")
+_TO_URL_SAFE = str.maketrans("+/", "-_")
 
 
 def read(method: Method, text: str | bytes) -> Message:
@@ -74,7 +75,7 @@ def _fields(described: Any) -> dict[str, Any]:
 
 
 def _normal(value: object, name: str) -> object:
-    """Return base64 without line ends, as protobuf reads it.
+    """Return URL-safe base64 without line ends, because protobuf uses that decoder.
 
     Raises:
         ValueError: it is no base64.
@@ -85,7 +86,7 @@ def _normal(value: object, name: str) -> object:
         text = value.translate(_LINE_ENDS)
         is_padded = text.endswith("=")
         if _BASE64.fullmatch(text) and len(text) % 4 != 1 and not (is_padded and len(text) % 4):
-            return text
+            return text.translate(_TO_URL_SAFE)
     raise ValueError(f"invalid value for bytes field {name}: {json.dumps(value)[:100]}")
 
 
