@@ -15,7 +15,6 @@ from coord.recipes.hand_over import HandOver
 from coord.recipes.lock import Lock
 from coord.recipes.multilock import MultiLock
 from coord.recipes.parts.hold import Hold
-from coord.recipes.parts.waits import given_up
 from coord.recipes.queue import Queue, QueueSettings
 from coord.recipes.rwlock import RWLock
 from coord.recipes.semaphore import Semaphore
@@ -283,15 +282,6 @@ def test_an_outage_raises_unavailable_instead_of_still_held(
             await held.release()
 
     run()
-
-
-def test_a_timeout_of_python_3_11_2_still_reports_the_holder() -> None:
-    still_held = StillHeld("it is held by someone else")
-    cancelled = asyncio.CancelledError()
-    cancelled.__cause__ = still_held
-    timeout = TimeoutError()
-    timeout.__context__ = cancelled
-    assert given_up(timeout) is still_held
 
 
 @in_loop

@@ -82,8 +82,8 @@ class _Setters:
     def __init__(self) -> None:
         self.were_called = False
         environ = type(os.environ)
-        setters = (_signal, "signal"), (environ, "__setitem__"), (environ, "__delitem__")
-        for owner, name in (*setters, (os, "reload_environ")):
+        setters = [(environ, name) for name in ("__setitem__", "__delitem__", "clear")]
+        for owner, name in (*setters, (os, "reload_environ"), (_signal, "signal")):
             setattr(owner, name, self._track_calls(getattr(owner, name)))
 
     def _track_calls(self, setter: Callable[..., object]) -> Callable[..., object]:

@@ -28,6 +28,7 @@ PRIVATE = {
     "concurrent.futures._base: _create_and_install_waiters": "sees which calls a job waits for",
     "asyncio.tasks: _wait": "likewise",
     "asyncio.futures: _chain_future": "likewise",
+    "asyncio.tasks: _swap_current_task": "gives each greenlet its own current task",
     "importlib._bootstrap: _load_unlocked": "keeps what an import does when a job is undone",
     "os:_Environ _data": "compares the environment after each job, without a copy",
     "_signal: getsignal": "reads all handlers after each job; the public one is 50 times slower",
