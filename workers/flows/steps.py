@@ -171,8 +171,8 @@ class Step:
         """Whether the function accepts the step's arguments; True if it has no signature."""
         function = self.function.function if isinstance(self.function, JobType) else self.function
         try:
-            inspect.signature(function, follow_wrapped=False).bind(*self.args, **self.kwargs)
-        except ValueError, NameError:  # it has no signature
+            signature_of(function, follow_wrapped=False).bind(*self.args, **self.kwargs)
+        except ValueError:  # it has no signature
             return True
         except TypeError:
             return False

@@ -394,7 +394,7 @@ def keep_notes(old_args: Mapping[str, object], new_args: dict[str, object]) -> d
     return with_argument_notes(new_args, notes)
 
 
-def apply_enqueue_hooks[R_co](call: Call[R_co], hooks: Iterable[EnqueueHook]) -> Call[R_co]:
+def apply_enqueue_hooks[R](call: Call[R], hooks: Iterable[EnqueueHook]) -> Call[R]:
     """Pass a call through each hook's `before_enqueue`, and return the resulting call."""
     hooked_call: Call[Any] = call
     for hook in hooks:
