@@ -139,10 +139,12 @@ class Rest:
 
     def _follows_debounced(self, trace: JobTrace) -> bool:
         """Tell whether another durable function with a job's debounce key is under way."""
-        limit = DEBOUNCE_LIMITS + trace.last.job.unique
+        # A scheduled job has the limit of its debounce key, but not the key itself.
+        limits = {limit for limit in trace.last.job.limits if limit.startswith(DEBOUNCE_LIMITS)}
         others = (other.last for other in self._history.traces.values() if other is not trace)
-        return limit in trace.last.job.limits and any(
-            stay.is_open and stay.job.is_durable and limit in stay.job.limits for stay in others
+        return any(
+            stay.is_open and stay.job.is_durable and not limits.isdisjoint(stay.job.limits)
+            for stay in others
         )
 
     def _is_spawn_behind_cancel(self, trace: JobTrace) -> bool:

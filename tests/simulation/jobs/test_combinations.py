@@ -51,6 +51,7 @@ def test_a_few_seeds_keep_every_promise(outcomes) -> None:
         430353553,
         469641827,
         469641999,
+        378740297,  # a scheduled job waits for a durable function with its debounce key
         868714822,  # a replaced pipeline gives way to a backfill
         868714935,  # a replaced pipeline waits for a person
         868715023,  # a merged run meets the deadline of an earlier time
