@@ -15,9 +15,13 @@ import msgspec
 
 from coord.errors import Misuse
 from coord.workers.errors import BadArguments
-from coord.workers.functions.allowed_classes import allowed_by, class_name
+from coord.workers.functions.allowed_classes import SCALARS, allowed_by, class_name
 from coord.workers.functions.call import Defaults, SetArguments
-from coord.workers.functions.class_traits import digest_of_annotation, has_validators
+from coord.workers.functions.class_traits import (
+    digest_of_annotation,
+    has_validators,
+    union_runs_code,
+)
 from coord.workers.functions.context import Context, body_here
 from coord.workers.functions.hints import FlowClass, Hints, signature_of
 from coord.workers.functions.note_reader import UNREAD, read_with_note
@@ -218,7 +222,11 @@ class Signature:
         writer = NoteWriter()
         try:
             root = writer.describe(value, hint)
-            note = "" if root is None else encode_note(root, get_plain())
+            note = ""
+            if root is not None:
+                # A scalar is input, and only its annotation can check it, as against a `Literal`.
+                is_sent = type(value) not in SCALARS and union_runs_code(allowed_by(hint))
+                note = encode_note(root, get_plain(), is_sent=is_sent)
         except Exception as error:  # noqa: BLE001 - the value's own code may raise anything
             problem = f"reading it raised {type(error).__name__}"
             warn_of_lost_types(f"job {self._name}: {subject}", problem)

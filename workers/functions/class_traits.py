@@ -3,7 +3,7 @@
 import functools
 import typing
 import zlib
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 import attrs
@@ -12,6 +12,7 @@ from attrs import frozen
 
 from coord.workers.functions.allowed_classes import (
     SCALARS,
+    Allowed,
     allowed_by,
     fields_of,
     is_data_class,
@@ -37,6 +38,7 @@ class ClassTraits:
         is_table: whether it is a table of SQLModel, whose objects are validated only on arrival.
         runs_code: whether it has validators, converters, constraints or a hook such as
             `__post_init__`, which may refuse or change a value the second time.
+        has_union_with_code: whether `union_runs_code` is true for one of its fields.
         hidden: the fields whose values cannot be read from the plain form.
         invalid_defaults: by field, a default that the field's annotation does not allow.
         digest: a hash of the names and types of its fields; never 0.
@@ -45,6 +47,7 @@ class ClassTraits:
     is_validated: bool
     is_table: bool
     runs_code: bool
+    has_union_with_code: bool
     hidden: tuple[str, ...]
     invalid_defaults: Mapping[str, object]
     digest: int
@@ -52,7 +55,9 @@ class ClassTraits:
     @property
     def is_passive(self) -> bool:
         """Whether validating the plain form of a well-typed object gives an equal object."""
-        return self.is_table or not (self.runs_code or self.hidden or self.invalid_defaults)
+        return self.is_table or not (
+            self.runs_code or self.has_union_with_code or self.hidden or self.invalid_defaults
+        )
 
 
 @functools.lru_cache(_CACHE_SIZE)
@@ -63,7 +68,8 @@ def traits_of(cls: Any) -> ClassTraits:
     return ClassTraits(
         is_validated=hasattr(cls, "__pydantic_validator__"),
         is_table=is_model(cls) and bool(cls.model_config.get("table")),
-        runs_code=_has_hooks(cls) or any(has_validators(field.hint) for field in fields),
+        runs_code=_class_runs_code(cls),
+        has_union_with_code=any(union_runs_code(allowed_by(field.hint)) for field in fields),
         hidden=_list_hidden_fields(cls),
         invalid_defaults={
             field.name: default
@@ -105,6 +111,44 @@ def _has_validators(hint: Any) -> bool:
             elif is_of_pydantic(member.cls) and not is_data_class(member.cls):
                 return True
     return False
+
+
+@functools.lru_cache(_CACHE_SIZE)
+def union_runs_code(allowed: Allowed) -> bool:
+    """Tell whether an annotation has a union in which some class, at any depth, runs code.
+
+    Pydantic tries every member of a union. A validator therefore also gets the values of the other
+    members, and can change or refuse them.
+    """
+    return any(
+        _class_runs_code(member.cls)
+        for union in _walk_annotations(allowed, into_classes=False)
+        if union.is_union
+        for part in _walk_annotations(union, into_classes=True)
+        for member in part.members
+        if is_data_class(member.cls)
+    )
+
+
+def _walk_annotations(root: Allowed, *, into_classes: bool) -> Iterator[Allowed]:
+    """Yield an annotation and those of its items; with `into_classes`, also those of its fields."""
+    unvisited = [root]
+    visited = []
+    while unvisited:
+        allowed = unvisited.pop()
+        yield allowed
+        for member in allowed.members:
+            if member.hint in visited:  # a recursive type
+                continue
+            visited.append(member.hint)
+            if member.container:
+                unvisited += map(allowed_by, member.part_hints())
+            elif into_classes and is_data_class(member.cls):
+                unvisited += (allowed_by(field.hint) for field in fields_of(member.hint))
+
+
+def _class_runs_code(cls: type) -> bool:
+    return _has_hooks(cls) or any(has_validators(field.hint) for field in fields_of(cls))
 
 
 def _has_hooks(cls: Any) -> bool:

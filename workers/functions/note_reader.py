@@ -30,7 +30,12 @@ from coord.workers.functions.allowed_classes import (
     is_model,
     items_of,
 )
-from coord.workers.functions.class_traits import digest_of_annotation, has_validators, traits_of
+from coord.workers.functions.class_traits import (
+    digest_of_annotation,
+    has_validators,
+    traits_of,
+    union_runs_code,
+)
 from coord.workers.functions.classes import (
     restore_all,
     restore_instance,
@@ -82,7 +87,7 @@ def read_with_note(note: str, plain: object, hint: Any, subject: str) -> Any:
     try:
         # Usually the annotation alone gives the right classes, and only the unset fields of models
         # are left to mark. Otherwise build the value from the note.
-        if allowed.checked is not Any and not root.value_hash:
+        if allowed.checked is not Any and not (root.value_hash or union_runs_code(allowed)):
             read = _try_plain_reading(plain, hint)
             if _mark_unset(read, root):
                 return read
@@ -204,7 +209,10 @@ class _Builder:
         if (allowed, node.name) not in self._choices:
             self._choices[allowed, node.name] = _list_choices(allowed, node.name)
         reason = "the annotation does not allow that class, or its module is not imported"
-        for member, cls in self._choices[allowed, node.name]:
+        choices = self._choices[allowed, node.name]
+        if len(choices) > 1:  # as in `list[A] | list[B]`
+            choices = sorted(choices, key=lambda choice: not _allows_items(choice[0], node))
+        for member, cls in choices:
             try:
                 if member.container:
                     return self._build_container(plain, member, node, read_part)
@@ -214,7 +222,7 @@ class _Builder:
             except msgspec.ValidationError:  # its message may quote a secret
                 reason = "that class does not accept the stored value"
         problem = f"it was sent with a {node.name.rpartition(':')[2]}, and {reason}"
-        if not self._choices[allowed, node.name] and (only := _find_only_class(allowed, node)):
+        if not choices and (only := _find_only_class(allowed, node)):
             # As after a rename. The object gets this class anyway, and can keep its unset fields.
             with suppress(msgspec.ValidationError):
                 built = self._build_object(plain, only.cls, only, node)
@@ -487,6 +495,22 @@ def _list_choices(allowed: Allowed, name: str) -> list[tuple[Member, type]]:
     ]
     is_unique = len({class_name(cls).partition("[")[0] for _, cls in namesakes}) == 1
     return namesakes if is_unique else []
+
+
+def _allows_items(member: Member, node: TypeNode) -> bool:
+    """Tell whether a member allows the classes of all noted items of a container."""
+    if not (member.container and isinstance(node.parts, list)):
+        return True
+    allowed_items = [allowed_by(hint) for hint in member.part_hints() or [Any]]
+    return any(not allowed.members for allowed in allowed_items) or all(
+        any(
+            _allows_items(choice, item)
+            for allowed in allowed_items
+            for choice, _ in _list_choices(allowed, item.name)
+        )
+        for item in node.parts
+        if item
+    )
 
 
 def _bare_name(name: str) -> str:

@@ -87,6 +87,8 @@ class NoteWriter:
             return None
         sent_before = self._sent_objects
         if container := container_of(cls):
+            if _fits_only_a_later_member(value, member, allowed):
+                return self._describe_fully(value)
             lost_before = self.lost
             node = self._describe_container(value, container, member)
             if self.lost is not lost_before and not member.part_hints():
@@ -244,6 +246,19 @@ class NoteWriter:
         if isinstance(value, PurePath) and any(each.cls is PathLike for each in allowed.members):
             return
         self.lost = self.lost or _find_custom_class(value)
+
+
+def _fits_only_a_later_member(container: object, first: Member, allowed: Allowed) -> bool:
+    """Tell whether a container's items decide its member, as a `B` does in `list[A] | list[B]`."""
+
+    def fits(member: Member) -> bool:
+        writer = NoteWriter()
+        writer.describe(container, member.hint)
+        return writer.lost is None
+
+    others = [member for member in allowed.members if member.cls is first.cls]
+    others.remove(first)
+    return bool(others) and not fits(first) and any(map(fits, others))
 
 
 def _is_converted_to(cls: type, member: Member) -> bool:

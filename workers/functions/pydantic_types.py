@@ -39,12 +39,18 @@ class Validator:
         if "by_name" in inspect.signature(adapter.validate_python).parameters:  # since 2.11
             self._options["by_name"] = True
 
+    @functools.cached_property
+    def _calls_functions(self) -> bool:
+        return "'function-" in repr(self._adapter.core_schema)
+
     def validated(self, plain: object) -> object:
         """Validate a plain value, and convert it to the validator's type.
 
         Raises:
             msgspec.ValidationError: the value does not match; the message names the fields.
         """
+        if self._calls_functions:  # they may edit their input, which is stored or read again
+            plain = _copy_containers(plain)
         try:
             instance = self._adapter.validate_python(plain, **self._options)
             if "sqlmodel" in sys.modules:
@@ -74,6 +80,12 @@ class Validator:
     def schema(self) -> object:
         """Return the JSON schema of the type; raises if it has none."""
         return self._adapter.json_schema()
+
+
+def _copy_containers(plain: Any) -> Any:
+    if type(plain) is dict:
+        return {key: _copy_containers(item) for key, item in plain.items()}
+    return list(map(_copy_containers, plain)) if type(plain) is list else plain
 
 
 def _validate_tables(instance: Any, visited: dict[int, object]) -> None:

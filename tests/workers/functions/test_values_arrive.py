@@ -320,6 +320,23 @@ class Doubled(msgspec.Struct):
         self.number *= 2
 
 
+class Imported(BaseModel):
+    """Accepts an older spelling, and expects only its own input."""
+
+    name: str
+
+    @pydantic.model_validator(mode="before")
+    @classmethod
+    def rename(cls, given):
+        if isinstance(given, dict):
+            given["name"] = given.pop("user", "").title()
+        return given
+
+
+class Inbox(BaseModel):
+    entry: Imported | Accept
+
+
 class Timestamp(datetime):
     pass
 
@@ -413,6 +430,14 @@ VALUES = {
     "unresolved annotation": (Unresolved, Unresolved(DAY)),
     "attrs with converter": (dict[str, Account], {"a": Account("s", 5)}),
     "struct with __post_init__": (Doubled, Doubled(2)),
+    "validator of another member": (Imported | Accept, Accept(user="ann")),
+    "such a union in a model": (Inbox, Inbox(entry=Accept(user="ann"))),
+    "list in such a union": (list[Imported] | list[Accept], [Accept(user="ann")]),
+    "lists of similar models": (list[Accept] | list[Agree], [Agree(user="ann")]),
+    "nested containers": (
+        dict[str, list[Opened]] | dict[str, list[Closed]],
+        {"a": [Closed("a")]},
+    ),
     "open annotations": (Loose, Loose({"day": DAY}, Timestamp(2031, 1, 2), (1, 2))),
     "subclass of datetime": (Timestamp, Timestamp(2031, 1, 2, tzinfo=UTC)),
     "addresses": (tuple[IPv4Address, IPv6Network], (ADDRESS, IPv6Network("::/64"))),
@@ -441,6 +466,18 @@ def test_a_value_arrives_unchanged(name, tmp_path, caplog):
 @pytest.mark.parametrize("name", VALUES)
 def test_a_value_arrives_unchanged_in_every_way(name, tmp_path, caplog):
     assert_arrives(*VALUES[name], tmp_path, caplog, WAYS)
+
+
+def test_a_validator_that_edits_its_input_does_not_change_what_is_sent(tmp_path):
+    given = {"user": "ann"}
+    received = send_in_all_ways(Imported, given, tmp_path)
+    assert received == dict.fromkeys(WAYS, Imported(user="ann"))
+    assert given == {"user": "ann"}
+
+
+def test_a_dict_does_not_pass_the_validator_of_a_model_in_its_union(tmp_path, caplog):
+    ways = ("argument", "durable argument", "outbox", "schedule", "result", "child")
+    assert_arrives(Imported | dict[str, str], {"user": "ann"}, tmp_path, caplog, ways)
 
 
 class Generator:

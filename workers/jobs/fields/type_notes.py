@@ -62,8 +62,8 @@ class TypeNode(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True,
         unset: the fields of a Pydantic model that were not given.
         sent: for an object that validation could refuse or change, how to restore it instead.
         is_implied: whether the annotation alone gives this class.
-        value_hash: in the root of a tree with `sent` objects, a hash of the plain form. Unlike with
-            the checksum, nobody can edit the value so that it keeps this hash.
+        value_hash: in the root, a hash of the plain form if the value skips some validation, as
+            `sent` objects do. Unlike with the checksum, no edited value can keep this hash.
     """
 
     name: str
@@ -123,12 +123,15 @@ _CANONICAL_ENCODERS = (
 )
 
 
-def encode_note(root: TypeNode | None, plain: object) -> str:
-    """Return the note for a value in plain form; "" if it needs none."""
+def encode_note(root: TypeNode | None, plain: object, *, is_sent: bool = False) -> str:
+    """Return the note for a value in plain form; "" if it needs none.
+
+    With `is_sent`, the value is not validated as a whole, even if it has no `sent` object.
+    """
     if root is None:
         return ""
     encoded = _encode_canonically(plain)
-    if _has_sent_nodes(root):
+    if is_sent or _has_sent_nodes(root):
         root = replace(root, value_hash=_hash(encoded))
     return _pack_note(zlib.crc32(encoded), root)
 
