@@ -59,6 +59,7 @@ async def check(
     Checks jobs, retries, schedules, pipeline stages and outbox rows against the functions and
     signatures of the code given with -A, and replays durable jobs. Run this before you deploy.
     Schedules that the application itself declares are skipped, because the release replaces them.
+    So are those of Celery beat.
 
     Checks QUEUE, or all queues. No jobs or steps run, and nothing is written. The code outside
     steps does run, so use the same settings as the new workers.
@@ -81,6 +82,7 @@ async def check(
     # Only here, as they import the whole replay.
     from coord.cli.jobs.waiting_work import Work, check_future_jobs, check_plain_jobs
     from coord.workers.flows.check import Forecast, check_jobs
+    from coord.workers.schedules.scheduler.beat_queues import is_beat_queue
 
     if (loaded := named_app()) is None:
         raise click.UsageError("name the code to check with -A MODULE, or in COORD_APP")
@@ -90,7 +92,8 @@ async def check(
     out = sys.stdout
 
     def is_wanted(its_queue: str, function: str) -> bool:
-        return queue in (None, its_queue) and name in (None, function)
+        is_selected = queue in (None, its_queue) and name in (None, function)
+        return is_selected and not is_beat_queue(its_queue)  # only Celery beat has its function
 
     def count(work: Work, forecast: Forecast | None = None, *, is_dead: bool = False) -> None:
         forecast = forecast or Forecast("stranded" if work.obstacle else "continues", work.obstacle)

@@ -383,3 +383,16 @@ def test_the_check_skips_the_schedules_that_the_release_replaces(
     with Kit(old) as kit:
         coord_command.cluster = kit._world.cluster
         assert (len(kit.schedules.list()), coord_command(*CHECK).exit_code) == (1, 0)
+
+
+@pytest.mark.parametrize(("queue", "exit_code"), [("celery.beat", 0), ("celery.beats", 1)])
+def test_the_check_leaves_the_work_of_celery_beat_to_beat(
+    shop: Shop, coord_command: Any, queue: str, exit_code: int
+) -> None:
+    beat = App()
+    send = beat.job(name="celery.send", queue=queue)(lambda: None)
+    with Kit(beat) as kit:
+        coord_command.cluster = kit._world.cluster
+        beat.schedule("celery.nightly", "0 8 * * *", send)
+        send.options(delay=60).enqueue()
+        assert coord_command(*CHECK).exit_code == exit_code
