@@ -88,6 +88,8 @@ class Schedules(Stores):
             overwrite=overwrite,
             **settings,
         )
+        # A program calls this at every start, often as an enqueuer.
+        definition = evolve(definition, may_keep_older_defaults=True)
         if collect(definition):
             return 0
         await manifests.reconciler.declare(definition)

@@ -64,7 +64,7 @@ class Kind(ABC, Generic[T]):
         return value
 
     def with_older_defaults(self, value: T) -> T:
-        """Return a definition as the releases that kept no record would have stored it."""
+        """Return a definition as earlier releases would have stored it."""
         return value
 
     def groups(self, stored: Fields, declared: Fields) -> Iterable[Collection[str]]:
@@ -107,6 +107,8 @@ class Definition(Generic[T]):
         overwrite: whether it replaces manual edits.
         unstated: fields that the source says nothing about, and that overwriting leaves alone.
         by, why: author and reason, for the history.
+        may_keep_older_defaults: whether a user who may not change it can repeat it, although it
+            was stored with the defaults of an earlier release.
     """
 
     kind: Kind[T]
@@ -116,6 +118,7 @@ class Definition(Generic[T]):
     unstated: frozenset[str] = frozenset()
     by: str = ""
     why: str = ""
+    may_keep_older_defaults: bool = False
 
     def with_defaults(self, overwrite: bool = False, by: str = "", why: str = "") -> Self:
         """Return a copy that uses the source's settings where this definition has none."""

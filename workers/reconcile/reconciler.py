@@ -188,6 +188,24 @@ class Reconciler:
     async def _apply(
         self, definition: Definition[T], source: str, *, has_record: bool = True
     ) -> Change:
+        """Commit one definition, or keep its older defaults if the user may not replace them."""
+        if not definition.may_keep_older_defaults or definition.value is None:
+            return await self._commit(definition, source, has_record=has_record)
+        with if_permitted():
+            return await self._commit(definition, source, has_record=has_record)
+        # This is refused too, unless the stored definition differs only in those defaults.
+        kind = definition.kind
+        older = kind.with_older_defaults(await kind.normalize(definition.value))
+        change = await self._commit(evolve(definition, value=older), source, has_record=has_record)
+        log.warning(
+            "%s %s: it keeps the previous defaults for overlap and attempts, because this user may "
+            "not change it; declare it once as an operator",
+            kind.name,
+            definition.name,
+        )
+        return change
+
+    async def _commit(self, definition: Definition[T], source: str, *, has_record: bool) -> Change:
         """Plan and commit one definition, retrying after concurrent changes."""
         for _ in range(TRIES_MAX):
             planned, txn = await self._prepare(definition, source, has_record=has_record)

@@ -7,7 +7,9 @@ import re
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from functools import partial
+from unittest.mock import AsyncMock, patch
 
 import msgspec
 import pytest
@@ -18,8 +20,9 @@ from coord.cli.main import main
 from coord.client.auth import permission
 from coord.errors import ErrorCode, Refused
 from coord.testing.local_cluster import LocalProcesses, started_cluster
-from coord.workers import App, roles
+from coord.workers import App, Overlap, roles
 from coord.workers.builds.reports import read_builds
+from coord.workers.jobs.fleet.format_level import FormatLevel
 from coord.workers.jobs.keys import Places
 from simulation.cluster.actors.users import ROOT_PASSWORD, user_ops, users_on
 from tests.waiting import TIMEOUT_S, until, until_async
@@ -270,6 +273,29 @@ def test_a_role_for_schedules_alone_still_declares_them(tmp_path, caplog) -> Non
             assert app.schedule("s", "@daily", call) < app.schedule("s", "@hourly", call)
             assert "may not write shop/declared/schedule/s" in caplog.text
             app.schedules.remove("s")
+
+
+@pytest.mark.parametrize("source", ["", "web"])
+def test_an_enqueuer_repeats_a_declaration_that_has_the_previous_defaults(cluster, caplog, source):
+    name = f"repeated{source}"
+
+    def declare(user, when):
+        with App(cluster.endpoints, space=SPACE, user=user, password=user) as app:
+            add = app.job(name="add")(lambda: None)
+            with app.applying(source) if source else nullcontext():
+                app.schedule(name, when, add, paused=True)
+            return app.schedules.get(name).schedule
+
+    with patch.object(FormatLevel, "is_reached", AsyncMock(return_value=False)):
+        stored = declare("operator", "@daily")
+    caplog.clear()
+    assert declare("enqueuer", "@daily") == stored
+    assert "declare it once as an operator" in caplog.text
+    with pytest.raises(Refused, match="permission denied"):
+        declare("enqueuer", "@hourly")
+    assert (stored.overlap, declare("operator", "@daily").overlap) == (Overlap.SKIP, Overlap.MERGE)
+    with App(cluster.endpoints, space=SPACE, user="operator", password="operator") as app:
+        app.schedules.remove(name)
 
 
 def test_a_role_that_cannot_read_subscriptions_logs_its_event_or_is_refused(tmp_path):
