@@ -36,6 +36,7 @@ CLOCK = r"""
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>
+#include <semaphore.h>
 #include <sys/mman.h>
 #include <sys/time.h>
 #include <time.h>
@@ -63,6 +64,11 @@ int gettimeofday(struct timeval *out, void *zone) {
     clock_gettime(CLOCK_REALTIME, &now);
     *out = (struct timeval){now.tv_sec, now.tv_nsec / 1000};
     return 0;
+}
+/* Some builds of Python time their locks with this. The kernel needs the deadline in real time. */
+int sem_timedwait(sem_t *semaphore, const struct timespec *deadline) {
+    struct timespec real_deadline = {deadline->tv_sec - (real ? *ahead_s : 0), deadline->tv_nsec};
+    return sem_clockwait(semaphore, CLOCK_REALTIME, &real_deadline);
 }
 """
 
