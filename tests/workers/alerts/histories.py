@@ -36,7 +36,8 @@ class Topic:
         due_unix_ms: from when a person must hear of it; None if nothing is new.
         credit: how many more times it may be heard.
         heard: when it was heard.
-        has_grown: whether it has failures that nobody has heard of.
+        has_grown: whether it has had failures since it was last heard.
+        heard_failures: its failures when it was last heard.
         news_unix_ms: when it was last heard, other than as a reminder.
         pause_ms_min, pause_ms_max: how long after that its growth may, and must, be heard.
     """
@@ -48,6 +49,7 @@ class Topic:
     credit: int = 0
     heard: list = Factory(list)
     has_grown: bool = False
+    heard_failures: list = Factory(list)
     news_unix_ms: int = 0
     pause_ms_min: int = HOUR_MS
     pause_ms_max: int = HOUR_MS
@@ -165,6 +167,7 @@ class History:
         topic.due_unix_ms = None
         topic.heard.append(self.site.now)
         topic.has_grown = False
+        topic.heard_failures = list(topic.failures)
         self.unresolved[item.id] = name
 
     def find_causes(self, alert):
@@ -210,7 +213,9 @@ class History:
             return
         self.require(not unheard, "prompt", f"nobody has heard of {unheard}")
         for name, topic in self.topics.items():
-            is_due = topic.has_grown and started - topic.news_unix_ms >= topic.pause_ms_max
+            # A repair may have removed all the failures that nobody had heard of.
+            has_news = topic.has_grown and not set(topic.failures) <= set(topic.heard_failures)
+            is_due = has_news and started - topic.news_unix_ms >= topic.pause_ms_max
             self.require(not is_due, "growth", f"nobody has heard that {name} has grown")
         self.require(pings == len(site.copies), "heartbeat", "one is missing")
         for name, count in Counter(self.open_alerts).items():

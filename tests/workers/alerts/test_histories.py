@@ -74,6 +74,7 @@ async def test_a_recorded_history_keeps_the_rules(case, is_pager):
     "seeds",
     [
         range(6),
+        (722, 969),  # a repair removes the failures that nobody has heard of
         *(pytest.param(range(n, n + 50), marks=pytest.mark.campaign) for n in range(0, 1000, 50)),
     ],
     ids=str,
