@@ -78,9 +78,12 @@ def mark_sent(
     subjects = {change.alert.about for change in changes if change.alert.has_effects}
     updates: Updates = {}
     for name, record in records.items():
+        alert = alerts.get(name, record.alert)
+        known = replace(record.alert, kinds=alert.kinds)
         if record.alert.cause in subjects:  # the message has covered this effect and its errors
-            known = replace(record.alert, kinds=alerts.get(name, record.alert).kinds)
             updates[name] = replace(record, alert=known, sent_unix_ms=now_unix_ms)
+        elif alert.cause in subjects:  # it began alone, and keeps its own reminders
+            updates[name] = replace(record, alert=known)
     for change in changes:
         record = records[change.name]
         if change.status is Status.ACKNOWLEDGED:

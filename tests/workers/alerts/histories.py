@@ -54,6 +54,11 @@ class Topic:
     pause_ms_min: int = HOUR_MS
     pause_ms_max: int = HOUR_MS
 
+    @property
+    def has_news(self):
+        """Whether it has grown, and no repair has removed all failures that nobody has heard of."""
+        return self.has_grown and not set(self.failures) <= set(self.heard_failures)
+
     def has_kind(self, error):
         """Tell whether a failure has the class of an error. Its first word selects the class."""
         return any(known.split()[0] == error.split()[0] for _, known in self.failures)
@@ -148,7 +153,7 @@ class History:
         has_paused = self.site.now - topic.news_unix_ms >= topic.pause_ms_min
         may_have_grown = topic.has_grown or name in ("runs", "power")  # these gain effects
         is_growth = item.status == "worse" and may_have_grown and (has_paused or is_reminder)
-        is_update = is_growth or (item.status == "reminder" and is_reminder and not topic.has_grown)
+        is_update = is_growth or (item.status == "reminder" and is_reminder and not topic.has_news)
         self.require(topic.credit or is_effect or is_update, "once", f"nothing is new in {item}")
         if item.status == "new":
             topic.begin_series()
@@ -213,9 +218,7 @@ class History:
             return
         self.require(not unheard, "prompt", f"nobody has heard of {unheard}")
         for name, topic in self.topics.items():
-            # A repair may have removed all the failures that nobody had heard of.
-            has_news = topic.has_grown and not set(topic.failures) <= set(topic.heard_failures)
-            is_due = has_news and started - topic.news_unix_ms >= topic.pause_ms_max
+            is_due = topic.has_news and started - topic.news_unix_ms >= topic.pause_ms_max
             self.require(not is_due, "growth", f"nobody has heard that {name} has grown")
         self.require(pings == len(site.copies), "heartbeat", "one is missing")
         for name, count in Counter(self.open_alerts).items():
