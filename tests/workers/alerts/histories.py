@@ -220,6 +220,11 @@ class History:
         for name, topic in self.topics.items():
             is_due = topic.has_news and started - topic.news_unix_ms >= topic.pause_ms_max
             self.require(not is_due, "growth", f"nobody has heard that {name} has grown")
+        was_just_heard = any(site.now in topic.heard for topic in self.topics.values())
+        if failing and was_just_heard and pings < len(site.copies):
+            # Growth fell due meanwhile. A copy that failed to send it sees its delivery only now.
+            await self.check(is_unchanged=True)
+            pings = sum(copy.ping.called for copy in site.copies)
         self.require(pings == len(site.copies), "heartbeat", "one is missing")
         for name, count in Counter(self.open_alerts).items():
             self.require(count == 1, "once", f"{name} is open {count} times")
