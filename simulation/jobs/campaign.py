@@ -5,9 +5,11 @@ import functools
 import traceback
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from random import Random
+from unittest import mock
 
 import structlog
 
+from coord.workers.worker.claiming import scheduled_retries
 from simulation.cluster.campaign import Outcome, run_seeds
 from simulation.jobs.workloads import PARTS
 from simulation.recipes import campaign
@@ -15,6 +17,7 @@ from simulation.recipes.campaign import Run
 from simulation.recipes.workloads import Part
 
 PARTS_MAX = 2  # per run
+_RECHECK_MS = 1_000  # of a retry that a pause holds, scaled to a run of ten seconds
 
 
 def draw(seed: int, names: Sequence[str] = ()) -> Run:
@@ -28,7 +31,8 @@ def run_seed(
     """Run one seed completely; see `simulation.cluster.campaign.run_seed`."""
     structlog.configure(logger_factory=structlog.ReturnLoggerFactory())
     try:
-        return campaign.run_seed(seed, parts_of(seed, names), show)
+        with mock.patch.object(scheduled_retries, "RECHECK_MS", _RECHECK_MS):
+            return campaign.run_seed(seed, parts_of(seed, names), show)
     except asyncio.CancelledError:  # raised by a program although nobody had cancelled it
         return Outcome(seed, traceback.format_exc(), {}, "", 0.0)
     finally:

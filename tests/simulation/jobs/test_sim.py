@@ -50,6 +50,11 @@ def test_a_few_seeds_keep_every_promise() -> None:
 
 
 @pytest.mark.campaign
+def test_a_retry_that_a_pause_holds_ends_after_its_schedule_is_removed() -> None:
+    assert run_seed(645224662).failure == ""
+
+
+@pytest.mark.campaign
 def test_the_command_repeats_a_seed_to_the_letter() -> None:
     observations = CliRunner().invoke(main, ["--seed", "10", "--part", "schedules", "--plan"])
     assert observations.exit_code == 0, observations.output
